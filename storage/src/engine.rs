@@ -58,6 +58,9 @@ pub enum EngineError {
     /// Nothing was written, and later commits may succeed.
     #[error("its disk is full: free some space, then start the node again")]
     DiskFull,
+    /// Nothing was written, and later commits may succeed.
+    #[error("the store takes no writes until its flushes and compactions have caught up: check the disk")]
+    Stalled,
     #[error("cannot open the store in {path}: {reason}")]
     Open { path: PathBuf, reason: String },
 }
@@ -72,6 +75,7 @@ impl EngineError {
             | EngineError::NotDurable(_)
             | EngineError::OutOfSpace(_)
             | EngineError::DiskFull
+            | EngineError::Stalled
             | EngineError::Open { .. } => false,
         }
     }
@@ -137,7 +141,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns when the batch is synced.
     ///
     /// # Errors
-    /// - [`EngineError::DiskFull`]: nothing has changed
+    /// - [`EngineError::DiskFull`], [`EngineError::Stalled`]: nothing has changed
     /// - [`EngineError::NotDurable`], [`EngineError::OutOfSpace`]: the batch may or may not be there after a restart, and
     ///   no commit succeeds before one
     fn commit(&self, batch: Batch) -> Result<(), EngineError>;

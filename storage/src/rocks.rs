@@ -21,12 +21,14 @@
 //!   write buffers that still have to become tables.
 //! - A store that is opened with less than that is opened for reads only, and nothing is written.
 //! - A disk without free inodes counts as full.
+//! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`).
 
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
 use rocksdb::{
@@ -38,10 +40,12 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use self::synced_mark::SyncedMark;
+use self::write_stall::WriteStall;
 use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space};
 use crate::wal_check::{self, WalDamage};
 
 mod synced_mark;
+mod write_stall;
 
 /// "Single-threaded" means only that spaces cannot be added or removed while it is open.
 type Db = DBWithThreadMode<SingleThreaded>;
@@ -94,6 +98,7 @@ pub struct RocksEngine {
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
     mark: SyncedMark,
+    stall: WriteStall,
     lost: Option<String>,
     min_free: u64,
     is_read_only: bool,
@@ -126,6 +131,7 @@ impl RocksEngine {
         let (db, is_read_only) = open_database(path, expect, options, database, has_room)?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
+        synced.set_no_slowdown(true);
         let mut in_memory = ReadOptions::default();
         in_memory.set_read_tier(ReadTier::BlockCache);
         let mark = SyncedMark::open(path).map_err(|error| refused(path, &error))?;
@@ -134,7 +140,57 @@ impl RocksEngine {
             .filter(|expected| *expected > found)
             .map(|expected| format!("the end of its log is missing: of {expected} synced changes, {found} are there"));
         let (path, failed) = (path.to_owned(), AtomicBool::new(false));
-        Ok(RocksEngine { db, path, synced, in_memory, mark, lost, min_free, is_read_only, failed })
+        Ok(RocksEngine {
+            db,
+            path,
+            synced,
+            in_memory,
+            mark,
+            stall: WriteStall::new(),
+            lost,
+            min_free,
+            is_read_only,
+            failed,
+        })
+    }
+
+    /// False if RocksDB takes no write at the moment. Nothing was written then.
+    fn try_commit(&self, batch: &Batch) -> Result<bool, EngineError> {
+        self.check_writable()?;
+        let mut writes = WriteBatch::default();
+        for Change { space, key, value } in batch.changes() {
+            match value {
+                Some(value) => writes.put_cf(self.family(*space), key, value),
+                None => writes.delete_cf(self.family(*space), key),
+            }
+        }
+        let bytes = writes.size_in_bytes();
+        match self.db.write_opt(writes, &self.synced) {
+            Ok(()) => {
+                self.stall.note_written(bytes);
+                Ok(true)
+            }
+            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(false),
+            Err(error) => {
+                self.failed.store(true, Ordering::Release);
+                let reason = error.to_string();
+                Err(if is_no_space(&error) { EngineError::OutOfSpace(reason) } else { EngineError::NotDurable(reason) })
+            }
+        }
+    }
+
+    fn check_writable(&self) -> Result<(), EngineError> {
+        if self.failed.load(Ordering::Acquire) {
+            return Err(EngineError::NotDurable("an earlier commit has failed".to_owned()));
+        }
+        if self.mark.is_deleted() {
+            self.failed.store(true, Ordering::Release);
+            return Err(EngineError::NotDurable("its directory was deleted while it was open".to_owned()));
+        }
+        if self.is_read_only || self.free_bytes().is_some_and(|free| free < self.min_free) {
+            return Err(EngineError::DiskFull);
+        }
+        Ok(())
     }
 
     fn family(&self, space: Space) -> &ColumnFamily {
@@ -306,28 +362,10 @@ impl Engine for RocksEngine {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        if self.failed.load(Ordering::Acquire) {
-            return Err(EngineError::NotDurable("an earlier commit has failed".to_owned()));
+        let began = Instant::now();
+        while !self.try_commit(&batch)? {
+            self.stall.pause(&self.db, began)?;
         }
-        if self.mark.is_deleted() {
-            self.failed.store(true, Ordering::Release);
-            return Err(EngineError::NotDurable("its directory was deleted while it was open".to_owned()));
-        }
-        if self.is_read_only || self.free_bytes().is_some_and(|free| free < self.min_free) {
-            return Err(EngineError::DiskFull);
-        }
-        let mut writes = WriteBatch::default();
-        for Change { space, key, value } in batch.changes() {
-            match value {
-                Some(value) => writes.put_cf(self.family(*space), key, value),
-                None => writes.delete_cf(self.family(*space), key),
-            }
-        }
-        self.db.write_opt(writes, &self.synced).map_err(|error| {
-            self.failed.store(true, Ordering::Release);
-            let reason = error.to_string();
-            if is_no_space(&error) { EngineError::OutOfSpace(reason) } else { EngineError::NotDurable(reason) }
-        })?;
         // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
         self.mark.write(self.db.latest_sequence_number());
         Ok(())
@@ -360,6 +398,8 @@ fn failed(error: rocksdb::Error) -> EngineError {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use rocksdb::statistics::Ticker;
 
     use super::*;
@@ -379,5 +419,25 @@ mod tests {
             engine.commit(batch).unwrap();
             assert_eq!(counting.get_ticker_count(Ticker::WalFileSynced) - before, number);
         }
+    }
+
+    #[test]
+    fn a_commit_does_not_wait_for_flushes_without_a_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let small = RocksOptions { write_buffer: 64 << 10, ..RocksOptions::default() };
+        let mut slow_flushes = database(OpenMode::New, small);
+        slow_flushes.set_ratelimiter(64 << 10, 100_000, 10);
+        let mut engine =
+            RocksEngine::open_with(&directory.path().join("db"), OpenMode::New, small, &slow_flushes).unwrap();
+        let batch = |key: u8| {
+            let mut batch = Batch::default();
+            batch.put(Space::Objects, [key], rand::random_iter().take(64 << 10).collect::<Vec<u8>>());
+            batch
+        };
+        engine.stall.limit = Duration::from_millis(10);
+        let refused = (0..20).find(|key| matches!(engine.commit(batch(*key)), Err(EngineError::Stalled))).unwrap();
+        assert_eq!(engine.get(Space::Objects, &[refused]).unwrap(), None);
+        engine.stall = WriteStall::new();
+        engine.commit(batch(refused)).unwrap();
     }
 }

@@ -125,6 +125,7 @@ impl Shared {
         }
         self.engine.commit(batch).map_err(|error| match error {
             EngineError::DiskFull => StoreError::Refused(Refusal::DiskFull),
+            EngineError::Stalled => StoreError::Refused(Refusal::Overloaded),
             EngineError::OutOfSpace(_) => {
                 self.stop_serving(Health::OutOfSpace { reason: error.to_string() });
                 StoreError::Unknown

@@ -56,6 +56,7 @@ impl From<EngineError> for OpenError {
             | EngineError::NotDurable(_)
             | EngineError::OutOfSpace(_)
             | EngineError::DiskFull
+            | EngineError::Stalled
             | EngineError::Open { .. } => OpenError::Engine(error),
         }
     }
