@@ -62,8 +62,8 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn run_tests(scratch: &mut Scratch, results: &Results, folder: &Path) -> anyhow::Result<()> {
-    let mut command = vec!["test", "--no-run", "--lib", "--tests", "--package=starling-core"];
-    for (below, package) in [("storage/", "--package=starling-storage"), ("node/", "--package=starling-node")] {
+    let mut command = vec!["test", "--no-run", "--lib", "--tests"];
+    for (below, package) in [("core/", "--package=starling-core"), ("storage/", "--package=starling-storage"), ("node/", "--package=starling-node")] {
         if scratch.mutants.iter().any(|mutant| mutant.file.starts_with(below)) {
             command.push(package);
         }

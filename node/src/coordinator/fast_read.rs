@@ -18,10 +18,6 @@ use starling_proto::peer::Read;
 use crate::cluster::link::Link;
 use crate::coordinator::{Coordinator, Request};
 
-/// One read in this number is a full one in any case. It repairs replicas that are behind, and measures how fast each of
-/// them is.
-const FULL_READ_INTERVAL: u32 = 16;
-
 /// A replica has failed, or is late.
 struct NoReply;
 
@@ -29,12 +25,13 @@ impl Coordinator {
     /// None if a full read is necessary. Nothing has changed then.
     pub(super) async fn fast_read(&self, request: &Request, get: &Get, quorum: Quorum) -> Option<Answer> {
         let is_settled = request.ring.phase() == Phase::Settled;
-        if get.wait_for_repair || !is_settled || rand::random_ratio(1, FULL_READ_INTERVAL) {
+        if get.wait_for_repair || !is_settled || self.full_reads.chooses_next() {
             return None;
         }
         let primaries = request.ring.read().primaries_of(&get.key);
         let peers = self.peers_to_ask(&primaries, quorum)?;
-        let patience = self.patience_with(&peers).min(request.time_left());
+        // The other half is for the full read.
+        let patience = self.patience_with(&peers).min(request.time_left() / 2);
         let replies = try_join_all(peers.iter().map(|link| read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get));
         let own = async { own.await.unwrap_or(Err(NoReply)) };

@@ -75,6 +75,7 @@ impl Coordinator {
     async fn read_once(self: Arc<Self>, request: Request, get: Get) -> Result<Found, RequestError> {
         let ring = Arc::clone(&request.ring);
         let (answer, quorum) = Arc::clone(&self).coordinate_get(request, get).await?;
+        self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
         if !answer.met {
             self.counters.quorums_missed.add(1);
             let (counted, replicas) = (answer.counted, answer.replicas);
@@ -112,7 +113,6 @@ impl Coordinator {
         let answer = answer.await.unwrap_or_else(task_died)?;
         self.admission.note_answered(began);
         tracing::debug!(?key, met = answer.met, counted = ?answer.counted, "coordinated a read");
-        self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
         Ok((answer, quorum))
     }
 

@@ -12,6 +12,7 @@ mod hedge_budget;
 mod listing;
 mod locate;
 pub mod put;
+mod read_sampler;
 mod refused_writes;
 pub mod response;
 mod response_times;
@@ -30,7 +31,7 @@ use starling_core::get::Candidate;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::preference::Preference;
-use starling_core::report::{Failure, Outcome, Refusal, ReplicaReport};
+use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::tombstone_gc::{GcFence, GcFences};
 use starling_proto::data::RequestError;
@@ -42,6 +43,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::Link;
 use crate::cluster::standing::NotServing;
 use crate::coordinator::hedge_budget::HedgeBudget;
+use crate::coordinator::read_sampler::ReadSampler;
 use crate::coordinator::refused_writes::RecentRefusals;
 use crate::coordinator::response_times::ResponseTimes;
 use crate::counters::Counters;
@@ -54,6 +56,7 @@ pub struct Coordinator {
     admission: Arc<Admission>,
     counters: Arc<Counters>,
     hedges: HedgeBudget,
+    full_reads: ReadSampler,
     /// How long this node's clients waited.
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
@@ -86,6 +89,7 @@ impl Coordinator {
             admission,
             counters,
             hedges: HedgeBudget::default(),
+            full_reads: ReadSampler::default(),
             reads: ResponseTimes::default(),
             writes: ResponseTimes::default(),
             refused_writes: RecentRefusals::default(),
@@ -205,13 +209,15 @@ fn answer_by(deadline: Instant, now: Instant) -> Instant {
     now + left - (left / 10).min(MAX_MARGIN)
 }
 
-/// Whether this node or a replica refused the request for that reason.
+/// Whether this node or a replica refused the request, or its repair, for that reason.
 fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
-    let refused = Outcome::Failed(Failure::Refused(reason));
+    let refused = Failure::Refused(reason);
     match error {
         RequestError::Refused(refusal) => *refusal == reason,
         RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
-            replicas.iter().any(|replica| replica.outcome == refused)
+            replicas
+                .iter()
+                .any(|replica| replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused))
         }
         RequestError::Invalid(_)
         | RequestError::NotServing(_)

@@ -119,6 +119,9 @@ impl Coordinator {
             let left = condition.before_write(asked, &object, &seen, mode, time.now);
             write.condition = left.map_err(RequestError::ConditionNotMet)?;
             if write.condition == Some(Condition::Absent) {
+                if object.siblings().iter().any(|sibling| time.doubts(sibling)) {
+                    return Err(RequestError::Refused(Refusal::ClockDrift));
+                }
                 // Otherwise a key that is taken again after each expiry would collect expired siblings.
                 let seen = object.seen_at(&time);
                 write.put.context = (!object.is_unwritten()).then(|| context_of(&found.ring, &write.put.key, seen));

@@ -1,0 +1,61 @@
+//! Lifetimes, and what a wrong clock may not do (R6, R12).
+
+use starling_core::object::{Object, Value};
+use starling_core::report::Refusal;
+use starling_proto::data::{RequestError, Ttl};
+
+use crate::clock::ms;
+use crate::conditions::if_absent;
+use crate::test_node::{NOON, SESSIONS, TestNode, delete, object, overwritten, put};
+
+const CLOCK_DRIFT: Result<(), RequestError> = Err(RequestError::Refused(Refusal::ClockDrift));
+
+#[tokio::test(start_paused = true)]
+async fn a_lifetime_begins_when_the_put_arrives_and_a_delete_has_none() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    let checked = node.coordinator().check_put(put(&key, "apples"), Ttl::For(ms(5000))).unwrap();
+    assert_eq!(checked.value.until(), Some(NOON.after(ms(5000))));
+    for ttl in [Ttl::Never, Ttl::Keep, Ttl::For(ms(5000))] {
+        assert!(matches!(node.coordinator().check_put(delete(&key), ttl), Err(RequestError::Invalid(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_that_keeps_the_lifetime_takes_that_of_the_longest_lived_sibling() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    let kept = async || node.coordinator().with_present_expiry(node.request(), put(&key, "plums")).await.unwrap();
+    for lifetime in [9000, 5000] {
+        let value = Value::Expiring { bytes: "apples".into(), until: NOON.after(ms(lifetime)) };
+        node.hold(&key, &overwritten(&Object::default(), value)).await;
+    }
+    node.replicate(&key, &node.own_copy(&key).unwrap()).await;
+    assert_eq!(kept().await.value.until(), Some(NOON.after(ms(9000))));
+    node.replicate(&key, &object("pears")).await;
+    assert_eq!(kept().await.value.until(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_beyond_the_allowed_drift_sets_no_expiry_time_and_no_winning_timestamp() {
+    let node = TestNode::with(&[("max_clock_drift", "10s")]).await;
+    let (cart, session) = (node.own_key().key, node.key_at(SESSIONS, Some(0)).key);
+    for (ahead, expected) in [(10_000, Ok(())), (10_001, CLOCK_DRIFT)] {
+        node.be_ahead(ms(ahead)).await;
+        assert_eq!(node.coordinator().check_put(put(&cart, "apples"), Ttl::For(ms(5000))).map(drop), expected);
+        assert_eq!(node.write(put(&session, "token")).await.map(drop), expected);
+        assert!(node.write(put(&cart, "apples")).await.is_ok(), "siblings need no clock");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_only_the_own_clock_calls_expired_does_not_make_a_key_absent() {
+    let node = TestNode::start().await;
+    let (key, value) = (node.own_key().key, Value::Expiring { bytes: "apples".into(), until: NOON });
+    let mut siblings = overwritten(&Object::default(), value);
+    siblings.merge(&overwritten(&Object::default(), Value::Tombstone));
+    node.replicate(&key, &siblings).await;
+    assert_eq!(node.write(if_absent(put(&key, "pears"))).await.map(drop), CLOCK_DRIFT);
+    node.be_ahead(ms(0)).await;
+    assert!(node.write(if_absent(put(&key, "pears"))).await.is_ok(), "the clocks of the peers agree");
+}

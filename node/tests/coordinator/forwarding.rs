@@ -1,0 +1,79 @@
+//! Which node coordinates a write.
+
+use starling_core::report::Refusal;
+use starling_proto::data::RequestError;
+
+use crate::clock::{ms, timed};
+use crate::conditions::if_absent;
+use crate::mock_peer::{Call, SILENT};
+use crate::test_node::{Placed, TestNode, put};
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_no_primary_forwards_a_write_to_the_first_primary_that_takes_it() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    primaries[0].script().refusal = Some(Refusal::Stopping);
+    node.write(put(&key, "apples")).await.unwrap();
+    assert_eq!(primaries.iter().map(|peer| peer.count(Call::Forward)).collect::<Vec<_>>(), [1, 1, 0]);
+    assert_eq!((node.counter("writes_forwarded"), node.own_copy(&key)), (2, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_may_work_on_a_forwarded_write_until_the_deadline_of_the_client() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    primaries[0].script().delay = SILENT;
+    let request = node.request_within(ms(3000));
+    let (written, took) = timed(node.coordinator().put(request.clone(), put(&key, "apples").into())).await;
+    assert!(written.is_ok());
+    assert_eq!((took, primaries[0].script().deadline), (500, Some(request.deadline)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_coordinates_a_write_itself_if_no_primary_can_be_reached() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    primaries.iter().for_each(|peer| node.link(peer).disconnect());
+    assert_eq!(node.write(put(&key, "apples")).await.unwrap().acknowledged.fallbacks, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_reported_as_not_done_only_if_no_silent_primary_has_received_it() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    node.disk.set_free_bytes(0);
+    primaries[1..].iter().for_each(|peer| node.link(peer).disconnect());
+    primaries[0].script().delay = SILENT;
+    assert!(matches!(node.write(put(&key, "apples")).await, Err(RequestError::WriteOutcomeUnknown { .. })));
+    node.link(&primaries[0]).disconnect();
+    assert_eq!(node.write(put(&key, "pears")).await, Err(RequestError::Refused(Refusal::DiskFull)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_primary_forwards_only_conditional_writes_and_only_those_of_clients() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.key_at("carts", Some(1));
+    node.write(if_absent(put(&key, "apples"))).await.unwrap();
+    assert_eq!((primaries[0].count(Call::Forward), node.own_copy(&key)), (1, None));
+    node.coordinator().coordinate_forwarded(node.request(), if_absent(put(&key, "pears")).into()).await.unwrap();
+    node.write(put(&key, "plums")).await.unwrap();
+    assert_eq!(node.calls(Call::Forward), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_no_primary_refuses_a_forwarded_write() {
+    let node = TestNode::start().await;
+    let write = put(&node.foreign_key().key, "apples").into();
+    let written = node.coordinator().coordinate_forwarded(node.request(), write).await;
+    assert_eq!(written, Err(RequestError::Refused(Refusal::OtherLayout)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_that_rebuilds_its_data_leaves_writes_to_the_others() {
+    let node = TestNode::rebuilding().await;
+    let key = node.own_key().key;
+    let forwarded = node.coordinator().coordinate_forwarded(node.request(), put(&key, "apples").into()).await;
+    assert_eq!(forwarded, Err(RequestError::Refused(Refusal::Filling)));
+    node.write(put(&key, "apples")).await.unwrap();
+    assert_eq!((node.calls(Call::Forward), node.own_copy(&key)), (1, None));
+}

@@ -1,0 +1,18 @@
+//! One real coordinator between mock peers, in paused time.
+//!
+//! A test decides what each peer holds, how long it takes, and what gossip says of it. So it can assert exactly which
+//! peers are asked, and when the client is answered.
+#![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
+
+mod clock;
+mod mock_peer;
+mod test_node;
+
+mod conditions;
+mod diagnostics;
+mod expiry;
+mod forwarding;
+mod listings;
+mod reads;
+mod retries;
+mod writes;

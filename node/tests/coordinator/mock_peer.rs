@@ -1,0 +1,173 @@
+//! A peer that does what its script says, and records the calls that it gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use starling_core::get::ReplicaState;
+use starling_core::ids::NodeId;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
+use starling_core::quorum::{Quorum, ReplicaCount, Tally};
+use starling_core::report::Refusal;
+use starling_core::ring::Epoch;
+use starling_core::token::Token;
+use starling_core::tombstone_gc::GcFence;
+use starling_node::cluster::link::Link;
+use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
+use starling_proto::data::{Put, PutReply, RequestError};
+use starling_proto::liveness::{Liveness, WhenIdle};
+use starling_proto::peer::{
+    List, ListReply, PeerClient, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
+    ReadReply, StoreRead,
+};
+use starling_proto::{CallContext, calls};
+
+use crate::test_node::{RUN, partitions};
+
+/// As a delay: longer than any timeout.
+pub const SILENT: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    Read,
+    Store,
+    Forward,
+    List,
+    /// The coordinator suspects that it is behind this peer.
+    CatchUp,
+}
+
+#[derive(Clone)]
+pub struct MockPeer {
+    pub id: NodeId,
+    script: Arc<Mutex<Script>>,
+}
+
+#[derive(Default)]
+pub struct Script {
+    pub objects: BTreeMap<ObjectKey, Object>,
+    /// Before each answer.
+    pub delay: Duration,
+    /// The answer to every request for data.
+    pub refusal: Option<Refusal>,
+    /// Requests of earlier epochs are refused.
+    pub epoch: u64,
+    /// Objects that were read before this round of tombstone GC are refused.
+    pub gc_round: u64,
+    /// In milliseconds since the Unix epoch.
+    pub clock: u64,
+    pub calls: Vec<Call>,
+    /// Of the last call.
+    pub deadline: Option<Instant>,
+    pub listings: Vec<List>,
+}
+
+impl MockPeer {
+    pub fn new(id: NodeId) -> MockPeer {
+        MockPeer { id, script: Arc::default() }
+    }
+
+    pub fn script(&self) -> MutexGuard<'_, Script> {
+        self.script.lock().unwrap()
+    }
+
+    pub fn hold(&self, key: &ObjectKey, object: &Object) {
+        self.script().objects.insert(key.clone(), object.clone());
+    }
+
+    pub fn copy_of(&self, key: &ObjectKey) -> Option<Object> {
+        self.script().objects.get(key).cloned()
+    }
+
+    pub fn count(&self, call: Call) -> usize {
+        self.script().calls.iter().filter(|made| **made == call).count()
+    }
+
+    pub fn connect(&self, link: &Link) {
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let (peer, class) = (self.clone(), link.class);
+        let (caller, calls) = calls::client::open(near, class);
+        tokio::spawn(calls);
+        tokio::spawn(async move {
+            let handle = |context, request| peer.clone().answer(context, request);
+            calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
+        });
+        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Sleep), RUN);
+    }
+
+    async fn answer(self, context: CallContext, request: Request) -> Result<Response, tarpc::ServerError> {
+        self.script().deadline = Some(context.deadline);
+        let response = self.script().answer(request);
+        let delay = self.script().delay;
+        tokio::time::sleep(delay).await;
+        Ok(response)
+    }
+}
+
+impl Script {
+    fn answer(&mut self, request: Request) -> Response {
+        match request {
+            Request::Read { request } => Response::Read(self.read(&request)),
+            Request::StoreRead { request } => Response::StoreRead(self.store(request)),
+            Request::Forward { request } => Response::Forward(self.coordinate(&request)),
+            Request::ForwardIf { request } => Response::ForwardIf(self.coordinate(&request.put)),
+            Request::List { request } => Response::List(self.list(request)),
+            Request::Buckets { epoch } => Response::Buckets(self.buckets(epoch)),
+            Request::Clock {} => Response::Clock(self.clock),
+            Request::RoundsOver { .. } => {
+                self.calls.push(Call::CatchUp);
+                Response::RoundsOver(Ok(partitions().all().map(|at| (at, GcFence(self.gc_round))).collect()))
+            }
+            other => panic!("a coordinator does not call {other:?}"),
+        }
+    }
+
+    fn accept(&mut self, call: Call, epoch: Epoch) -> Result<(), PeerError> {
+        self.calls.push(call);
+        let refusal = self.refusal.or((epoch.0 < self.epoch).then_some(Refusal::OtherLayout));
+        refusal.map_or(Ok(()), |refusal| Err(PeerError::Refused(refusal)))
+    }
+
+    fn read(&mut self, read: &Read) -> Result<ReadReply, PeerError> {
+        self.accept(Call::Read, read.epoch)?;
+        Ok(ReadReply { standing: ReplicaState::Complete, object: self.objects.get(&read.key).cloned() })
+    }
+
+    fn store(&mut self, StoreRead { store, over }: StoreRead) -> Result<(), PeerError> {
+        self.accept(Call::Store, store.epoch)?;
+        if over.0 < self.gc_round {
+            return Err(PeerError::Refused(Refusal::Reaped));
+        }
+        self.objects.entry(store.key).or_default().merge(&store.object);
+        Ok(())
+    }
+
+    fn coordinate(&mut self, put: &Put) -> Result<PutReply, RequestError> {
+        self.calls.push(Call::Forward);
+        self.refusal.map_or(Ok(()), |refusal| Err(RequestError::Refused(refusal)))?;
+        let quorum = Quorum::of_write(put.w, put.pw, ReplicaCount::DEFAULT).unwrap();
+        let acknowledged = Tally { primaries: 2, fallbacks: 0 };
+        Ok(PutReply { siblings: 1, context: None, repeated: false, quorum, acknowledged, replicas: Vec::new() })
+    }
+
+    /// Deleted keys count towards the limit, as in the first release.
+    fn list(&mut self, list: List) -> Result<ListReply, PeerError> {
+        self.accept(Call::List, list.epoch)?;
+        let is_wanted = |key: &ObjectKey| {
+            list.partitions.contains(&partitions().partition_of(Token::of(key)))
+                && Some(key.key()) > list.after.as_ref()
+        };
+        let mut wanted = self.objects.iter().filter(|(key, _)| is_wanted(key));
+        let keys =
+            wanted.by_ref().take(list.limit).map(|(key, object)| (key.key().clone(), object.outline())).collect();
+        let more = wanted.next().is_some();
+        self.listings.push(list);
+        Ok(ListReply { keys, more })
+    }
+
+    fn buckets(&mut self, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
+        self.accept(Call::List, epoch)?;
+        Ok(BTreeSet::from_iter(self.objects.keys().map(|key| key.bucket().clone())).into_iter().collect())
+    }
+}

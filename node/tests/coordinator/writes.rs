@@ -1,0 +1,136 @@
+//! Writes that this node coordinates: quorums, fallbacks, limits.
+
+use futures::future::join_all;
+use starling_core::quorum::Level;
+use starling_core::report::Refusal;
+use starling_proto::data::{Put, RequestError, Ttl};
+
+use crate::clock::{ms, settle, timed};
+use crate::mock_peer::{Call, SILENT};
+use crate::test_node::{Placed, TestNode, delete, get, key, put};
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_answered_at_its_quorum_and_stays_admitted_until_the_last_replica_has_it() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.own_key();
+    primaries[0].script().delay = ms(10);
+    primaries[1].script().delay = ms(30);
+    let (written, took) = timed(node.write(put(&key, "apples"))).await;
+    assert_eq!((written.unwrap().acknowledged.primaries, took, node.node.admission.in_flight()), (2, 10, 1));
+    settle().await;
+    assert!(primaries.iter().all(|peer| peer.copy_of(&key) == node.own_copy(&key)));
+    assert_eq!((node.calls(Call::Store), node.node.admission.in_flight()), (2, 0));
+    assert_eq!(["writes_coordinated", "longest_clock", "hedges"].map(|name| node.counter(name)), [1, 1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_returns_a_context_only_if_its_value_is_the_only_sibling() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    let first = put(&key, "apples");
+    let written = node.write(first.clone()).await.unwrap();
+    assert!(written.context.is_some() && !written.repeated);
+    node.write(Put { context: written.context, ..put(&key, "pears") }).await.unwrap();
+    let retried = node.write(first).await.unwrap();
+    assert_eq!((retried.repeated, retried.siblings, retried.context), (true, 1, None), "it has not seen `pears`");
+    let blind = node.write(put(&key, "plums")).await.unwrap();
+    assert_eq!((blind.siblings, blind.context), (2, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fallback_replaces_a_primary_at_once_if_it_is_known_to_be_down_and_else_when_it_is_late() {
+    for (known_by, wait, hedges) in [("gossip", 0, 0), ("breaker", 0, 0), ("nothing", 250, 1)] {
+        let node = TestNode::start().await;
+        let Placed { key, primaries, fallbacks } = node.own_key();
+        primaries[0].script().delay = SILENT;
+        match known_by {
+            "gossip" => node.gossip(&primaries[0], |peer| peer.alive = false),
+            "breaker" => node.open_breaker(&primaries[0]).await,
+            _ => {}
+        }
+        let (written, took) = timed(node.write(Put { w: Level::All, ..put(&key, "apples") })).await;
+        assert_eq!((written.unwrap().acknowledged.fallbacks, took), (1, wait), "{known_by}");
+        assert_eq!((fallbacks[0].copy_of(&key), node.counter("hedges")), (node.own_copy(&key), hedges));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_that_fails_after_the_answer_gets_a_hint() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, fallbacks } = node.own_key();
+    primaries[0].script().delay = SILENT;
+    assert_eq!(timed(node.write(put(&key, "apples"))).await.1, 0);
+    settle().await;
+    assert_eq!(fallbacks[0].copy_of(&key), node.own_copy(&key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_wait_for_slow_replicas_once_the_budget_for_hedges_is_spent() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.own_key();
+    primaries[0].script().delay = ms(1000);
+    let write = || timed(node.write(Put { w: Level::All, ..put(&key, "apples") }));
+    assert!(join_all((0..120).map(|_| write())).await.iter().all(|(_, took)| *took == 250));
+    assert_eq!(write().await.1, 1000);
+    assert_eq!(timed(node.read(get(&key))).await.1, 1000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_outcome_of_a_write_without_a_quorum_is_unknown() {
+    let node = TestNode::with(&[("request_timeout", "3s")]).await;
+    let key = node.own_key().key;
+    node.peers.iter().for_each(|peer| peer.script().refusal = Some(Refusal::DiskFull));
+    let (written, took) = timed(node.write(put(&key, "apples"))).await;
+    assert!(matches!(written, Err(RequestError::WriteOutcomeUnknown { replicas, .. }) if replicas.len() == 5));
+    assert_eq!((took, node.counter("quorums_missed")), (0, 1));
+    node.slow_down_disk(SILENT);
+    let (written, took) = timed(node.write(put(&key, "pears"))).await;
+    assert!(matches!(written, Err(RequestError::WriteOutcomeUnknown { .. })));
+    assert_eq!(took, 3000, "the node's limit is earlier than the client's");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_own_sync_fails_is_not_acknowledged() {
+    let node = TestNode::start().await;
+    node.disk.fail_syncs(1);
+    let written = node.write(put(&node.own_key().key, "apples")).await;
+    assert!(matches!(written, Err(RequestError::WriteOutcomeUnknown { .. })), "{written:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_without_time_left_does_nothing() {
+    let node = TestNode::start().await;
+    let (key, too_late) = (node.own_key().key, Err(RequestError::Refused(Refusal::DeadlinePassed)));
+    assert_eq!(
+        node.coordinator().put(node.request_within(ms(0)), put(&key, "apples").into()).await.map(drop),
+        too_late
+    );
+    assert_eq!(node.coordinator().get(node.request_within(ms(0)), get(&key), 1 << 20).await.map(drop), too_late);
+    assert_eq!((node.own_copy(&key), node.counter("writes_coordinated")), (None, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_of_the_writer_counts_as_overload_and_a_full_disk_does_not() {
+    let node = TestNode::with(&[("write_queue", "16")]).await;
+    let key = node.own_key().key;
+    node.slow_down_disk(ms(10));
+    let written = join_all((0..100).map(|_| node.write(put(&key, "apples")))).await;
+    let refused = written.iter().filter(|written| **written == Err(RequestError::Refused(Refusal::Overloaded))).count();
+    node.disk.set_free_bytes(0);
+    assert_eq!(node.write(put(&key, "pears")).await, Err(RequestError::Refused(Refusal::DiskFull)));
+    assert!(refused > 1);
+    assert_eq!(node.counter("requests_refused"), refused as u64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_and_values_may_reach_their_limits_and_a_delete_may_exceed_them() {
+    let node = TestNode::with(&[("max_key_size", "100B"), ("max_value_size", "2KiB")]).await;
+    let check =
+        |put| node.coordinator().check_put(put, Ttl::BucketDefault).map(drop).map_err(|error| error.to_string());
+    let name = |bucket, length| key(&"b".repeat(bucket), &"k".repeat(length));
+    assert_eq!(check(put(&name(128, 100), &"v".repeat(2048))), Ok(()));
+    assert!(check(put(&name(129, 100), "v")).unwrap_err().contains("bucket's name has 129 bytes"));
+    assert!(check(put(&name(128, 101), "v")).unwrap_err().contains("max_key_size"));
+    assert!(check(put(&name(128, 100), &"v".repeat(2049))).unwrap_err().contains("max_value_size"));
+    assert_eq!(check(delete(&name(129, 101))), Ok(()));
+}
