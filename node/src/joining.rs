@@ -51,7 +51,7 @@ impl Joining {
             if let Some(peer) = members.get(asked % members.len().max(1)) {
                 asked += 1;
                 self.read_log_at(peer.announcement.address.as_str()).await;
-            } else if view.live().count() < 2 {
+            } else if !self.cluster.sees_cluster() {
                 self.ask_seeds().await;
             }
             tokio::select! {

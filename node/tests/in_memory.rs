@@ -453,3 +453,32 @@ async fn faults_concern_the_connections_to_the_name_that_a_node_advertises() {
     chaos.set(InjectedFaults { cut_from: ["n2:2".to_owned()].into(), ..InjectedFaults::default() });
     assert!(!reaches_second().await);
 }
+
+#[tokio::test]
+async fn a_node_with_a_full_disk_reads_from_a_peer_whose_restart_it_cannot_record() {
+    let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
+    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
+    tokio::time::timeout(TIMEOUT, cluster.init(2, &members)).await.unwrap();
+    cluster.client().await.bucket("carts").unwrap().put("alice", "3 apples").await.unwrap();
+    join_all(members.map(stop)).await;
+    disks[0].refuse_writes(true);
+    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
+    let all_serve = || members.iter().all(|member| member.node.cluster.serving_ring().is_ok());
+    let is_ready = || all_serve() && members[0].node.cluster.links.connected() == [NodeId(2)];
+    tokio::time::timeout(TIMEOUT, wait_until(is_ready)).await.unwrap();
+    let cart = cluster.client().await.bucket("carts").unwrap().get("alice").await.unwrap();
+    assert_eq!(cart.values().count(), 1);
+}
+
+#[tokio::test]
+async fn a_new_node_without_gossip_remembers_that_its_seed_belongs_to_a_cluster() {
+    let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
+    let seed = [cluster.start(1, &disks[0]).await];
+    tokio::time::timeout(TIMEOUT, cluster.init(1, &seed)).await.unwrap();
+    let without_gossip = TestCluster { network: cluster.network.clone(), ..TestCluster::default() };
+    let new = without_gossip.start(2, &disks[1]).await;
+    tokio::time::timeout(TIMEOUT, wait_until(|| new.node.cluster.sees_cluster())).await.unwrap();
+    join_all(seed.map(stop)).await;
+    tokio::time::pause();
+    assert!(tokio::time::timeout(TIMEOUT, wait_until(|| !new.node.cluster.sees_cluster())).await.is_err());
+}

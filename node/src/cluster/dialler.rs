@@ -10,12 +10,14 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use starling_core::expiry::CLOCK_PRECISION;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
+use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::hello::{Class, Features, Hello, HelloError, HelloRefused, PROTOCOLS, ServerHello};
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, dial};
 use starling_proto::peer::PeerClient;
 use starling_proto::{BUILD, RpcError, call_within, calls};
+use starling_storage::StoreError;
 
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;
@@ -192,6 +194,10 @@ impl Cluster {
                 let peer = self.name_of(link.node);
                 tracing::warn!(%peer, "a peer runs on an old copy of its directory; it is not used");
                 false
+            }
+            // Reads have to go on. The peer takes only a welcome as proof that its run is recorded, and it gets none.
+            Err(StoreError::Refused(Refusal::DiskFull)) => {
+                run.judge(self.store.last_run_of(run.directory).as_ref()) == RunVerdict::Newer
             }
             Err(error) => {
                 tracing::warn!(peer = %self.name_of(link.node), %error, "cannot record a peer's run");

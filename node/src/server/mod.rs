@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
+use starling_core::report::Refusal;
 use starling_core::ring::Membership;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{ControlService, NodeStanding};
@@ -22,6 +23,7 @@ use starling_proto::hello::{
 use starling_proto::network::{ByteStream, Listener};
 use starling_proto::peer::PeerService;
 use starling_proto::{BUILD, calls};
+use starling_storage::StoreError;
 use tarpc::server::{Channel, Serve};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -264,6 +266,7 @@ async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity) -> Option<HelloRef
             tracing::warn!(peer = %from.node, name = %from.name, "refused a peer on an old copy of its directory");
             Some(HelloRefused::OldCopy { remembered: cluster.store.last_run_of(run.directory).unwrap_or(run) })
         }
+        Err(StoreError::Refused(Refusal::DiskFull | Refusal::Overloaded)) => Some(HelloRefused::Busy),
         Err(_) => Some(HelloRefused::Retired),
     }
 }
