@@ -38,6 +38,13 @@ fn wrong_clocks_break_no_promise() {
     }
 }
 
+#[test]
+fn connections_that_die_silently_break_no_promise() {
+    let run = ["chaos", "run", "--seed", "4", "--duration", "10s", "--rate", "100", "--faults", "silence"];
+    let outcome = Starling::without_cluster().json(0, &run);
+    assert!(outcome["finding"] == "kept" && outcome["faults"].as_u64() > Some(0), "{outcome}");
+}
+
 /// One node loses its disk and recovers; another is lost with its disk, and is replaced.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_data_is_lost_when_disks_are_lost_one_after_another() {

@@ -190,4 +190,16 @@ mod tests {
             assert!(next.is_ok(), "{accepted} of {} were accepted", silent.len());
         }
     }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_probes_an_idle_connection_and_closes_a_dead_one() {
+        let listener = Tcp::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let socket = SockRef::from(&stream).try_clone().unwrap();
+        let _stream = with_options(stream).unwrap();
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_INTERVAL);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(DEAD_AFTER));
+    }
 }
