@@ -103,6 +103,13 @@ async fn a_member_that_was_replaced_by_mistake_gets_its_place_back_with_its_data
     let command = format!("starling node replace-disk {}", cluster.address(2));
     let reason = cluster.wait_excluded_because(2, &command).await;
     assert!(reason.contains("gives this node its place back, with its data"), "{reason}");
+    eventually("the other members see both", || async {
+        let status = starling.run(&["cluster", "status"]).text();
+        if status.contains("a second n2 runs") { Ok(()) } else { Err(status) }
+    })
+    .await;
+    let doctor = starling.json(1, &["doctor"]);
+    assert!(doctor.to_string().contains(&command), "{doctor}");
     let back = starling.json(0, &["node", "replace-disk", cluster.address(2)]);
     assert_eq!(text(&back["node"]), "n2");
     cluster.wait_rebuilt(2).await;

@@ -40,6 +40,13 @@ impl AdminSession {
         AdminSession { control, view, peers, strangers, ids }
     }
 
+    /// Running nodes of this cluster that have lost their place to another directory. Earlier builds report none.
+    pub async fn displaced(&self) -> Vec<PeerView> {
+        let mut displaced = self.control.displaced_nodes(STATUS_LIMIT).await.unwrap_or_default();
+        displaced.retain(|peer| !self.ids.is_stranger(peer, self.view.layout.as_ref()));
+        displaced
+    }
+
     pub fn names(&self) -> Names {
         Names::of_view(&self.view)
     }

@@ -13,9 +13,9 @@ use starling_core::token::Partition;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::control::{
     ClusterView, Committed, ControlError, ControlServiceClient, DrainStatus, ForceRemove, ForceRemoved, Init,
-    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
-    RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones,
-    Transfers, Transition, VerifiedPage,
+    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
+    RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
+    Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Network, Tcp, dial};
@@ -273,6 +273,15 @@ impl ControlClient {
     pub async fn process_usage(&self, within: Duration) -> Result<ProcessUsage, ClientError> {
         self.require(Features::PROCESS_USAGE)?;
         self.answer(self.service.process_usage(call_within(within)).await)
+    }
+
+    /// Running nodes that have lost their place to another directory.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the node is too old for this.
+    pub async fn displaced_nodes(&self, within: Duration) -> Result<Vec<PeerView>, ClientError> {
+        self.require(Features::DISPLACED_NODES)?;
+        self.answer(self.service.displaced_nodes(call_within(within)).await)
     }
 
     /// Replaces the faults that this node injects, if any are given, and returns the current ones.

@@ -18,6 +18,8 @@ pub struct View {
     pub peers: BTreeMap<NodeId, Peer>,
     /// Live nodes without a readable announcement: it has not arrived yet, or it is malformed.
     pub unreadable: BTreeMap<NodeId, Unreadable>,
+    /// Live runs that may not serve, while another directory runs under the same id at another address.
+    pub displaced: Vec<Peer>,
     /// Contradictions that a healthy cluster does not have.
     pub conflicts: Vec<Conflict>,
 }

@@ -89,16 +89,30 @@ impl ViewBuilder {
         let peers = self.peers();
         let mut conflicts = self.conflicting_runs(now);
         conflicts.extend(conflicting_names(&peers));
-        View { peers, unreadable: self.unreadable(), conflicts }
+        View { displaced: self.displaced(&peers), peers, unreadable: self.unreadable(), conflicts }
+    }
+
+    fn readable_runs(&self) -> impl Iterator<Item = Peer> {
+        self.runs.iter().filter_map(|(id, run)| {
+            let announcement = Arc::clone(run.announcement.as_ref().ok()?);
+            Some(Peer { node: run.node?, run: gossip_run(id), announcement, alive: run.alive, since: run.since })
+        })
+    }
+
+    fn displaced(&self, peers: &BTreeMap<NodeId, Peer>) -> Vec<Peer> {
+        let is_displaced = |run: &Peer| {
+            let chosen = &peers[&run.node];
+            let is_other = chosen.run.gossip != run.run.gossip
+                && chosen.announcement.run.directory != run.announcement.run.directory;
+            is_other && run.alive && matches!(run.announcement.standing, Standing::Retired { .. })
+        };
+        self.readable_runs().filter(is_displaced).collect()
     }
 
     fn peers(&self) -> BTreeMap<NodeId, Peer> {
         let mut peers = BTreeMap::new();
-        for (id, run) in &self.runs {
-            let (Some(node), Ok(announcement)) = (run.node, &run.announcement) else { continue };
-            let announcement = Arc::clone(announcement);
-            let peer = Peer { node, run: gossip_run(id), announcement, alive: run.alive, since: run.since };
-            match peers.entry(node) {
+        for peer in self.readable_runs() {
+            match peers.entry(peer.node) {
                 Entry::Vacant(entry) => {
                     entry.insert(peer);
                 }

@@ -108,6 +108,10 @@ impl Stats {
         ClusterView { seen_by: self.cluster.config.name.clone(), layout, peers }
     }
 
+    pub fn displaced_nodes(&self) -> Vec<PeerView> {
+        self.cluster.view().displaced.iter().map(|peer| self.peer_view(peer)).collect()
+    }
+
     fn peer_view(&self, peer: &Peer) -> PeerView {
         let announced = &peer.announcement;
         let standing = match &announced.standing {

@@ -101,6 +101,11 @@ pub trait ControlService {
     ///
     /// [`Features::PROCESS_USAGE`]: crate::hello::Features::PROCESS_USAGE
     async fn process_usage() -> ProcessUsage;
+    /// Running nodes that have lost their place to another directory. A [`ClusterView`] shows only that other one,
+    /// because both have the same id. Requires [`Features::DISPLACED_NODES`].
+    ///
+    /// [`Features::DISPLACED_NODES`]: crate::hello::Features::DISPLACED_NODES
+    async fn displaced_nodes() -> Vec<PeerView>;
 }
 
 /// Names of the first release.

@@ -93,8 +93,10 @@ impl Features {
     pub const REFUSED_WRITES: Features = Features(1 << 15);
     /// Reports [what its process has used](crate::control::ProcessUsage).
     pub const PROCESS_USAGE: Features = Features(1 << 16);
+    /// Reports nodes that have lost their place to another directory.
+    pub const DISPLACED_NODES: Features = Features(1 << 17);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 17) - 1);
+    pub const ALL: Features = Features((1 << 18) - 1);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
@@ -153,7 +155,7 @@ pub enum HelloRefused {
     OldCopy { remembered: Run },
     /// The acceptor's own directory is retired, so it serves nothing.
     Retired,
-    /// The acceptor has reached its limit of connections.
+    /// The acceptor has reached its limit of connections, or cannot record the dialer's run at the moment.
     Busy,
     /// The acceptor is shutting down.
     Stopping,

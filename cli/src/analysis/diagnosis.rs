@@ -81,10 +81,17 @@ impl Problem {
 }
 
 /// At least one finding for each check. `strangers` are the nodes of other clusters that gossip knows.
-pub fn diagnose(probes: &[NodeProbe], strangers: &[PeerView], layout: Option<&Layout>, names: &Names) -> Vec<Finding> {
+pub fn diagnose(
+    probes: &[NodeProbe],
+    strangers: &[PeerView],
+    displaced_nodes: &[PeerView],
+    layout: Option<&Layout>,
+    names: &Names,
+) -> Vec<Finding> {
     let nodes = plural(probes.len(), "node");
     let unanswered = taken_addresses(probes).into_iter().chain(silent_members(probes, layout)).collect();
-    let states = states(probes, layout).into_iter().chain(other_clusters(strangers)).collect();
+    let displaced = displaced_nodes.iter().map(displaced).map(|(finding, advice)| Problem::failed(finding, advice));
+    let states = states(probes, layout).into_iter().chain(displaced).chain(other_clusters(strangers)).collect();
     let checks = [
         ("nodes", unanswered, format!("{nodes}, and all members answer")),
         ("state", states, "no node is excluded, failed or full".to_owned()),
@@ -286,6 +293,15 @@ fn owner_of_name<'a>(excluded: &NodeStatus, probes: &'a [NodeProbe], layout: Opt
     owner.map(|probe| &probe.peer).filter(|owner| owner.node != excluded.node)
 }
 
+/// The finding and the advice for a node that has lost its place to another directory.
+pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) {
+    let advice = format!(
+        "if it is the real {name}, `starling node replace-disk {address}` gives it its place back, with its data; if not, \
+         stop it"
+    );
+    (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
+}
+
 /// One problem for each other cluster.
 fn other_clusters(strangers: &[PeerView]) -> Vec<Problem> {
     let mut clusters: BTreeMap<ClusterId, Vec<String>> = BTreeMap::new();
@@ -308,12 +324,19 @@ fn broken_connections(probes: &[NodeProbe], names: &Names) -> Vec<Problem> {
         let problem = |reached: &PeerProbe| {
             let reason = reached.outcome.as_ref().err().filter(|_| serves(reached))?;
             let (to, address) = (names.node(reached.node), &reached.address);
-            Some(Problem::failed(
-                format!("{from} cannot connect to {to} at {address}: {reason}"),
+            let is_full =
+                |stats: &NodeStats| stats.status.node == reached.node && stats.status.conditions().is_disk_full;
+            let advice = if answers(probes).any(is_full) {
                 format!(
-                    "open that TCP port between them, or set `advertise` on {to} to an address that others can reach"
-                ),
-            ))
+                    "make room on the disk of {to}: it accepts a restarted member only after it has recorded the restart"
+                )
+            } else {
+                format!(
+                    "open that TCP port between them, also for long-lived connections, or set `advertise` on {to} to an \
+                     address that others can reach"
+                )
+            };
+            Some(Problem::failed(format!("{from} cannot connect to {to} at {address}: {reason}"), advice))
         };
         match &probe.reached {
             // The check of states has a finding for it.
@@ -468,7 +491,7 @@ pub mod tests {
     }
 
     fn examine_with(probes: &[NodeProbe], strangers: &[PeerView]) -> DoctorReport {
-        DoctorReport::new(diagnose(probes, strangers, Some(&layout()), &Names::of_layout(&layout())))
+        DoctorReport::new(diagnose(probes, strangers, &[], Some(&layout()), &Names::of_layout(&layout())))
     }
 
     pub fn report() -> DoctorReport {
@@ -555,7 +578,7 @@ pub mod tests {
         let peer = PeerView { cluster: Some(ClusterId(0xc1)), ..peer(2, false) };
         let member = NodeProbe { peer, answer: Err("connection refused".to_owned()), ..probe(2, metrics()) };
         let probes = [NodeProbe { answer: Ok(new), ..probe(1, metrics()) }, member];
-        let text = DoctorReport::new(diagnose(&probes, &[], None, &Names::default())).text();
+        let text = DoctorReport::new(diagnose(&probes, &[], &[], None, &Names::default())).text();
         assert!(!text.contains("cluster init") && text.contains("`starling cluster join n1`"), "{text}");
     }
 
@@ -622,5 +645,15 @@ pub mod tests {
         let text = examine(&probes).text();
         assert!(text.contains("wrong: network: n1 cannot connect to n2 at 127.0.0.1:7402: timed out\n"), "{text}");
         assert!(text.contains("wrong: gossip: n2 is up, but considered dead by n3\n"), "{text}");
+    }
+
+    #[test]
+    fn a_node_that_refuses_a_peer_because_its_disk_is_full_needs_room_and_no_open_port() {
+        let mut probes = healthy();
+        probes[0].reached.as_mut().unwrap()[0].outcome = Err("there is no connection for requests".to_owned());
+        let advice = |probes: &[NodeProbe]| broken_connections(probes, &Names::of_layout(&layout())).remove(0).advice;
+        assert!(advice(&probes).starts_with("open that TCP port"));
+        probes[1].answer.as_mut().unwrap().status.counters.insert("disk_full".to_owned(), 1);
+        assert!(advice(&probes).starts_with("make room on the disk of n2"));
     }
 }

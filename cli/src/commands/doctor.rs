@@ -45,7 +45,13 @@ pub async fn run(DoctorArgs {}: DoctorArgs, global: &Global, out: &Out) -> Resul
     let probe = |peer| probe(peer, &session.ids, &processes);
     let probes = join_all(session.peers.iter().map(probe)).await;
     spinner.finish_and_clear();
-    let findings = diagnose(&probes, &session.strangers, session.view.layout.as_ref(), &session.names());
+    let findings = diagnose(
+        &probes,
+        &session.strangers,
+        &session.displaced().await,
+        session.view.layout.as_ref(),
+        &session.names(),
+    );
     let report = DoctorReport::new(findings);
     out.print(&report)?;
     Ok(if report.healthy { ExitCode::SUCCESS } else { FAILED.into() })

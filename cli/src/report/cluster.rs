@@ -11,7 +11,7 @@ use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, PeerView};
 
 use crate::analysis::availability::{Writes, unconnected, unreadable};
 use crate::analysis::diagnosis::{
-    NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, misplaced, mixed_builds, sees_cluster,
+    NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
 };
 use crate::analysis::impact::share_of;
 use crate::names::{Names, natural};
@@ -38,7 +38,7 @@ pub struct StatusReport {
     writes: Option<Writes>,
     nodes: Vec<Node>,
     kept: Vec<PendingHints>,
-    /// Nodes that were started in another zone than the layout has.
+    /// Nodes that were started in another zone than the layout has, or beside another directory of the same member.
     #[serde(skip)]
     misplaced: Vec<String>,
     /// A node belongs to a cluster, or has peers or seeds that do.
@@ -126,6 +126,11 @@ impl StatusReport {
                 .collect(),
             sees_cluster: answers.iter().any(|(peer, answer)| sees_cluster(peer, answer)),
         }
+    }
+
+    pub fn with_displaced(mut self, nodes: &[PeerView]) -> StatusReport {
+        self.misplaced.extend(nodes.iter().map(displaced).map(|(finding, advice)| format!("{finding}: {advice}")));
+        self
     }
 
     /// Adds nodes of other clusters. They count for nothing but the list of nodes.

@@ -17,9 +17,9 @@ use starling_core::token::{Partition, PartitionCount};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{
     ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults,
-    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
-    RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage,
+    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
+    Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
+    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::data::{
     DataService, Get, GetReply, GetReplyWithExpiry, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
@@ -313,6 +313,10 @@ impl ControlService for MockNode {
     }
 
     async fn process_usage(self, _: CallContext) -> ProcessUsage {
+        unreachable!("no test calls this")
+    }
+
+    async fn displaced_nodes(self, _: CallContext) -> Vec<PeerView> {
         unreachable!("no test calls this")
     }
 

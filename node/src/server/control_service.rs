@@ -14,9 +14,9 @@ use starling_core::token::Partition;
 use starling_proto::CallContext;
 use starling_proto::control::{
     ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults,
-    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
-    RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage,
+    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
+    Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
+    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
 
 use crate::chaos::Chaos;
@@ -165,6 +165,10 @@ impl ControlService for Control {
 
     async fn process_usage(self, _: CallContext) -> ProcessUsage {
         stats::process_usage()
+    }
+
+    async fn displaced_nodes(self, _: CallContext) -> Vec<PeerView> {
+        self.node.stats.displaced_nodes()
     }
 
     async fn trouble(self, _: CallContext, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {

@@ -66,6 +66,7 @@ pub fn add_rows(table: &mut Table) {
         PeerHealth => ControlServiceRequest::PeerHealth {},
         RefusedWrites => ControlServiceRequest::RefusedWrites {},
         ProcessUsage => ControlServiceRequest::ProcessUsage {},
+        DisplacedNodes => ControlServiceRequest::DisplacedNodes {},
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -167,6 +168,7 @@ pub fn add_rows(table: &mut Table) {
             involuntary_switches: 8,
             resident_bytes: Some(1000),
         }),
+        DisplacedNodes => ControlServiceResponse::DisplacedNodes(Vec::new()),
     });
     table.heading("KeyLimit");
     every!(table, KeyLimit { Siblings => KeyLimit::Siblings, Bytes => KeyLimit::Bytes });

@@ -147,13 +147,15 @@ pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCo
 }
 
 async fn status(global: &Global) -> Result<StatusReport, Failure> {
-    let AdminSession { control, view, peers, strangers, ids } = AdminSession::open(global).await?;
+    let session = AdminSession::open(global).await?;
+    let displaced = session.displaced().await;
+    let AdminSession { control, view, peers, strangers, ids } = session;
     // The strangers may belong to any cluster.
     let any = ClusterIds::default();
     let (own, others) = tokio::join!(answers_of(peers, &ids), answers_of(strangers, &any));
     let transition = control.transition(STATUS_LIMIT).await.ok();
     let coming = transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
-    Ok(StatusReport::new(&view, coming, &own).with_strangers(&others))
+    Ok(StatusReport::new(&view, coming, &own).with_strangers(&others).with_displaced(&displaced))
 }
 
 async fn answers_of(peers: Vec<PeerView>, ids: &ClusterIds) -> Vec<(PeerView, Answer)> {
