@@ -267,6 +267,9 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
                 finding,
                 "there is nothing to do: `starling cluster transfers` shows the progress",
             )),
+            NodeStanding::Serving if stats.status.conditions().has_earlier_store => {
+                Some(Problem::warning(finding, "its log names the cause: if that is damage, check its disk"))
+            }
             NodeStanding::Serving | NodeStanding::Stopping | NodeStanding::Left => None,
         }
     };
@@ -655,5 +658,13 @@ pub mod tests {
         assert!(advice(&probes).starts_with("open that TCP port"));
         probes[1].answer.as_mut().unwrap().status.counters.insert("disk_full".to_owned(), 1);
         assert!(advice(&probes).starts_with("make room on the disk of n2"));
+    }
+
+    #[test]
+    fn a_node_that_has_recovered_from_damage_gets_a_warning() {
+        let mut probes = healthy();
+        probes[1].answer.as_mut().unwrap().status.counters.insert("earlier_store".to_owned(), 1);
+        let problem = states(&probes, Some(&layout())).remove(0);
+        assert!(problem.finding.contains("damaged") && problem.advice.contains("check its disk"));
     }
 }

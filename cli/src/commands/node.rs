@@ -225,9 +225,12 @@ async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<Verify
 async fn verify_node(address: &str) -> Result<VerifiedPage, String> {
     let text = |error: ClientError| error.to_string();
     let control = ControlClient::connect(address).await.map_err(text)?;
+    let interrupted = |error: ClientError| {
+        format!("{error}; a node that finds damage restarts to recover, and `starling doctor` says whether it did")
+    };
     let (mut all, mut from) = (VerifiedPage::default(), Some(Partition(0)));
     while let Some(next) = from {
-        let page = control.verify(next, PAGE_LIMIT).await.map_err(text)?;
+        let page = control.verify(next, PAGE_LIMIT).await.map_err(interrupted)?;
         all.partitions += page.partitions;
         all.records += page.records;
         all.bytes += page.bytes;

@@ -370,6 +370,9 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
     let Table { header, width, key_column, is_spaced, .. } = table;
     let fields = || format!("{}, where the header has {}", plural(row.len(), "field"), header.len());
     if row.len() < header.len() {
+        if row.get(0).is_some_and(|field| field.starts_with("```")) {
+            return Err(format!("{}: it is a fence from Markdown", fields()));
+        }
         return Err(format!("{}: {SHORT_ROW}", fields()));
     }
     if row.len() > *width || row.iter().skip(header.len()).any(|field| !cells::trim(field).is_empty()) {
@@ -466,6 +469,12 @@ mod tests {
         assert_eq!(read(RecordFormat::Jsonl, "key", jsonl), [(1, 1, ok("a", "{\"key\":\"a\"}"))]);
         let csv = "\u{feff}\"key\"\na\n";
         assert_eq!(read(RecordFormat::Csv, "key", csv), [(1, 2, ok("a", "{\"key\":\"a\"}"))]);
+    }
+
+    #[test]
+    fn a_fence_from_markdown_is_named_as_the_cause_of_a_short_row() {
+        let (_, _, fence) = read(RecordFormat::Csv, "id", "id,name\n7,x\n```\n").remove(1);
+        assert!(fence.unwrap_err().ends_with("a fence from Markdown"));
     }
 
     #[test]
