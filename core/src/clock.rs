@@ -29,8 +29,11 @@ impl fmt::Display for Dot {
 
 /// A version vector: for each history, the number of its writes that are covered.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "BTreeMap<History, u64>")]
-pub struct Clock(BTreeMap<History, u64>);
+#[serde(try_from = "Vec<(History, u64)>")]
+pub struct Clock(
+    /// Ascending by history. Most clocks have one to three entries, for which a tree costs more than it saves.
+    Vec<(History, u64)>,
+);
 
 /// A clock with a counter of 0. Without such entries, equal sets of dots are equal clocks.
 #[derive(Debug, thiserror::Error)]
@@ -41,14 +44,25 @@ impl TryFrom<BTreeMap<History, u64>> for Clock {
     type Error = InvalidClock;
 
     fn try_from(counters: BTreeMap<History, u64>) -> Result<Self, InvalidClock> {
-        if counters.values().all(|counter| *counter > 0) { Ok(Clock(counters)) } else { Err(InvalidClock) }
+        Vec::from_iter(counters).try_into()
+    }
+}
+
+impl TryFrom<Vec<(History, u64)>> for Clock {
+    type Error = InvalidClock;
+
+    fn try_from(counters: Vec<(History, u64)>) -> Result<Self, InvalidClock> {
+        if !counters.is_sorted_by(|one, next| one.0 < next.0) {
+            return BTreeMap::from_iter(counters).try_into();
+        }
+        if counters.iter().all(|(_, counter)| *counter > 0) { Ok(Clock(counters)) } else { Err(InvalidClock) }
     }
 }
 
 impl Clock {
     /// The highest counter that is covered of a history; 0 if none is.
     pub fn counter(&self, history: &History) -> u64 {
-        self.0.get(history).copied().unwrap_or(0)
+        self.find(history).map_or(0, |at| self.0[at].1)
     }
 
     pub fn covers(&self, dot: &Dot) -> bool {
@@ -69,15 +83,17 @@ impl Clock {
 
     /// Adds the dots of a history up to `counter`. A counter of 0 adds no entry.
     pub fn advance(&mut self, history: History, counter: u64) {
-        if counter > self.counter(&history) {
-            self.0.insert(history, counter);
+        match self.find(&history) {
+            Ok(at) => self.0[at].1 = self.0[at].1.max(counter),
+            Err(_) if counter == 0 => {}
+            Err(at) => self.0.insert(at, (history, counter)),
         }
     }
 
     /// Removes a dot, and with it the later ones of its history.
     pub fn remove_from(&mut self, dot: &Dot) {
         if self.covers(dot) {
-            self.0.remove(&dot.history);
+            self.0.retain(|(history, _)| *history != dot.history);
             self.advance(dot.history, dot.counter.saturating_sub(1));
         }
     }
@@ -93,6 +109,11 @@ impl Clock {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The place of a history, or where it would be inserted.
+    fn find(&self, history: &History) -> Result<usize, usize> {
+        self.0.binary_search_by_key(history, |(history, _)| *history)
     }
 }
 
@@ -145,5 +166,13 @@ mod tests {
         assert!(both.covers_all(&a) && both.covers_all(&b));
         assert!(!a.covers_all(&b) && !b.covers_all(&a));
         assert_eq!(both.len(), 3);
+    }
+
+    #[test]
+    fn a_decoded_clock_has_each_history_once_and_in_order() {
+        let (a, b) = (history(1, 1), history(2, 1));
+        for entries in [vec![(b, 2), (a, 1)], vec![(a, 1), (b, 2), (b, 2)]] {
+            assert_eq!(Clock::try_from(entries).unwrap().0, [(a, 1), (b, 2)]);
+        }
     }
 }

@@ -55,9 +55,9 @@ impl Context {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut bytes = vec![VERSION];
-        bytes.extend(codec::encode(self));
-        bytes.extend(checksum(&bytes));
+        let mut bytes = codec::encode(&(VERSION, self, [0_u8; CHECKSUM_BYTES]));
+        let (versioned, sum) = bytes.split_last_chunk_mut().expect("it ends with room for the checksum");
+        *sum = checksum(versioned);
         bytes.into()
     }
 

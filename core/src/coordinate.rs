@@ -115,11 +115,11 @@ pub fn coordinate(
 /// # Errors
 /// [`WriteRefused::RequestReused`] if it had another value.
 fn is_repeated(object: &Object, write: &Write) -> Result<bool, WriteRefused> {
-    let value_hash = write.value.hash();
     let mut traces = object.traces_of(write.request).peekable();
     if traces.peek().is_none() {
         return Ok(false);
     }
+    let value_hash = write.value.hash();
     let is_same = traces.any(|trace| trace.value_hash == value_hash) || fault::is_on(Fault::AcceptReusedRequest);
     if is_same { Ok(true) } else { Err(WriteRefused::RequestReused(write.request)) }
 }

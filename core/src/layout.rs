@@ -328,17 +328,12 @@ impl Layout {
     }
 
     fn walk_from(&self, start: Partition, primaries: &[NodeId]) -> Vec<NodeId> {
-        let mut met: BTreeSet<NodeId> = primaries.iter().copied().collect();
-        let clockwise = self.partitions.all().cycle().skip(usize::from(start.0)).take(self.primaries.len());
-        let others = self.members.len() - primaries.len();
-        let mut fallbacks: Vec<NodeId> = clockwise
-            .flat_map(|partition| self.members_of(partition))
-            .filter(|node| met.insert(*node))
-            .take(others)
-            .collect();
+        let mut met: Vec<bool> = self.members.iter().map(|member| primaries.contains(&member.node)).collect();
+        let (before, after) = self.primaries.split_at(usize::from(start.0));
+        let clockwise = after.iter().chain(before).flatten().map(|index| usize::from(*index));
         // A member that is too light to hold a partition can still be a fallback.
-        fallbacks.extend(self.members.iter().map(|member| member.node).filter(|node| met.insert(*node)));
-        fallbacks
+        let new = clockwise.chain(0..self.members.len()).filter(|index| !std::mem::replace(&mut met[*index], true));
+        new.take(self.members.len() - primaries.len()).map(|index| self.members[index].node).collect()
     }
 }
 

@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::token::Token;
 
 /// Longest name of a node or a zone, in bytes (a DNS label's limit, RFC 1035 section 2.3.4).
 pub const MAX_LABEL_BYTES: usize = 63;
@@ -31,9 +34,15 @@ pub enum InvalidName {
 macro_rules! checked_string {
     ($(#[$doc:meta])* $name:ident, $check:ident, $refusal:expr) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
+        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+        #[serde(try_from = "String")]
         pub struct $name(String);
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(&self.0)
+            }
+        }
 
         impl $name {
             pub fn as_str(&self) -> &str {
@@ -95,9 +104,20 @@ fn is_bucket(text: &str) -> bool {
     (1..=MAX_BUCKET_BYTES).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-/// The full name of an object: a bucket, and a key in it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ObjectKey {
+/// The full name of an object: a bucket, and a key in it. Clones share the name and its token, because each step of a
+/// request needs them.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(from = "KeyParts")]
+pub struct ObjectKey(Arc<HashedKey>);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct HashedKey {
+    parts: KeyParts,
+    token: Token,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct KeyParts {
     bucket: BucketName,
     #[serde(deserialize_with = "checked_key")]
     key: Bytes,
@@ -109,15 +129,37 @@ impl ObjectKey {
     pub fn new(bucket: BucketName, key: impl Into<Bytes>) -> Result<Self, InvalidName> {
         let key = key.into();
         check_key(&key)?;
-        Ok(ObjectKey { bucket, key })
+        Ok(KeyParts { bucket, key }.into())
     }
 
     pub fn bucket(&self) -> &BucketName {
-        &self.bucket
+        &self.0.parts.bucket
     }
 
     pub fn key(&self) -> &Bytes {
-        &self.key
+        &self.0.parts.key
+    }
+
+    pub(crate) fn token(&self) -> Token {
+        self.0.token
+    }
+}
+
+impl From<KeyParts> for ObjectKey {
+    fn from(parts: KeyParts) -> ObjectKey {
+        ObjectKey(Arc::new(HashedKey { token: Token::of_parts(&parts.bucket, &parts.key), parts }))
+    }
+}
+
+impl Serialize for ObjectKey {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.parts.serialize(serializer)
+    }
+}
+
+impl fmt::Debug for ObjectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ObjectKey").field("bucket", self.bucket()).field("key", self.key()).finish()
     }
 }
 

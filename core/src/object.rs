@@ -193,6 +193,10 @@ impl Object {
         &self.clock
     }
 
+    pub fn into_clock(self) -> Clock {
+        self.clock
+    }
+
     /// All siblings by dot, including tombstones and those that readers do not see.
     pub fn siblings(&self) -> &[Sibling] {
         &self.siblings
@@ -251,13 +255,10 @@ impl Object {
 
     /// Replaces the siblings that `seen` covers by a new one. The caller has minted its dot for this object.
     pub(crate) fn supersede(&mut self, seen: &CausalContext, sibling: Sibling) {
-        let (removed, kept): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.siblings).into_iter().partition(|s| seen.clock.covers(&s.dot));
-        for old in &removed {
+        for old in self.siblings.extract_if(.., |old| seen.clock.covers(&old.dot)) {
             self.requests.add(old.trace());
         }
         self.requests.merge(&seen.requests);
-        self.siblings = kept;
         self.clock.merge(&seen.clock);
         self.clock.advance(sibling.dot.history, sibling.dot.counter);
         self.siblings.push(sibling);

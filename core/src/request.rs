@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
@@ -36,7 +36,7 @@ impl ValueHash {
     }
 
     fn tagged(tag: u8, value: &[u8]) -> ValueHash {
-        let mut hash = Xxh3::new();
+        let mut hash = Xxh3Default::new();
         hash.update(&[tag]);
         hash.update(value);
         ValueHash(hash.digest())
@@ -54,8 +54,11 @@ pub struct RequestTrace {
 /// The youngest superseded requests of an object. A merge keeps the youngest of both rings, so it is commutative,
 /// associative and idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "BTreeSet<RequestTrace>")]
-pub struct RequestRing(BTreeSet<RequestTrace>);
+#[serde(try_from = "Vec<RequestTrace>")]
+pub struct RequestRing(
+    /// The oldest first.
+    Vec<RequestTrace>,
+);
 
 /// A ring with more than [`RING_SIZE`] traces.
 #[derive(Debug, thiserror::Error)]
@@ -66,15 +69,27 @@ impl TryFrom<BTreeSet<RequestTrace>> for RequestRing {
     type Error = InvalidRing;
 
     fn try_from(traces: BTreeSet<RequestTrace>) -> Result<Self, InvalidRing> {
+        Vec::from_iter(traces).try_into()
+    }
+}
+
+impl TryFrom<Vec<RequestTrace>> for RequestRing {
+    type Error = InvalidRing;
+
+    fn try_from(mut traces: Vec<RequestTrace>) -> Result<Self, InvalidRing> {
+        traces.sort_unstable();
+        traces.dedup();
         if traces.len() <= RING_SIZE { Ok(RequestRing(traces)) } else { Err(InvalidRing(traces.len())) }
     }
 }
 
 impl RequestRing {
     pub fn add(&mut self, trace: RequestTrace) {
-        self.0.insert(trace);
-        while self.0.len() > RING_SIZE {
-            self.0.pop_first();
+        if let Err(at) = self.0.binary_search(&trace) {
+            self.0.insert(at, trace);
+        }
+        if self.0.len() > RING_SIZE {
+            self.0.remove(0);
         }
     }
 
@@ -123,5 +138,10 @@ mod tests {
     #[test]
     fn a_tombstone_is_not_an_empty_value() {
         assert_ne!(ValueHash::of_tombstone(), ValueHash::of_live(b""));
+    }
+
+    #[test]
+    fn a_decoded_ring_has_each_trace_once_and_in_order() {
+        assert_eq!(RequestRing::try_from([2, 1, 2].map(trace).to_vec()).unwrap().0, [1, 2].map(trace));
     }
 }

@@ -7,9 +7,9 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::name::ObjectKey;
+use crate::name::{BucketName, ObjectKey};
 
 /// The only bucket type. It is part of the hash, so more types can be added without moving a key.
 pub const DEFAULT_BUCKET_TYPE: &str = "default";
@@ -20,8 +20,12 @@ pub struct Token(pub u64);
 
 impl Token {
     pub fn of(key: &ObjectKey) -> Token {
-        let mut hash = Xxh3::new();
-        for part in [DEFAULT_BUCKET_TYPE.as_bytes(), key.bucket().as_str().as_bytes(), key.key()] {
+        key.token()
+    }
+
+    pub(crate) fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
+        let mut hash = Xxh3Default::new();
+        for part in [DEFAULT_BUCKET_TYPE.as_bytes(), bucket.as_str().as_bytes(), key] {
             let length = u32::try_from(part.len()).expect("names are limited to 1 KiB");
             hash.update(&length.to_le_bytes());
             hash.update(part);

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::clock::Clock;
 use crate::codec;
@@ -134,7 +134,7 @@ pub struct Sum {
 impl Sum {
     /// The sum of a single key.
     pub fn of(key: &ObjectKey, fingerprint: Fingerprint) -> Sum {
-        let mut hash = Xxh3::new();
+        let mut hash = Xxh3Default::new();
         hash.update(&fingerprint.0.to_be_bytes());
         hash.update(&Token::of(key).0.to_be_bytes());
         hash.update(key.bucket().as_str().as_bytes());
