@@ -20,6 +20,8 @@
 mod admission;
 mod anti_entropy;
 mod bucket_settings;
+#[cfg(feature = "rocksdb")]
+mod cache_size;
 pub mod chaos;
 pub mod cluster;
 pub mod config;

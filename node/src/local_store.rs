@@ -15,6 +15,7 @@ use starling_core::settings::BucketSettings;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
 use starling_storage::{Store, StoreError};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use crate::environment::Environment;
@@ -42,6 +43,9 @@ impl Deref for LocalStore {
 
 impl LocalStore {
     pub fn new(store: Arc<Store>, environment: Environment, bytes_a_second: u64) -> LocalStore {
+        if let Ok(runtime) = Handle::try_current() {
+            store.answer_on(runtime);
+        }
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
         LocalStore { store, environment, disk_reads, pace: Arc::new(TransferPace::new(bytes_a_second)) }
     }
@@ -111,7 +115,7 @@ impl LocalStore {
             Some(object) => object,
             None => {
                 let (began, key) = (Instant::now(), key.clone());
-                let object = self.read(move |store| store.get(&key)).await?;
+                let object = Box::pin(self.read(move |store| store.get(&key))).await?;
                 self.pace.note_request(LocalWork::Read, began);
                 object
             }

@@ -23,9 +23,7 @@ pub(crate) struct RecordKey(Vec<u8>);
 
 impl RecordKey {
     pub fn new(partition: Partition, key: &ObjectKey) -> RecordKey {
-        let mut bytes = bucket_start(partition, key.bucket());
-        bytes.extend_from_slice(key.key());
-        RecordKey(bytes)
+        RecordKey(encode(partition, key.bucket(), key.key()))
     }
 
     /// None if the bytes are not the key of a record.
@@ -62,10 +60,12 @@ pub(crate) fn records_of(partition: Partition, last: Option<&ObjectKey>) -> KeyR
 
 /// The prefix of all records of a bucket in a partition.
 pub(crate) fn bucket_start(partition: Partition, bucket: &BucketName) -> Vec<u8> {
-    let mut bytes = bucket_type_start(partition);
-    bytes.extend_from_slice(bucket.as_str().as_bytes());
-    bytes.push(END_OF_NAME);
-    bytes
+    encode(partition, bucket, &[])
+}
+
+fn encode(partition: Partition, bucket: &BucketName, key: &[u8]) -> Vec<u8> {
+    let (bucket_type, bucket, end) = (DEFAULT_BUCKET_TYPE.as_bytes(), bucket.as_str().as_bytes(), &[END_OF_NAME]);
+    [&partition.0.to_be_bytes(), bucket_type, end, bucket, end, key].concat()
 }
 
 /// The prefix of all records of the default bucket type in a partition.

@@ -44,14 +44,14 @@ pub enum UnreadableRecord {
 pub(crate) fn encode(record: &Record) -> Bytes {
     let Record { class, marked_by, hinted_in, .. } = record;
     let expires = record.object.siblings().iter().any(|sibling| sibling.value.until().is_some());
-    let (format, body) = match (marked_by, class, hinted_in) {
-        _ if expires => (EXPIRING, codec::encode(&(class, marked_by, hinted_in, record))),
-        (Some(round), _, _) => (MARKED, codec::encode(&(round, hinted_in, record))),
-        (None, Some(class), _) => (WITH_LEAF, codec::encode(&(class, hinted_in, record))),
-        (None, None, Some(epoch)) => (HINTED, codec::encode(&(epoch, record))),
-        (None, None, None) => (PLAIN, codec::encode(record)),
+    let bytes = match (marked_by, class, hinted_in) {
+        _ if expires => codec::encode(&(EXPIRING, class, marked_by, hinted_in, record)),
+        (Some(round), _, _) => codec::encode(&(MARKED, round, hinted_in, record)),
+        (None, Some(class), _) => codec::encode(&(WITH_LEAF, class, hinted_in, record)),
+        (None, None, Some(epoch)) => codec::encode(&(HINTED, epoch, record)),
+        (None, None, None) => codec::encode(&(PLAIN, record)),
     };
-    [vec![format], body].concat().into()
+    bytes.into()
 }
 
 /// Like [`decode`], for a record that was read from the store.

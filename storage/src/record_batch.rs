@@ -23,20 +23,29 @@ pub(crate) struct RecordBatch<'a> {
     engine: &'a dyn Engine,
     ring: &'a Ring,
     context: BatchContext<'a>,
-    replicas: BTreeMap<RecordKey, Result<Replica, StoreError>>,
+    /// Ascending by key.
+    records: Vec<Loaded<'a>>,
+}
+
+struct Loaded<'a> {
+    key: &'a RecordKey,
+    name: &'a ObjectKey,
+    replica: Result<Replica, StoreError>,
 }
 
 impl<'a> RecordBatch<'a> {
-    pub fn load<'k>(
+    pub fn load(
         engine: &'a dyn Engine,
         node: NodeId,
         ring: &'a Ring,
         gc: &GcState,
         context: BatchContext<'a>,
-        keys: impl Iterator<Item = (&'k RecordKey, &'k ObjectKey)>,
+        keys: &'a [(RecordKey, ObjectKey)],
     ) -> RecordBatch<'a> {
-        let keys: BTreeMap<&RecordKey, &ObjectKey> = keys.collect();
-        let bytes: Vec<&[u8]> = keys.keys().map(|key| key.as_bytes()).collect();
+        let mut keys: Vec<(&RecordKey, &ObjectKey)> = keys.iter().map(|(key, name)| (key, name)).collect();
+        keys.sort_unstable_by_key(|(key, _)| *key);
+        keys.dedup_by_key(|(key, _)| *key);
+        let bytes: Vec<&[u8]> = keys.iter().map(|(key, _)| key.as_bytes()).collect();
         let open = |name: &ObjectKey, found: Option<Bytes>| {
             let owners = Ownership::of(ring, name, node);
             match found {
@@ -47,16 +56,18 @@ impl<'a> RecordBatch<'a> {
                 }
             }
         };
-        let replicas = match engine.get_many(Space::Objects, &bytes) {
-            Ok(found) => {
-                keys.into_iter().zip(found).map(|((key, name), found)| (key.clone(), open(name, found))).collect()
-            }
+        let records = match engine.get_many(Space::Objects, &bytes) {
+            Ok(found) => keys
+                .into_iter()
+                .zip(found)
+                .map(|((key, name), found)| Loaded { key, name, replica: open(name, found) })
+                .collect(),
             Err(error) => {
                 let error = StoreError::from(error);
-                keys.into_keys().map(|key| (key.clone(), Err(error.clone()))).collect()
+                keys.into_iter().map(|(key, name)| Loaded { key, name, replica: Err(error.clone()) }).collect()
             }
         };
-        RecordBatch { engine, ring, context, replicas }
+        RecordBatch { engine, ring, context, records }
     }
 
     /// Applies one request to the record of a key.
@@ -68,7 +79,8 @@ impl<'a> RecordBatch<'a> {
         key: &RecordKey,
         request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<T, Rejected>,
     ) -> Result<T, StoreError> {
-        let replica = self.replicas.get_mut(key).expect("the batch has loaded the record of every request");
+        let at = self.records.binary_search_by_key(&key, |loaded| loaded.key);
+        let replica = &mut self.records[at.expect("the batch has loaded the record of every request")].replica;
         let replica = replica.as_mut().map_err(|error| error.clone())?;
         Ok(request(replica, &mut self.context)?)
     }
@@ -79,21 +91,20 @@ impl<'a> RecordBatch<'a> {
     /// The hash trees cannot be read.
     pub fn finish(self) -> Result<(Batch, BTreeMap<NodeId, HintsChange>), StoreError> {
         let (mut batch, mut trees, mut hints) = (Batch::default(), TreeChanges::default(), BTreeMap::new());
-        let readable = self.replicas.into_iter().filter_map(|(key, replica)| Some((key, replica.ok()?.finish()?)));
-        for (key, change) in readable {
+        for Loaded { key, name, replica } in self.records {
+            let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
             match record {
                 Some(record) => batch.put(Space::Objects, key.as_bytes(), record::encode(record)),
                 None => batch.delete(Space::Objects, key.as_bytes()),
             }
-            let name = key.object();
-            let position = Position::of(&name, self.ring.read().partitions());
+            let position = Position::of(name, self.ring.read().partitions());
             let leaf = |entries: &IndexEntries| {
                 entries.leaf.map(|(class, fingerprint)| Leaf { key: name.clone(), position, class, fingerprint })
             };
             trees.replace(&mut batch, key.partition(), leaf(before), leaf(after));
-            gc_index::replace(&mut batch, &key, before.gc_reason, after.gc_reason);
-            hint_index::update(&mut batch, &mut hints, &key, &change);
+            gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
+            hint_index::update(&mut batch, &mut hints, key, &change);
         }
         trees.finish(self.engine, &mut batch)?;
         Ok((batch, hints))

@@ -27,57 +27,39 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    DBWithThreadMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions, ReadTier, SingleThreaded, WriteBatch,
-    WriteOptions,
+    ColumnFamily, DBPinnableSlice, DBWithThreadMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions,
+    ReadTier, SingleThreaded, WriteBatch, WriteOptions,
 };
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use self::log_padding::LogPadding;
+pub use self::options::RocksOptions;
+use self::options::{database, families};
+use self::record_cache::RecordCache;
 use self::synced_mark::SyncedMark;
 use self::write_stall::WriteStall;
 use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space};
+use crate::shared::lock;
 use crate::wal_check::{self, WalDamage};
 
+mod log_padding;
+mod options;
+mod record_cache;
 mod synced_mark;
 mod write_stall;
 
 /// "Single-threaded" means only that spaces cannot be added or removed while it is open.
 type Db = DBWithThreadMode<SingleThreaded>;
 
-/// Sizes in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RocksOptions {
-    /// The read cache that all spaces share.
-    pub block_cache: usize,
-    /// One write buffer; each space has up to two. Tables have the same size.
-    pub write_buffer: usize,
-    /// Free space on the disk below which an existing store writes nothing.
-    pub min_free: u64,
-}
-
-impl Default for RocksOptions {
-    fn default() -> Self {
-        RocksOptions { block_cache: 64 << 20, write_buffer: 32 << 20, min_free: 0 }
-    }
-}
-
-/// A compaction may write as much as this many write buffers. The limit of RocksDB's own is approximate.
-const MAX_COMPACTION_BUFFERS: usize = 8;
-/// The first level below the write buffers has as many tables as one compaction merges into it.
-const FIRST_LEVEL_BUFFERS: usize = 4;
-/// Compactions of new tables take all of them at once. Commits are slowed down, and then wait, while there are more.
-const MANY_NEW_TABLES: i32 = 8;
-const MAX_NEW_TABLES: i32 = 12;
-
-/// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
-/// record by record, and they take space on the disk. RocksDB writes larger ones to tables.
-const MAX_LOG_BUFFERS: usize = 8;
+/// Enough for what RocksDB adds to a change in its batch, in bytes.
+const CHANGE_HEADER: usize = 24;
 
 /// Opening a store and one flush of each space need fewer new files.
 const MIN_FREE_INODES: u64 = 32;
@@ -94,11 +76,14 @@ pub enum OpenMode {
 pub struct RocksEngine {
     db: Db,
     path: PathBuf,
+    directory: File,
     synced: WriteOptions,
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
     mark: SyncedMark,
     stall: WriteStall,
+    cache: RecordCache,
+    padding: Mutex<LogPadding>,
     lost: Option<String>,
     min_free: u64,
     is_read_only: bool,
@@ -127,7 +112,7 @@ impl RocksEngine {
             wal_check::check(path).map_err(|error| log_refused(path, &error))?;
         }
         let min_free = if expect == OpenMode::Existing { options.min_free } else { 0 };
-        let has_room = free_bytes(path).is_none_or(|free| free >= min_free);
+        let has_room = File::open(path).ok().as_ref().and_then(free_bytes).is_none_or(|free| free >= min_free);
         let (db, is_read_only) = open_database(path, expect, options, database, has_room)?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
@@ -139,14 +124,19 @@ impl RocksEngine {
         let lost = expected
             .filter(|expected| *expected > found)
             .map(|expected| format!("the end of its log is missing: of {expected} synced changes, {found} are there"));
+        let directory = File::open(path).map_err(|error| refused(path, &error))?;
+        let padding = Mutex::new(LogPadding::new(path));
         let (path, failed) = (path.to_owned(), AtomicBool::new(false));
         Ok(RocksEngine {
             db,
             path,
+            directory,
             synced,
             in_memory,
             mark,
             stall: WriteStall::new(),
+            cache: RecordCache::new(options.record_cache()),
+            padding,
             lost,
             min_free,
             is_read_only,
@@ -154,10 +144,21 @@ impl RocksEngine {
         })
     }
 
+    fn make_durable(&self, batch: &Batch) -> Result<(), EngineError> {
+        let began = Instant::now();
+        while !self.try_commit(batch)? {
+            self.stall.pause(&self.db, began)?;
+        }
+        // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
+        self.mark.write(self.db.latest_sequence_number());
+        Ok(())
+    }
+
     /// False if RocksDB takes no write at the moment. Nothing was written then.
     fn try_commit(&self, batch: &Batch) -> Result<bool, EngineError> {
         self.check_writable()?;
-        let mut writes = WriteBatch::default();
+        let size = |change: &Change| CHANGE_HEADER + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        let mut writes = WriteBatch::with_capacity_bytes(batch.changes().iter().map(size).sum());
         for Change { space, key, value } in batch.changes() {
             match value {
                 Some(value) => writes.put_cf(self.family(*space), key, value),
@@ -168,6 +169,7 @@ impl RocksEngine {
         match self.db.write_opt(writes, &self.synced) {
             Ok(()) => {
                 self.stall.note_written(bytes);
+                lock(&self.padding).note_commit(bytes);
                 Ok(true)
             }
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(false),
@@ -206,16 +208,12 @@ fn open_database(
     database: &Options,
     has_room: bool,
 ) -> Result<(Db, bool), EngineError> {
-    let families = || {
-        let cache = Cache::new_lru_cache(options.block_cache);
-        Space::ALL.map(|space| ColumnFamilyDescriptor::new(space.name(), family(&cache, options)))
-    };
     let open_error = |error: rocksdb::Error| {
         let is_damage = expect == OpenMode::Existing && is_damage(&error);
         if is_damage { EngineError::Damaged(error.to_string()) } else { refused(path, &error) }
     };
     if has_room {
-        match Db::open_cf_descriptors(database, path, families()) {
+        match Db::open_cf_descriptors(database, path, families(options)) {
             Err(error) if expect == OpenMode::Existing && is_no_space(&error) => {}
             opened => return opened.map(|db| (db, false)).map_err(open_error),
         }
@@ -223,7 +221,7 @@ fn open_database(
     tracing::error!(path = %path.display(), "the disk is full: the store is opened for reads only");
     // The last commit stays in the log, and must not be lost after others have read it (R3).
     wal_check::sync(path).and_then(|()| wal_check::check(path)).map_err(|error| log_refused(path, &error))?;
-    let db = Db::open_cf_descriptors_read_only(database, path, families(), false).map_err(open_error)?;
+    let db = Db::open_cf_descriptors_read_only(database, path, families(options), false).map_err(open_error)?;
     Ok((db, true))
 }
 
@@ -257,8 +255,8 @@ fn has_cause(error: &rocksdb::Error, causes: &[&str]) -> bool {
 }
 
 /// Free bytes that new files can use; 0 without free inodes, because every flush needs a new file.
-fn free_bytes(path: &Path) -> Option<u64> {
-    let stat = rustix::fs::statvfs(path).ok()?;
+fn free_bytes(directory: &File) -> Option<u64> {
+    let stat = rustix::fs::fstatvfs(directory).ok()?;
     // A file system that creates inodes as needed reports a total of 0.
     let has_inodes = stat.f_files == 0 || stat.f_favail >= MIN_FREE_INODES;
     Some(if has_inodes { stat.f_bavail * stat.f_frsize } else { 0 })
@@ -294,65 +292,39 @@ fn missing_file(path: &Path) -> Option<String> {
     is_missing.then_some(manifest)
 }
 
-fn database(expect: OpenMode, sizes: RocksOptions) -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(expect == OpenMode::New);
-    options.create_missing_column_families(expect == OpenMode::New);
-    options.set_error_if_exists(expect == OpenMode::New);
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    options.set_track_and_verify_wals_in_manifest(true);
-    options.set_max_open_files(512);
-    options.set_max_total_wal_size(sizes.write_buffer.saturating_mul(MAX_LOG_BUFFERS) as u64);
-    options.set_max_background_jobs(2);
-    options.set_keep_log_file_num(4);
-    options.set_max_log_file_size(4 << 20);
-    options
-}
-
-fn family(cache: &Cache, sizes: RocksOptions) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(cache);
-    table.set_bloom_filter(10.0, false);
-    table.set_format_version(5);
-    table.set_cache_index_and_filter_blocks(true);
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&table);
-    options.set_write_buffer_size(sizes.write_buffer);
-    // Most keys that are read or written are not in the write buffer. The filter takes 2% of it.
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(0.02);
-    options.set_target_file_size_base(sizes.write_buffer as u64);
-    options.set_max_compaction_bytes(sizes.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS) as u64);
-    options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
-    options.set_level_zero_slowdown_writes_trigger(MANY_NEW_TABLES);
-    options.set_level_zero_stop_writes_trigger(MAX_NEW_TABLES);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
-    options.set_level_compaction_dynamic_level_bytes(true);
-    options
-}
-
 impl Engine for RocksEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.db.get_cf(self.family(space), key).map_err(failed)?.map(Bytes::from))
+        self.cache
+            .get_or_read(space, key, || self.db.get_pinned_cf(self.family(space), key).map(copied))
+            .map_err(failed)
     }
 
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
-        match self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory) {
-            Ok(Some(value)) => Ok(InMemory::Present(Bytes::copy_from_slice(&value))),
-            Ok(None) => Ok(InMemory::Absent),
+        let read = || self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory).map(copied);
+        match self.cache.get_or_read(space, key, read) {
+            Ok(found) => Ok(found.map_or(InMemory::Absent, InMemory::Present)),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(InMemory::Unknown),
             Err(error) => Err(failed(error)),
         }
     }
 
+    /// Adds nothing to the cache, because the caller is about to change these entries.
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        let found = self.db.batched_multi_get_cf(self.family(space), keys.iter().copied(), false);
-        found.into_iter().map(|value| Ok(value.map_err(failed)?.map(|v| Bytes::copy_from_slice(&v)))).collect()
+        let mut values: Vec<Option<Bytes>> = keys.iter().map(|key| self.cache.get(space, key)).collect();
+        let missed: Vec<usize> = (0..keys.len()).filter(|at| values[*at].is_none()).collect();
+        if !missed.is_empty() {
+            let found = self.db.batched_multi_get_cf(self.family(space), missed.iter().map(|at| keys[*at]), false);
+            for (at, value) in missed.iter().zip(found) {
+                values[*at] = copied(value.map_err(failed)?);
+            }
+        }
+        Ok(values)
     }
 
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError> {
         let mut options = ReadOptions::default();
+        // A scan of records reads most blocks once, and would evict those that requests need.
+        options.fill_cache(space != Space::Objects);
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
         }
@@ -362,13 +334,7 @@ impl Engine for RocksEngine {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        let began = Instant::now();
-        while !self.try_commit(&batch)? {
-            self.stall.pause(&self.db, began)?;
-        }
-        // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
-        self.mark.write(self.db.latest_sequence_number());
-        Ok(())
+        self.cache.write_through(&batch, || self.make_durable(&batch))
     }
 
     fn lost(&self) -> Option<String> {
@@ -376,7 +342,7 @@ impl Engine for RocksEngine {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        free_bytes(&self.path)
+        free_bytes(&self.directory)
     }
 
     fn can_write(&self) -> bool {
@@ -389,6 +355,10 @@ impl Engine for RocksEngine {
         let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
         files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
     }
+}
+
+fn copied(value: Option<DBPinnableSlice>) -> Option<Bytes> {
+    value.as_deref().map(Bytes::copy_from_slice)
 }
 
 fn failed(error: rocksdb::Error) -> EngineError {

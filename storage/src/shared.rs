@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
@@ -12,6 +12,7 @@ use starling_core::layout::LayoutVersion;
 use starling_core::rebuild::Rebuild;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::directory::Identity;
@@ -60,6 +61,8 @@ pub(crate) struct Shared {
     /// Where the members were last reached.
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
+    /// See [`Store::answer_on`](crate::Store::answer_on).
+    pub runtime: OnceLock<Handle>,
 }
 
 impl Shared {

@@ -25,6 +25,7 @@ use starling_core::ids::Run;
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
 use starling_core::report::Refusal;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::directory::{DataDirectory, DirectoryError, Identity};
@@ -129,6 +130,12 @@ impl Store {
     pub fn run(&self) -> Run {
         let OwnRun { counter, nonce, .. } = self.shared.run;
         Run { directory: self.shared.identity.directory, counter, nonce }
+    }
+
+    /// Lets one task of this runtime hand out the answers of each batch. The thread of a writer would wake the runtime for each
+    /// answer, and the callers would send their next messages one by one. Only the first call counts.
+    pub fn answer_on(&self, runtime: Handle) {
+        self.shared.runtime.get_or_init(|| runtime);
     }
 
     pub fn health(&self) -> watch::Receiver<Health> {

@@ -34,6 +34,8 @@ const FORMAT: u8 = 1;
 const SUM: u8 = 0;
 const LEAF: u8 = 1;
 
+type SumKey = [u8; 5];
+
 /// What a record adds to the tree of its partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Leaf {
@@ -60,7 +62,7 @@ impl Leaf {
 #[derive(Default)]
 pub(crate) struct TreeChanges {
     /// What has to be added to each stored sum.
-    sums: BTreeMap<Vec<u8>, Sum>,
+    sums: BTreeMap<SumKey, Sum>,
 }
 
 impl TreeChanges {
@@ -93,7 +95,7 @@ impl TreeChanges {
     /// # Errors
     /// The stored sums cannot be read.
     pub fn finish(self, engine: &dyn Engine, batch: &mut Batch) -> Result<(), EngineError> {
-        let keys: Vec<&[u8]> = self.sums.keys().map(Vec::as_slice).collect();
+        let keys: Vec<&[u8]> = self.sums.keys().map(SumKey::as_slice).collect();
         let stored = engine.get_many(Space::Trees, &keys)?;
         for ((key, change), stored) in self.sums.iter().zip(stored) {
             let before = stored.map(|bytes| decode_sum(&bytes)).transpose()?.unwrap_or_default();
@@ -140,7 +142,7 @@ impl<'a> PartitionTree<'a> {
 
     /// The stored sums in a branch, each with the first position that it covers.
     fn each_sum(&self, branch: Branch, mut visit: impl FnMut(Position, Sum)) -> Result<(), StoreError> {
-        let start = |position| sums_start(branch.partition, position);
+        let start = |position| sums_start(branch.partition, position).to_vec();
         let (first, last) = branch.positions().into_inner();
         for entry in KeyRange::spanning(start(first), start(last)).entries(self.engine, Space::Trees) {
             let (key, value) = entry?;
@@ -191,6 +193,12 @@ impl Tree for PartitionTree<'_> {
     }
 }
 
+/// Whether a key of [`Space::Trees`] is that of a sum.
+#[cfg(feature = "rocksdb")]
+pub(crate) fn is_sum(key: &[u8]) -> bool {
+    key.first() == Some(&SUM)
+}
+
 /// The branches whose sums are stored.
 pub(crate) fn stored_branches(partition: Partition) -> Vec<Branch> {
     let above = Branch::root(partition).children();
@@ -231,7 +239,7 @@ pub(crate) fn entries_start(kind: u8, partition: Partition) -> Vec<u8> {
 }
 
 fn leaves_start(partition: Partition, position: Position) -> Vec<u8> {
-    [&entries_start(LEAF, partition)[..], &position.0.to_be_bytes()].concat()
+    [&[LEAF][..], &partition.0.to_be_bytes(), &position.0.to_be_bytes()].concat()
 }
 
 fn leaf_key(partition: Partition, position: Position, key: &ObjectKey) -> Vec<u8> {
@@ -257,13 +265,14 @@ fn decode_leaf(key: &[u8], value: &[u8]) -> Result<Leaf, EngineError> {
 }
 
 /// The prefix of the sums of the stored branch that contains a position; one for each class.
-fn sums_start(partition: Partition, position: Position) -> Vec<u8> {
-    let branch = (position.0 >> (u64::BITS - u8::BITS)) as u8;
-    [&entries_start(SUM, partition)[..], &[branch]].concat()
+fn sums_start(partition: Partition, position: Position) -> [u8; 4] {
+    let ([high, low], [branch, ..]) = (partition.0.to_be_bytes(), position.0.to_be_bytes());
+    [SUM, high, low, branch]
 }
 
-fn sum_key(partition: Partition, position: Position, class: ReplicationClass) -> Vec<u8> {
-    [&sums_start(partition, position)[..], &[class.0]].concat()
+fn sum_key(partition: Partition, position: Position, class: ReplicationClass) -> SumKey {
+    let [kind, high, low, branch] = sums_start(partition, position);
+    [kind, high, low, branch, class.0]
 }
 
 fn sum_value(sum: Sum) -> Bytes {

@@ -43,7 +43,7 @@ const LAST: u8 = 4;
 /// A commit begins with its sequence number (u64) and the number of its changes (u32), both little-endian.
 const COMMIT_HEAD: usize = 12;
 /// The smallest page of any system.
-const PAGE: usize = 4096;
+pub(crate) const PAGE: usize = 4096;
 /// There is a limit, because the cache of a file in memory (tmpfs) can never be dropped.
 const DROP_ATTEMPTS: usize = 20;
 const DROP_PAUSE: Duration = Duration::from_millis(10);
@@ -72,7 +72,7 @@ pub(crate) fn check(path: &Path) -> Result<(), WalDamage> {
     let Some(_lock) = lock(path)? else { return Ok(()) };
     for Log { file, contents } in torn_logs(path)? {
         let (end, length) = (contents.end, fs::metadata(&file)?.len());
-        tracing::warn!(file = %file.display(), end, length, "cut off an incomplete commit at the end of the log");
+        tracing::info!(file = %file.display(), end, length, "cut off padding or an incomplete commit at the end of the log");
         let log = File::options().write(true).open(&file)?;
         log.set_len(end)?;
         log.sync_all()?;
@@ -155,7 +155,7 @@ fn torn_logs(path: &Path) -> Result<Vec<Log>, WalDamage> {
 }
 
 /// All logs, in the order in which they were written.
-fn log_files(path: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn log_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(path)? {
         let file = entry?.path();

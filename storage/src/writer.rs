@@ -287,12 +287,12 @@ impl Writer {
             hints: HintQuota { held: self.shared.accepted_hints(), limit: limits.hints_per_target },
             fences: &gc.fences,
         };
-        let with_key = |job: Job| (RecordKey::new(ring.read().partition_of(&job.key), &job.key), job);
-        let jobs: Vec<(RecordKey, Job)> = jobs.into_iter().map(with_key).collect();
-        let keys = jobs.iter().map(|(at, job)| (at, &job.key));
-        let mut records = RecordBatch::load(&*self.shared.engine, node, ring, &gc, context, keys);
+        let keys_of = |job: &Job| (RecordKey::new(ring.read().partition_of(&job.key), &job.key), job.key.clone());
+        let keys: Vec<(RecordKey, ObjectKey)> = jobs.iter().map(keys_of).collect();
+        let mut records = RecordBatch::load(&*self.shared.engine, node, ring, &gc, context, &keys);
         let limits_of = |bucket: &BucketName| settings.settings.of(bucket).limits_or(limits.object);
-        let outcomes = jobs.into_iter().map(|(at, job)| job.apply(&at, &mut records, limits_of)).collect();
+        let outcomes =
+            jobs.into_iter().zip(&keys).map(|(job, (at, _))| job.apply(at, &mut records, limits_of)).collect();
         Prepared::of(records, outcomes)
     }
 
@@ -300,7 +300,12 @@ impl Writer {
     pub fn commit(&self, Prepared { work, outcomes }: Prepared) {
         let batch_error = self.make_durable(work).err();
         self.shared.end_batch(self.shard);
-        outcomes.into_iter().for_each(|outcome| outcome.send(batch_error.as_ref()));
+        let runtime = self.shared.runtime.get().filter(|_| outcomes.len() > 1);
+        let answer = move || outcomes.into_iter().for_each(|outcome| outcome.send(batch_error.as_ref()));
+        match runtime {
+            Some(runtime) => drop(runtime.spawn(async { answer() })),
+            None => answer(),
+        }
     }
 
     fn make_durable(&self, work: Work) -> Result<(), StoreError> {
@@ -332,8 +337,7 @@ impl Drop for Writer {
 }
 
 /// Refuses some of the jobs and returns the others.
-fn refuse_if(jobs: Vec<Job>, refusal: Refusal, is_refused: impl Fn(&Job) -> bool) -> Vec<Job> {
-    let (refused, accepted): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(is_refused);
-    refused.into_iter().for_each(|job| job.refuse(refusal));
-    accepted
+fn refuse_if(mut jobs: Vec<Job>, refusal: Refusal, is_refused: impl Fn(&Job) -> bool) -> Vec<Job> {
+    jobs.extract_if(.., |job| is_refused(job)).for_each(|job| job.refuse(refusal));
+    jobs
 }

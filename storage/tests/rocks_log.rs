@@ -381,3 +381,31 @@ fn a_store_can_be_opened_only_once_at_a_time() {
         "the sizes can change between starts"
     );
 }
+
+/// So many small commits that the log is padded with zeros.
+fn padded_image() -> (Image, usize) {
+    let image = image((1..=150).map(|n| vec![n; 4000]).collect());
+    let end = image.log.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    assert!(image.log.len() > end + BLOCK, "the log is not padded");
+    (image, end)
+}
+
+#[test]
+fn commits_overwrite_the_padding_of_a_log_and_are_replayed_in_full() {
+    let (image, end) = padded_image();
+    assert!(end < 150 * 4100, "there are zeros between the commits");
+    assert_eq!(image.start_with(Some(&image.log)), image.all());
+    assert_eq!(image.start_with_logs(&[&image.log, &[]]), image.all());
+}
+
+#[test]
+fn only_the_last_commit_of_a_padded_log_may_be_torn() {
+    let (image, end) = padded_image();
+    let zeroed = |at: usize| {
+        let mut log = image.log.clone();
+        log[at..at + 512].fill(0);
+        image.start_with(Some(&log))
+    };
+    assert_eq!(zeroed(end - 1000), image.all_but_the_last());
+    assert_eq!(zeroed(end - 6000), Start::Refused);
+}

@@ -73,6 +73,10 @@ pub const KEYS: &[Key] = &[
         "false",
         "Allow fault injection for experiments with `starling chaos`. Never use it with important data",
     ),
-    key("block_cache", "64MiB", "RocksDB's read cache"),
+    key(
+        "block_cache",
+        "auto",
+        "Memory for recently used records and blocks; `auto` is 1/16 of the memory, but at least 64MiB",
+    ),
     key("write_buffer", "32MiB", "One of RocksDB's write buffers"),
 ];

@@ -137,7 +137,8 @@ impl Config {
         let listen: Option<SocketAddr> = read.value("listen", "an address such as 127.0.0.1:7401");
         let name: Option<NodeName> = read.checked("name");
         let max_connections = read.bounded("max_connections", MAX_RESERVED);
-        let has_automatic_reserve = settings.get("disk_reserve").is_some_and(|(value, _)| value == "auto");
+        let is_automatic = |key| settings.get(key).is_some_and(|(value, _)| value == "auto");
+        let has_automatic_reserve = is_automatic("disk_reserve");
         let disk_reserve = if has_automatic_reserve { MIN_RESERVE } else { read.size("disk_reserve") };
         #[cfg(feature = "rocksdb")]
         let write_buffer = read.size("write_buffer");
@@ -183,7 +184,11 @@ impl Config {
             chaos: read.one_of("chaos", &["false", "true"]) == Some(1),
             #[cfg(feature = "rocksdb")]
             rocks: RocksOptions {
-                block_cache: usize_of(read.size("block_cache")),
+                block_cache: usize_of(if is_automatic("block_cache") {
+                    crate::cache_size::automatic()
+                } else {
+                    read.size("block_cache")
+                }),
                 write_buffer: usize_of(write_buffer),
                 min_free: room_for_tables(disk_reserve, write_buffer),
             },

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -128,6 +128,7 @@ impl Store {
             }),
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
+            runtime: OnceLock::new(),
             engine,
             identity,
             limits,

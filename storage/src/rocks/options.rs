@@ -1,0 +1,103 @@
+//! How RocksDB is tuned. `rocks.rs` explains the options that durability and a full disk depend on.
+
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
+    LruCacheOptions, Options,
+};
+
+use super::OpenMode;
+use crate::engine::Space;
+
+/// Sizes in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RocksOptions {
+    /// All memory for reads: half for whole records, half for the blocks of RocksDB's tables.
+    pub block_cache: usize,
+    /// One of the two write buffers for records. Tables have the same size.
+    pub write_buffer: usize,
+    /// Free space on the disk below which an existing store writes nothing.
+    pub min_free: u64,
+}
+
+impl RocksOptions {
+    pub(super) fn record_cache(self) -> usize {
+        self.block_cache / 2
+    }
+}
+
+impl Default for RocksOptions {
+    fn default() -> Self {
+        RocksOptions { block_cache: 64 << 20, write_buffer: 32 << 20, min_free: 0 }
+    }
+}
+
+/// A compaction may write as much as this many write buffers. The limit of RocksDB's own is approximate.
+const MAX_COMPACTION_BUFFERS: usize = 8;
+/// The first level below the write buffers has as many tables as one compaction merges into it.
+const FIRST_LEVEL_BUFFERS: usize = 4;
+/// Compactions of new tables take all of them at once. Commits are slowed down, and then wait, while there are more.
+const MANY_NEW_TABLES: i32 = 8;
+const MAX_NEW_TABLES: i32 = 12;
+
+/// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
+/// record by record, and they take space on the disk. RocksDB writes larger ones to tables.
+const MAX_LOG_BUFFERS: usize = 8;
+
+/// The block cache has 16 shards. With RocksDB's 64, a small cache has no room for the block of a large value.
+const CACHE_SHARD_BITS: i32 = 4;
+/// Spaces with small entries get this part of a write buffer. It still holds more entries than that of the records.
+const INDEX_BUFFER_DIVISOR: usize = 4;
+
+pub(super) fn database(expect: OpenMode, sizes: RocksOptions) -> Options {
+    let mut options = Options::default();
+    options.create_if_missing(expect == OpenMode::New);
+    options.create_missing_column_families(expect == OpenMode::New);
+    options.set_error_if_exists(expect == OpenMode::New);
+    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    options.set_track_and_verify_wals_in_manifest(true);
+    options.set_max_open_files(512);
+    options.set_max_total_wal_size(sizes.write_buffer.saturating_mul(MAX_LOG_BUFFERS) as u64);
+    options.set_max_background_jobs(2);
+    options.set_keep_log_file_num(4);
+    options.set_max_log_file_size(4 << 20);
+    options
+}
+
+pub(super) fn families(sizes: RocksOptions) -> [ColumnFamilyDescriptor; 4] {
+    let mut cache = LruCacheOptions::default();
+    cache.set_capacity(sizes.block_cache - sizes.record_cache());
+    cache.set_num_shard_bits(CACHE_SHARD_BITS);
+    let cache = Cache::new_lru_cache_opts(&cache);
+    Space::ALL.map(|space| ColumnFamilyDescriptor::new(space.name(), family(space, &cache, sizes)))
+}
+
+fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(cache);
+    table.set_bloom_filter(10.0, false);
+    table.set_format_version(5);
+    table.set_cache_index_and_filter_blocks(true);
+    // With more data than memory, a read would otherwise load the whole index and the whole filter of a table.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table);
+    options.set_write_buffer_size(match space {
+        Space::Objects => sizes.write_buffer,
+        Space::Meta | Space::Hints | Space::Trees => sizes.write_buffer / INDEX_BUFFER_DIVISOR,
+    });
+    // Most keys that are read or written are not in the write buffer. The filter takes 2% of it.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(0.02);
+    options.set_target_file_size_base(sizes.write_buffer as u64);
+    options.set_max_compaction_bytes(sizes.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS) as u64);
+    options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
+    options.set_level_zero_slowdown_writes_trigger(MANY_NEW_TABLES);
+    options.set_level_zero_stop_writes_trigger(MAX_NEW_TABLES);
+    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_bottommost_compression_type(DBCompressionType::Zstd);
+    options.set_level_compaction_dynamic_level_bytes(true);
+    options
+}

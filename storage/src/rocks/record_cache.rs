@@ -1,0 +1,221 @@
+//! Records and tree sums in a hash table, in front of RocksDB.
+//!
+//! Each write reads a record and a sum first. Even from memory, RocksDB finds them only by a search in its write buffers and
+//! in several tables. Its own row cache has entries for each table, so a flush makes it cold.
+//!
+//! The cache never shows another value than RocksDB would (R4):
+//!
+//! 1. A commit clears its entries before it begins, and sets them after its sync. Reads go to RocksDB in between.
+//! 2. A value that was read from RocksDB is kept only if no commit of its stripe has overlapped the read.
+//!
+//! Two commits that run at once never change the same record or sum, because each partition has one writer. Scans do not
+//! use the cache, so the scrub still reads the disk.
+
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+use crate::engine::{Batch, Change, Space};
+use crate::shared::lock;
+use crate::trees;
+
+/// Parts with a lock of their own, for each of the two spaces.
+const STRIPES: usize = 32;
+/// For longer values, the search costs little beside the copy.
+const MAX_VALUE_BYTES: usize = 64 << 10;
+/// The share of the sums is one part in this number.
+const SUM_DIVISOR: usize = 8;
+/// What an entry takes beside its key and its value, in bytes.
+const OVERHEAD: usize = 160;
+
+pub(super) struct RecordCache {
+    records: [Mutex<Stripe>; STRIPES],
+    sums: [Mutex<Stripe>; STRIPES],
+}
+
+struct Stripe {
+    /// An entry without a value keeps its rank among the frequently used ones while a commit changes it.
+    entries: Cache<Box<[u8]>, Option<Bytes>, Size>,
+    changes_begun: u64,
+    changes_ended: u64,
+}
+
+struct Size;
+
+impl Weighter<Box<[u8]>, Option<Bytes>> for Size {
+    fn weight(&self, key: &Box<[u8]>, value: &Option<Bytes>) -> u64 {
+        // The allocator rounds up by an eighth on average.
+        (key.len() + value.as_ref().map_or(0, Bytes::len) * 9 / 8 + OVERHEAD) as u64
+    }
+}
+
+impl RecordCache {
+    pub fn new(bytes: usize) -> RecordCache {
+        let stripes = |bytes: usize| std::array::from_fn(|_| Mutex::new(Stripe::new(bytes / STRIPES)));
+        RecordCache { records: stripes(bytes - bytes / SUM_DIVISOR), sums: stripes(bytes / SUM_DIVISOR) }
+    }
+
+    pub fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
+        self.stripe(space, key)?.entries.get(key)?.clone()
+    }
+
+    /// The cached value, or else the result of `read`.
+    pub fn get_or_read<E>(
+        &self,
+        space: Space,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
+        let Some(stripe) = self.stripe(space, key) else { return read() };
+        if let Some(Some(value)) = stripe.entries.get(key) {
+            return Ok(Some(value.clone()));
+        }
+        let ended_before = stripe.changes_ended;
+        drop(stripe);
+        let found = read()?;
+        if let Some(mut stripe) = self.stripe(space, key).filter(|stripe| stripe.changes_begun == ended_before) {
+            stripe.set(key, found.as_ref());
+        }
+        Ok(found)
+    }
+
+    /// Keeps the cache in step with a batch, which `commit` makes durable.
+    pub fn write_through<E>(&self, batch: &Batch, commit: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        self.each_change(batch, |stripe, change| {
+            stripe.changes_begun += 1;
+            if let Some(mut value) = stripe.entries.peek_mut(change.key.as_slice()) {
+                *value = None;
+            }
+        });
+        let committed = commit();
+        // The last change of a key counts, so no earlier one may be visible before it.
+        let is_cached = committed.is_ok() && has_distinct_keys(batch);
+        self.each_change(batch, |stripe, change| {
+            stripe.changes_ended += 1;
+            stripe.set(&change.key, change.value.as_ref().filter(|_| is_cached));
+        });
+        committed
+    }
+
+    fn each_change(&self, batch: &Batch, visit: impl Fn(&mut Stripe, &Change)) {
+        for change in batch.changes() {
+            if let Some(mut stripe) = self.stripe(change.space, &change.key) {
+                visit(&mut stripe, change);
+            }
+        }
+    }
+
+    /// None if such an entry is never cached.
+    fn stripe(&self, space: Space, key: &[u8]) -> Option<MutexGuard<'_, Stripe>> {
+        let stripes = match space {
+            Space::Objects => &self.records,
+            Space::Trees if trees::is_sum(key) => &self.sums,
+            Space::Trees | Space::Meta | Space::Hints => return None,
+        };
+        Some(lock(&stripes[crc32c::crc32c(key) as usize % STRIPES]))
+    }
+}
+
+/// Whether the records and the sums of a batch are in ascending order, as the writer makes them.
+fn has_distinct_keys(batch: &Batch) -> bool {
+    let keys = |space| batch.changes().iter().filter(move |change| change.space == space).map(|change| &change.key);
+    keys(Space::Objects).is_sorted_by(|one, next| one < next)
+        && keys(Space::Trees).filter(|key| trees::is_sum(key)).is_sorted_by(|one, next| one < next)
+}
+
+impl Stripe {
+    fn new(bytes: usize) -> Stripe {
+        Stripe { entries: Cache::with_weighter(bytes as u64, Size), changes_begun: 0, changes_ended: 0 }
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&Bytes>) {
+        match value.filter(|value| value.len() <= MAX_VALUE_BYTES) {
+            Some(value) => self.entries.insert(key.into(), Some(value.clone())),
+            None => drop(self.entries.remove(key)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(values: &[Option<&'static str>]) -> Batch {
+        let mut batch = Batch::default();
+        for value in values {
+            match value {
+                Some(value) => batch.put(Space::Objects, "k", *value),
+                None => batch.delete(Space::Objects, "k"),
+            }
+        }
+        batch
+    }
+
+    fn commit(cache: &RecordCache, values: &[Option<&'static str>]) {
+        cache.write_through(&batch(values), || Ok::<_, ()>(())).unwrap();
+    }
+
+    fn read(cache: &RecordCache, on_disk: &'static str, meanwhile: impl FnOnce()) -> Option<Bytes> {
+        let read = || {
+            meanwhile();
+            Ok::<_, ()>(Some(on_disk.into()))
+        };
+        cache.get_or_read(Space::Objects, b"k", read).unwrap()
+    }
+
+    fn cached(cache: &RecordCache) -> Option<Bytes> {
+        cache.get(Space::Objects, b"k")
+    }
+
+    #[test]
+    fn a_value_that_was_read_or_written_is_served_from_memory_until_it_is_deleted() {
+        let cache = RecordCache::new(1 << 20);
+        read(&cache, "old", || {});
+        assert_eq!(read(&cache, "", || panic!("it is cached")), Some("old".into()));
+        commit(&cache, &[Some("new")]);
+        assert_eq!(cached(&cache), Some("new".into()));
+        commit(&cache, &[None]);
+        assert_eq!(cached(&cache), None);
+    }
+
+    #[test]
+    fn a_read_that_a_commit_has_overtaken_is_not_cached() {
+        let cache = RecordCache::new(1 << 20);
+        read(&cache, "old", || commit(&cache, &[None]));
+        assert_eq!(cached(&cache), None);
+    }
+
+    #[test]
+    fn nothing_is_cached_during_a_commit_or_after_its_failure() {
+        let cache = RecordCache::new(1 << 20);
+        commit(&cache, &[Some("old")]);
+        let failing = || {
+            read(&cache, "old", || {});
+            Err(cached(&cache))
+        };
+        assert_eq!(cache.write_through(&batch(&[Some("new")]), failing), Err(None));
+        assert_eq!(cached(&cache), None);
+    }
+
+    #[test]
+    fn a_key_that_one_batch_changes_twice_is_not_cached() {
+        let cache = RecordCache::new(1 << 20);
+        commit(&cache, &[Some("first"), Some("second")]);
+        assert_eq!(cached(&cache), None);
+    }
+
+    #[test]
+    fn the_cache_stays_within_its_size_when_values_grow() {
+        let cache = RecordCache::new(1 << 20);
+        let keys = || (0..4000_u32).map(u32::to_be_bytes);
+        for length in [1, 1 << 10] {
+            let mut batch = Batch::default();
+            keys().for_each(|key| batch.put(Space::Objects, key, vec![0; length]));
+            cache.write_through(&batch, || Ok::<_, ()>(())).unwrap();
+        }
+        let held: usize = keys().filter_map(|key| cache.get(Space::Objects, &key)).map(|value| value.len()).sum();
+        assert!((1 << 19..1 << 20).contains(&held), "{held}");
+    }
+}
