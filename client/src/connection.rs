@@ -92,6 +92,11 @@ impl ConnectionPool {
         &*self.network
     }
 
+    /// The connection to this address, if there is one.
+    pub fn established(&self, address: &str) -> Option<Connection> {
+        lock(&self.slots).get(address)?.get()
+    }
+
     /// Returns the connection to this address, and opens it first if there is none.
     pub async fn get(&self, address: &str, cluster: Option<ClusterId>) -> Result<Connection, HelloError> {
         let slot = self.slot(address);
@@ -223,7 +228,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let liveness = Liveness::new(WhenIdle::Sleep);
-    let (caller, calls) = calls::client::open(Watched::new(stream, &liveness), Class::Data);
+    let (caller, calls) = calls::client::spawn(Watched::new(stream, &liveness), Class::Data);
     let service = DataClient::from(caller);
     let task = tokio::spawn(carry(service.clone(), Arc::clone(&liveness), calls.boxed())).abort_handle();
     let in_flight = Semaphore::new(calls_at_once(Class::Data));

@@ -139,7 +139,7 @@ impl Write {
                 if node.features.include(Features::PUT_LASTING) {
                     node.put_lasting(context, write).await
                 } else {
-                    send_to_older_node(&node, context, write).await
+                    Box::pin(send_to_older_node(&node, context, write)).await
                 }
             }
         };

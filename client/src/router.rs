@@ -2,15 +2,19 @@
 //!
 //! A request for a key goes to the primaries of the key in the order of its preference list, then to its fallbacks.
 //! Other requests go to any member. Nodes that failed are tried last until they answer again (`avoided.rs`,
-//! `recovery.rs`). `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
+//! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
+//! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date.
 //!
 //! An attempt has one time limit for dialling and the answer together. The call itself carries the deadline of the
 //! whole request: a node that was too slow may still finish the write, and then the repetition is answered from it.
+//!
+//! Rare steps are boxed, because the future of each request is as large as its largest step.
 
 mod avoided;
 mod recovery;
 mod refresh;
+mod slow_nodes;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -30,6 +34,7 @@ use crate::error::{ClientError, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
 use crate::router::avoided::AvoidedNodes;
+use crate::router::slow_nodes::SlowNodes;
 
 /// The nodes that can serve a request.
 pub(crate) enum Target {
@@ -71,6 +76,7 @@ pub(crate) struct Router {
     map: ArcSwap<ClusterMap>,
     pool: ConnectionPool,
     avoided: Mutex<AvoidedNodes>,
+    slow_writers: Mutex<SlowNodes>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
     layout_checked: Mutex<Instant>,
@@ -94,6 +100,7 @@ impl Router {
             map: ArcSwap::from_pointee(ClusterMap::new(layout)),
             pool,
             avoided: Mutex::default(),
+            slow_writers: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),
             addresses_checked: Mutex::default(),
@@ -134,7 +141,7 @@ impl Router {
     {
         lock(&self.budget).deposit();
         let mut retry = Retry::new(request.access, request.deadline, request.patience);
-        retry.begin_round(self.candidates(&request.target));
+        retry.begin_round(self.candidates(request));
         loop {
             let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
             match step {
@@ -146,10 +153,10 @@ impl Router {
                 }
                 Step::Pause { until, refresh } => {
                     if refresh {
-                        self.refresh_map(request.deadline).await;
+                        Box::pin(self.refresh_map(request.deadline)).await;
                     }
                     tokio::time::sleep_until(until.into()).await;
-                    retry.begin_round(self.candidates(&request.target));
+                    retry.begin_round(self.candidates(request));
                 }
                 Step::GiveUp(error) => return Err(error),
             }
@@ -169,7 +176,10 @@ impl Router {
     {
         let began = Instant::now();
         lock(&self.avoided).begin_trial(address, began);
-        let connection = self.dial(address, until).await?;
+        let connection = match self.pool.established(address) {
+            Some(connection) => connection,
+            None => Box::pin(self.dial(address, until)).await?,
+        };
         let timed_out = || AttemptError::Unknown(no_answer_within(until.saturating_duration_since(began)));
         let call_over = |connection: Connection| async move {
             let _permit = connection.in_flight.acquire().await;
@@ -177,9 +187,8 @@ impl Router {
         };
         let is_doubtful = live_since.is_some_and(|then| !connection.has_answered_since(then.into()));
         let answer = async {
-            let first = call_over(Arc::clone(&connection));
             if !is_doubtful {
-                return first.await;
+                return call_over(Arc::clone(&connection)).await;
             }
             let again = async {
                 match self.pool.another(address, Some(self.layout().cluster()), &connection).await {
@@ -189,17 +198,20 @@ impl Router {
             };
             // A node recognises a write that it gets twice.
             tokio::select! {
-                Ok(answer) = first => Ok(answer),
-                answer = again => answer,
+                Ok(answer) = Box::pin(call_over(Arc::clone(&connection))) => Ok(answer),
+                answer = Box::pin(again) => answer,
             }
         };
         match tokio::time::timeout_at(until.into(), answer).await {
             Ok(Ok(Ok(answer))) => {
                 lock(&self.avoided).answered(address);
+                if request.access == Access::Write {
+                    lock(&self.slow_writers).note(address, began, Instant::now());
+                }
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
             }
-            Ok(Ok(Err(error))) => Err(self.request_failed(error, address, request.deadline).await),
+            Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
             Ok(Err(error)) => Err(self.call_failed(error, address, &connection, timed_out)),
             Err(_elapsed) => Err(self.node_failed(address, timed_out())),
         }
@@ -265,8 +277,15 @@ impl Router {
     }
 
     /// The nodes for a round, the best one first.
-    fn candidates(self: &Arc<Self>, target: &Target) -> Vec<String> {
-        let addresses = self.ranked(target);
+    fn candidates(self: &Arc<Self>, request: &RequestContext) -> Vec<String> {
+        let mut addresses = self.ranked(&request.target);
+        if let (Access::Write, [first, second, ..]) = (request.access, addresses.as_mut_slice()) {
+            let now = Instant::now();
+            let is_slow = lock(&self.slow_writers).passes_over(first, now);
+            if is_slow && !lock(&self.avoided).contains(second, now) {
+                std::mem::swap(first, second);
+            }
+        }
         self.probe_in_background(&addresses);
         addresses
     }

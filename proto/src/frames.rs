@@ -26,6 +26,8 @@ use tokio_util::sync::PollSemaphore;
 const HEADER_BYTES: usize = 4;
 /// Messages up to this length do not count against the budget.
 const SMALL: usize = 64 << 10;
+/// Buffer for one read of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.
+const FIRST_READ_BYTES: usize = 8 << 10;
 /// Buffer for one read of a longer message.
 const READ_BYTES: usize = 256 << 10;
 /// Bytes of a message after which other tasks get their turn.
@@ -81,7 +83,7 @@ pub(crate) fn length_of<T: Serialize>(message: &T) -> io::Result<usize> {
 pub(crate) fn append<T: Serialize>(message: &T, limit: usize, buffer: &mut BytesMut) -> io::Result<()> {
     let start = buffer.len();
     buffer.put_u32(0);
-    let encoded = codec::options().serialize_into((&mut *buffer).writer(), message).map_err(io::Error::other);
+    let encoded = codec::options().serialize_into(Appender(buffer), message).map_err(io::Error::other);
     let length = buffer.len() - start - HEADER_BYTES;
     match encoded.and_then(|()| header(length, limit)) {
         Ok(header) => {
@@ -92,6 +94,25 @@ pub(crate) fn append<T: Serialize>(message: &T, limit: usize, buffer: &mut Bytes
             buffer.truncate(start);
             Err(error)
         }
+    }
+}
+
+/// bincode writes one field at a time. The writer of `bytes` runs a loop and a check of its limit for each.
+struct Appender<'a>(&'a mut BytesMut);
+
+impl io::Write for Appender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -178,7 +199,11 @@ fn time_for(length: usize) -> Duration {
 impl<S: AsyncRead + AsyncWrite> Frames<S> {
     pub(crate) fn new(stream: S, limits: MessageLimits, budget: Option<ReceiveBudget>) -> Frames<S> {
         let budget = budget.map(|budget| (PollSemaphore::new(budget.kibibytes), budget.total));
-        Frames { chunks: Framed::new(stream, ChunkCodec { limits, left: 0 }), budget, incoming: None }
+        Frames {
+            chunks: Framed::new(stream, ChunkCodec { limits, left: 0, read_bytes: FIRST_READ_BYTES }),
+            budget,
+            incoming: None,
+        }
     }
 
     /// Appends a message, which the next flush sends.
@@ -230,6 +255,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for Frames<S> {
                 (Poll::Pending, None) => return Poll::Pending,
                 (Poll::Ready(None), _) => return Poll::Ready(None),
                 (Poll::Ready(Some(Err(error))), _) => return Poll::Ready(Some(Err(error))),
+                (Poll::Ready(Some(Ok(Chunk::Message(message)))), _) => return Poll::Ready(Some(Ok(message))),
                 (Poll::Ready(Some(Ok(Chunk::Length(length)))), incoming) => {
                     *incoming = Some(Incoming::announced(length));
                 }
@@ -270,6 +296,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sink<Bytes> for Frames<S> {
 }
 
 enum Chunk {
+    /// A small message that has arrived completely.
+    Message(BytesMut),
     Length(usize),
     Bytes(BytesMut),
 }
@@ -279,6 +307,8 @@ struct ChunkCodec {
     limits: MessageLimits,
     /// Bytes of the current message that have not arrived.
     left: usize,
+    /// Buffer for the next read between two messages.
+    read_bytes: usize,
 }
 
 impl Decoder for ChunkCodec {
@@ -288,10 +318,15 @@ impl Decoder for ChunkCodec {
     fn decode(&mut self, source: &mut BytesMut) -> io::Result<Option<Chunk>> {
         if self.left == 0 {
             if source.len() < HEADER_BYTES {
+                source.reserve(self.read_bytes - source.len());
                 return Ok(None);
             }
             self.left = source.get_u32() as usize;
             check_length(self.left, self.limits.received, io::ErrorKind::InvalidData)?;
+            if self.left <= source.len().min(SMALL) {
+                return Ok(Some(Chunk::Message(source.split_to(std::mem::take(&mut self.left)))));
+            }
+            self.read_bytes = (self.read_bytes * 2).min(SMALL);
             return Ok(Some(Chunk::Length(self.left)));
         }
         if source.is_empty() {

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use futures::task::AtomicWaker;
-use futures::{Sink as _, StreamExt as _};
+use futures::{FutureExt as _, Sink as _, StreamExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use starling_core::codec;
@@ -22,6 +22,7 @@ use tarpc::client::stub::Stub;
 use tarpc::{ClientMessage, Request, RequestName, Response};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Sleep;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::calls::{MAX_IDLE_BUFFER, MAX_UNSENT, MESSAGES_AT_ONCE, shrink};
 use crate::connection::{MAX_LARGE_BYTES, MessageLimits};
@@ -77,8 +78,12 @@ where
         next_id: AtomicU64::default(),
         max_message: limits.sent,
     });
-    let mut carrier =
-        Carrier { frames: Frames::new(stream, limits, None), connection: Arc::clone(&connection), timer: None };
+    let mut carrier = Carrier {
+        frames: Frames::new(stream, limits, None),
+        connection: Arc::clone(&connection),
+        timer: None,
+        has_yielded: false,
+    };
     let calls = async move {
         let ended = tokio::task::unconstrained(std::future::poll_fn(|cx| carrier.poll(cx))).await;
         if let Err(error) = ended {
@@ -86,6 +91,19 @@ where
         }
     };
     (Caller { connection, request: PhantomData }, calls)
+}
+
+/// Like [`open`], but a task of its own carries the calls until the future is dropped. So the owner of the future can wait
+/// for other events too, and is not woken by each message.
+pub fn spawn<Req: 'static, Resp>(
+    stream: impl ByteStream,
+    class: Class,
+) -> (Caller<Req, Resp>, impl Future<Output = ()> + Send)
+where
+    Resp: DeserializeOwned + Send + 'static,
+{
+    let (caller, calls) = open(stream, class);
+    (caller, AbortOnDropHandle::new(tokio::spawn(calls)).map(drop))
 }
 
 impl<Req, Resp> Clone for Caller<Req, Resp> {
@@ -111,7 +129,10 @@ impl<Req: Serialize + RequestName, Resp> Stub for Caller<Req, Resp> {
     type Resp = Resp;
 
     async fn call(&self, context: CallContext, request: Req) -> Result<Resp, RpcError> {
-        self.connection.wait_for_room(context.deadline).await?;
+        if !self.connection.has_room() {
+            // Boxed, so that the futures of all other calls stay small.
+            Box::pin(self.connection.wait_for_room(context.deadline)).await?;
+        }
         let (id, answer) = self.connection.send(context, request)?;
         let mut cancel = CancelOnDrop { connection: &self.connection, context, id, is_over: false };
         // Without an answer the connection has ended.
@@ -142,10 +163,14 @@ impl<Resp> Connection<Resp> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn has_room(&self) -> bool {
+        self.state().unsent.len() < MAX_UNSENT
+    }
+
     async fn wait_for_room(&self, deadline: Instant) -> Result<(), RpcError> {
         loop {
             let has_room = self.has_room.notified();
-            if self.state().unsent.len() < MAX_UNSENT {
+            if self.has_room() {
                 return Ok(());
             }
             let waited = tokio::time::timeout_at(deadline.into(), has_room).await;
@@ -229,11 +254,16 @@ struct Carrier<S, Resp> {
     connection: Arc<Connection<Resp>>,
     /// Set to the next deadline, or an earlier one.
     timer: Option<Pin<Box<Sleep>>>,
+    has_yielded: bool,
 }
 
 impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.connection.task.register(cx.waker());
+        if self.yields_to_callers() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let sent = self.send(cx);
         if let Poll::Ready(Ok(())) = sent {
             return sent;
@@ -255,6 +285,14 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
         self.poll_deadlines(cx);
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// tokio runs a woken task next, so each call would be sent alone. On a busy connection, this task goes to the end of the
+    /// queue once, and the calls of all other tasks that are ready share one system call.
+    fn yields_to_callers(&mut self) -> bool {
+        let state = self.connection.state();
+        self.has_yielded = !self.has_yielded && !state.unsent.is_empty() && state.waiting.len() > 1;
+        self.has_yielded
     }
 
     /// Sends what has gathered. Ready when no caller is left.

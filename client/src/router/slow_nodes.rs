@@ -1,0 +1,101 @@
+//! Finds nodes that answer, but much later than the others.
+//!
+//! A write waits for the disk of its coordinator, and not for the slowest replica. So a node with a slow disk delays only
+//! the writes that are sent to it. Each further coordinator adds an entry to the clock of a key, so short or small
+//! differences change nothing.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// An answer is late if it takes this many times as long as those of the fastest other node, plus [`MARGIN`].
+const FACTOR: u32 = 4;
+const MARGIN: Duration = Duration::from_millis(2);
+/// A node is slow once all its answers were late for this long, and there were at least [`LATE_ANSWERS`].
+const LASTING: Duration = Duration::from_millis(500);
+const LATE_ANSWERS: u32 = 8;
+/// A slow node gets one request in this time, which shows whether it has recovered.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct SlowNodes(BTreeMap<String, Answers>);
+
+#[derive(Debug)]
+struct Answers {
+    /// A moving average of their delays.
+    usual: Duration,
+    /// The late answers since the last prompt one: when the first came, and their number.
+    late: Option<(Instant, u32)>,
+    /// Set while the node is slow.
+    next_trial: Option<Instant>,
+}
+
+impl SlowNodes {
+    /// Records the answer to a request.
+    pub fn note(&mut self, address: &str, sent: Instant, now: Instant) {
+        let took = now.saturating_duration_since(sent);
+        let is_late = self.0.iter().any(|(other, answers)| took > answers.usual * FACTOR + MARGIN && other != address);
+        let Some(answers) = self.0.get_mut(address) else {
+            self.0.insert(address.to_owned(), Answers { usual: took, late: None, next_trial: None });
+            return;
+        };
+        let (since, count) = answers.late.map_or((now, 1), |(since, count)| (since, count.saturating_add(1)));
+        let is_slow = is_late && count >= LATE_ANSWERS && now >= since + LASTING;
+        *answers = Answers {
+            usual: (answers.usual * 7 + took) / 8,
+            late: is_late.then_some((since, count)),
+            next_trial: is_slow.then(|| now + TRIAL_INTERVAL),
+        };
+    }
+
+    /// Whether a request that begins now should go to another node.
+    pub fn passes_over(&mut self, address: &str, now: Instant) -> bool {
+        let Some(next_trial) = self.0.get_mut(address).and_then(|answers| answers.next_trial.as_mut()) else {
+            return false;
+        };
+        let is_trial = now >= *next_trial;
+        if is_trial {
+            *next_trial = now + TRIAL_INTERVAL;
+        }
+        !is_trial
+    }
+
+    /// Forgets all nodes but those at these addresses.
+    pub fn keep_only(&mut self, addresses: &[String]) {
+        self.0.retain(|address, _| addresses.contains(address));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes `a` and `b` answer in turn, after these numbers of milliseconds. Returns the time at the end.
+    fn answer(nodes: &mut SlowNodes, mut now: Instant, rounds: usize, delays: [u64; 2]) -> Instant {
+        for (address, delay) in ["a", "b"].into_iter().zip(delays).cycle().take(2 * rounds) {
+            let sent = now;
+            now += Duration::from_millis(delay);
+            nodes.note(address, sent, now);
+        }
+        now
+    }
+
+    #[test]
+    fn a_slow_node_gets_one_request_a_second_until_it_answers_promptly() {
+        let mut nodes = SlowNodes::default();
+        let now = answer(&mut nodes, Instant::now(), 30, [1, 25]);
+        assert!(nodes.passes_over("b", now) && !nodes.passes_over("a", now));
+        let later = now + TRIAL_INTERVAL;
+        assert_eq!([nodes.passes_over("b", later), nodes.passes_over("b", later)], [false, true]);
+        let now = answer(&mut nodes, later, 1, [1, 1]);
+        assert!(!nodes.passes_over("b", now));
+    }
+
+    #[test]
+    fn a_small_difference_a_short_one_and_a_few_late_answers_change_nothing() {
+        for (rounds, delays) in [(100, [25, 75]), (15, [1, 25]), (5, [1, 900])] {
+            let mut nodes = SlowNodes::default();
+            let now = answer(&mut nodes, Instant::now(), rounds, delays);
+            assert!(!nodes.passes_over("b", now), "{delays:?}");
+        }
+    }
+}
