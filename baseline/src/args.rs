@@ -3,7 +3,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use starling_load::Operation;
+use starling_load::{Operation, Values};
+
+use crate::scenarios::Scenario;
 
 /// Measure Starling beside its lower bounds
 #[derive(Debug, Parser)]
@@ -66,6 +68,9 @@ pub struct CompareArgs {
     /// Measure latencies at half of Starling's highest rate too
     #[arg(long)]
     pub open: bool,
+    /// Further measurements, separated by commas
+    #[arg(long, value_name = "SCENARIO", value_delimiter = ',')]
+    pub scenarios: Vec<Scenario>,
     /// The number of keys
     #[arg(long, value_name = "K", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(256..=10_000_000))]
     pub keys: u64,
@@ -86,6 +91,10 @@ pub struct CompareArgs {
 impl CompareArgs {
     pub fn rounds(&self) -> u32 {
         if self.quick { 1 } else { self.rounds }
+    }
+
+    pub fn values(&self) -> Values {
+        Values::new(self.value_size as usize)
     }
 
     pub fn duration(&self) -> Duration {

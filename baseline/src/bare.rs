@@ -19,7 +19,7 @@ use tarpc::{ClientMessage, Response};
 use tokio::sync::OnceCell;
 
 use crate::args::BareArgs;
-use crate::local_store::LocalStore;
+use crate::local_store::{CACHE_BYTES, LocalStore};
 use crate::rpc::{self, BareNode, BareNodeClient, BareNodeRequest, BareNodeResponse};
 
 #[derive(Clone)]
@@ -36,7 +36,7 @@ struct Peer {
 }
 
 pub async fn serve(BareArgs { listen, peers, data }: BareArgs) -> anyhow::Result<()> {
-    let store = LocalStore::open(&data).with_context(|| format!("cannot open {}", data.display()))?;
+    let store = LocalStore::open(&data, CACHE_BYTES).with_context(|| format!("cannot open {}", data.display()))?;
     let peers = peers.into_iter().map(|address| Peer { address, client: Arc::default() }).collect();
     let node = Node { store: Arc::new(store), peers };
     let respond = |stream| {

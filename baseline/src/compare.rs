@@ -6,14 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
-use starling_load::{Operation, Values};
+use starling_load::Operation;
 
 use crate::args::CompareArgs;
+use crate::local_store::CACHE_BYTES;
 use crate::machine::Machine;
-use crate::measure::{Case, Run, fill, measure};
+use crate::measure::{Case, Run, filled, measure};
 use crate::page;
 use crate::report::{self, median};
-use crate::systems::{BareCluster, EchoServer, GroupCommit, Name, Redis, StarlingCluster, System};
+use crate::scenarios::Sample;
+use crate::systems::{BareCluster, EchoServer, GroupCommit, Name, Redis, Setup, StarlingCluster, System};
 
 /// Redis is measured with this number of clients only.
 const REDIS_CLIENTS: usize = 64;
@@ -34,6 +36,7 @@ struct Results<'a> {
     keys: u64,
     value_bytes: u32,
     runs: &'a [Run],
+    scenarios: &'a [Sample],
 }
 
 pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
@@ -49,15 +52,30 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
 
     let systems = Systems::start(&args, data.path()).await?;
     let runs = systems.measure(&args).await?;
-    let text = format!("{}\n\n{}", summary(&args, &machine, &systems), report::tables(&runs));
+    let mut text = format!("{}\n\n{}", summary(&args, &machine, &systems), report::tables(&runs));
     println!("{text}");
+    let (starling, mut scenarios) = (&systems.starling.build.clone(), Vec::new());
+    // Idle nodes use the processor too.
+    drop(systems);
+    for scenario in &args.scenarios {
+        let samples = scenario.measure(&args, data.path()).await?;
+        let table = scenario.table(&samples);
+        println!("{table}");
+        text = format!("{text}\n{table}");
+        scenarios.extend(samples);
+    }
     if let Some(page) = &args.write {
         page::write(page, &text)?;
     }
     if let Some(output) = &args.output {
-        let starling = &systems.starling.build;
-        let results =
-            Results { machine: &machine, starling, keys: args.keys, value_bytes: args.value_size, runs: &runs };
+        let results = Results {
+            machine: &machine,
+            starling,
+            keys: args.keys,
+            value_bytes: args.value_size,
+            runs: &runs,
+            scenarios: &scenarios,
+        };
         let json = serde_json::to_string_pretty(&results)?;
         fs::write(output, json).with_context(|| format!("cannot write {}", output.display()))?;
     }
@@ -87,11 +105,12 @@ fn summary(args: &CompareArgs, machine: &Machine, systems: &Systems) -> String {
 impl Systems {
     /// Starts all systems, and gives all of them the same keys.
     async fn start(args: &CompareArgs, data: &Path) -> anyhow::Result<Systems> {
-        let values = Values::new(args.value_size as usize);
+        let values = args.values();
         eprintln!("starting the systems and writing {} keys to each", args.keys);
-        let starling = filled(StarlingCluster::start(args.keys, values.clone()).await?, args.keys).await?;
+        let starling =
+            filled(StarlingCluster::start(Setup::default(), args.keys, values.clone()).await?, args.keys).await?;
         let bare = filled(BareCluster::start(data, values.clone()).await?, args.keys).await?;
-        let commit = filled(GroupCommit::open(&data.join("commit"), values.clone())?, args.keys).await?;
+        let commit = filled(GroupCommit::open(&data.join("commit"), CACHE_BYTES, values.clone())?, args.keys).await?;
         let echo = EchoServer::start(values.clone()).await?;
         let redis = match Redis::version() {
             Some(_) => Some(filled(Redis::start(&data.join("redis"), values).await?, args.keys).await?),
@@ -148,11 +167,6 @@ impl Systems {
         }
         Ok(runs)
     }
-}
-
-async fn filled<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
-    fill(&system, keys).await?;
-    Ok(system)
 }
 
 async fn run<S: System>(system: &S, case: Case, args: &CompareArgs) -> anyhow::Result<Run> {

@@ -6,7 +6,7 @@
 //! - *RocksDB group commit* (`local_store.rs`): synced batches without a network.
 //!
 //! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all alike.
-//! `docs/performance.md` explains the result.
+//! `scenarios.rs` measures larger clusters, faulty nodes and more data. `docs/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!
@@ -24,6 +24,7 @@ mod process;
 mod report;
 // Public because the services contain more generated code than is used here.
 pub mod rpc;
+mod scenarios;
 mod systems;
 mod usage;
 

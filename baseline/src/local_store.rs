@@ -7,12 +7,17 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions,
+};
 use starling_storage::RocksOptions;
 use tokio::sync::{mpsc, oneshot};
 
 /// Writes in a batch, and writes that wait for the next one. Further callers wait for room in the queue.
 const BATCH_WRITES: usize = 1024;
+
+/// The read cache of each node of each system, so that results do not depend on the memory of the machine.
+pub const CACHE_BYTES: usize = 512 << 20;
 
 pub struct LocalStore {
     db: Arc<DB>,
@@ -32,8 +37,8 @@ struct Writer(Option<JoinHandle<()>>);
 
 impl LocalStore {
     /// Creates the database if there is none.
-    pub fn open(path: &Path) -> anyhow::Result<LocalStore> {
-        let db = Arc::new(DB::open(&options(), path)?);
+    pub fn open(path: &Path, block_cache: usize) -> anyhow::Result<LocalStore> {
+        let db = Arc::new(DB::open(&options(block_cache), path)?);
         let (queue, writes) = mpsc::channel(BATCH_WRITES);
         let writer = {
             let db = Arc::clone(&db);
@@ -84,14 +89,18 @@ fn write_batches(db: &DB, mut queue: mpsc::Receiver<Write>) {
     }
 }
 
-/// What `storage/src/rocks.rs` sets and what matters for speed.
-fn options() -> Options {
-    let RocksOptions { block_cache, write_buffer, .. } = RocksOptions::default();
+/// What `storage/src/rocks/options.rs` sets and what matters for speed.
+fn options(block_cache: usize) -> Options {
+    let write_buffer = RocksOptions::default().write_buffer;
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(block_cache));
     table.set_bloom_filter(10.0, false);
     table.set_format_version(5);
     table.set_cache_index_and_filter_blocks(true);
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_top_level_index_and_filter(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     let mut options = Options::default();
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
@@ -114,10 +123,10 @@ mod tests {
     async fn a_write_is_there_after_the_store_was_opened_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
-        let store = LocalStore::open(&path).unwrap();
+        let store = LocalStore::open(&path, CACHE_BYTES).unwrap();
         store.put("k".into(), "v".into()).await.unwrap();
         drop(store);
-        let store = LocalStore::open(&path).unwrap();
+        let store = LocalStore::open(&path, CACHE_BYTES).unwrap();
         assert_eq!(store.get(b"k"), Ok(Some("v".into())));
         assert_eq!(store.get(b"other"), Ok(None));
     }

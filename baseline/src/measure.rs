@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use crate::systems::{Name, System};
 use crate::usage::Usage;
 
-const WARM_UP: Duration = Duration::from_secs(1);
+pub const WARM_UP: Duration = Duration::from_secs(1);
 /// Clients that write the keys before the first run.
-const FILLING_CLIENTS: usize = 64;
+const FILLING_CLIENTS: usize = 256;
 
 /// What the clients do in a run. Runs of the same case are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -33,6 +33,7 @@ pub struct Run {
     pub per_second: f64,
     pub p50_micros: f64,
     pub p99_micros: f64,
+    pub max_micros: f64,
     /// Of all processes of the system.
     pub cpu_micros: f64,
     pub context_switches: f64,
@@ -44,7 +45,7 @@ pub struct Run {
 }
 
 /// Writes all keys.
-pub async fn fill<S: System>(system: &S, keys: u64) -> anyhow::Result<()> {
+pub async fn filled<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
     let mut filling = JoinSet::new();
     for (first, client) in system.clients(FILLING_CLIENTS).await?.into_iter().enumerate() {
         filling.spawn(write_each(client, (first as u64..keys).step_by(FILLING_CLIENTS)));
@@ -52,7 +53,7 @@ pub async fn fill<S: System>(system: &S, keys: u64) -> anyhow::Result<()> {
     while let Some(filled) = filling.join_next().await {
         filled?.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
     }
-    Ok(())
+    Ok(system)
 }
 
 async fn write_each<C: Store<ErrorKind = ()>>(mut client: C, keys: impl Iterator<Item = u64>) -> anyhow::Result<()> {
@@ -84,6 +85,7 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
         per_second: operations / measured.elapsed.as_secs_f64(),
         p50_micros: of_case.micros.value_at_quantile(0.5) as f64,
         p99_micros: of_case.micros.value_at_quantile(0.99) as f64,
+        max_micros: of_case.micros.max() as f64,
         cpu_micros: each(after.0.cpu_micros_since(&before.0)),
         context_switches: each(after.0.context_switches_since(&before.0)),
         client_cpu_micros: each(after.1.cpu_micros_since(&before.1)),

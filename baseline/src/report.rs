@@ -106,7 +106,7 @@ fn grouped(number: u64) -> String {
 }
 
 /// The first row has the titles. Columns are aligned, so that the table is readable in a terminal too.
-fn markdown(rows: &[Vec<String>]) -> String {
+pub fn markdown(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0).max(3);
     let widths: Vec<usize> = (0..columns).map(width).collect();
@@ -121,16 +121,17 @@ fn markdown(rows: &[Vec<String>]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    fn run(system: Name, per_second: f64) -> Run {
+    pub fn run(system: Name, per_second: f64) -> Run {
         Run {
             system,
             case: Case { operation: Operation::Put, clients: 16, rate: None },
             per_second,
             p50_micros: 900.0,
             p99_micros: 2500.0,
+            max_micros: 9000.0,
             cpu_micros: 80.0,
             context_switches: 3.0,
             client_cpu_micros: 20.0,

@@ -19,8 +19,8 @@ pub struct Client {
 }
 
 impl GroupCommit {
-    pub fn open(dir: &Path, values: Values) -> anyhow::Result<GroupCommit> {
-        Ok(GroupCommit { store: Arc::new(LocalStore::open(dir)?), values })
+    pub fn open(dir: &Path, cache_bytes: usize, values: Values) -> anyhow::Result<GroupCommit> {
+        Ok(GroupCommit { store: Arc::new(LocalStore::open(dir, cache_bytes)?), values })
     }
 }
 
@@ -42,6 +42,8 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
+        // Nothing here waits, so one client would keep its thread for the whole run.
+        tokio::task::consume_budget().await;
         found(key, self.store.get(&key_name(key)).map_err(failed)?)
     }
 

@@ -17,7 +17,7 @@ pub use bare::BareCluster;
 pub use commit::GroupCommit;
 pub use echo::EchoServer;
 pub use redis::Redis;
-pub use starling::StarlingCluster;
+pub use starling::{Fault, Setup, StarlingCluster};
 
 /// Nodes of each cluster. All of them hold all keys.
 const NODES: usize = 3;
