@@ -3,9 +3,12 @@
 //! In a healthy cluster nearly all reads end here. They cost less than a run of the [get machine](crate::get), and they
 //! ask no more replicas than the quorum needs. For the same replies, the machine gives the same [`Answer`]. What other
 //! replicas lack is found by full reads and by anti-entropy.
+//!
+//! Equal clocks mean equal objects, so only one replica has to provide the values.
 
 use std::time::Duration;
 
+use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::get::{Answer, ReplicaState};
 use crate::ids::NodeId;
@@ -19,21 +22,21 @@ use crate::wall::WallTime;
 pub struct PrimaryReply {
     pub node: NodeId,
     pub state: ReplicaState,
-    pub object: Option<Object>,
+    /// Of its copy; none if it has no copy.
+    pub clock: Option<Clock>,
     pub took: Duration,
 }
 
-/// The answer of the read, if these replies of different primaries meet the quorum and are the same. None if a full read
-/// is needed.
-pub fn agreed(mut replies: Vec<PrimaryReply>, quorum: Quorum, wall: WallTime) -> Option<Answer> {
+/// The answer of the read, if these replies of different primaries meet the quorum and all have the clock of `object`,
+/// the copy of one of them. None if a full read is needed.
+pub fn agreed(object: Option<Object>, replies: Vec<PrimaryReply>, quorum: Quorum, wall: WallTime) -> Option<Answer> {
     let counted = Tally { primaries: replies.len(), fallbacks: 0 };
-    let is_same = replies.windows(2).all(|pair| pair[0].object == pair[1].object);
+    let is_same = replies.iter().all(|reply| reply.clock.as_ref() == object.as_ref().map(Object::clock));
     let counts = |state| state == ReplicaState::Complete || fault::is_on(Fault::CountFilling);
     let is_complete = replies.iter().all(|reply| counts(reply.state));
     if !is_same || !is_complete || !quorum.is_met(counted) {
         return None;
     }
-    let object = replies.last_mut()?.object.take();
     let outcome = match &object {
         Some(object) => Outcome::Found { siblings: object.present(SiblingMode::Keep, wall).len() },
         None => Outcome::NotFound,

@@ -99,8 +99,14 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     pub fn new(fallbacks: &[Candidate]) -> Attempts {
-        let (down, up): (Vec<_>, Vec<_>) = fallbacks.iter().partition(|candidate| candidate.believed_down);
-        Attempts { asked: Vec::new(), unasked: up.into_iter().chain(down).collect() }
+        let mut attempts = Attempts { asked: Vec::new(), unasked: VecDeque::new() };
+        attempts.set_fallbacks(fallbacks.to_vec());
+        attempts
+    }
+
+    pub fn set_fallbacks(&mut self, mut fallbacks: Vec<Candidate>) {
+        fallbacks.sort_by_key(|candidate| candidate.believed_down);
+        self.unasked = fallbacks.into();
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Attempt> + Clone {

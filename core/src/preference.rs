@@ -103,9 +103,13 @@ impl Primaries {
 
     /// The primaries of all layouts, those of the layout that reads use first.
     pub fn all(&self) -> Vec<NodeId> {
-        let mut met = BTreeSet::new();
-        let all = self.read().iter().chain(self.written.iter().flatten());
-        all.copied().filter(|node| met.insert(*node)).collect()
+        let mut all = self.read().to_vec();
+        for node in self.written.iter().flatten() {
+            if !all.contains(node) {
+                all.push(*node);
+            }
+        }
+        all
     }
 
     /// Whether the node is a primary in any layout that is written.
@@ -127,6 +131,22 @@ impl Primaries {
             return self.written.iter().flatten().copied().collect();
         }
         self.written.iter().filter_map(|primaries| self.counterpart(node, primaries)).collect()
+    }
+
+    /// The quorum of a write in each layout. In layouts with fewer replicas it is limited to their number.
+    ///
+    /// # Errors
+    /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
+    pub fn write_quorums(&self, w: Level, pw: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
+        Quorum::of_write(w, pw, copies_in(self.read()))?;
+        let of = |primaries: &Vec<NodeId>| {
+            let copies = copies_in(primaries);
+            let quorum = Quorum::of_write(w.within(copies), pw.within(copies), copies)?;
+            Ok(LayoutQuorum { primaries: primaries.clone(), quorum })
+        };
+        let written = self.written();
+        let skipped = if fault::is_on(Fault::WriteToOneLayout) { written.len() - 1 } else { 0 };
+        written.iter().skip(skipped).map(of).collect()
     }
 
     /// Pairs the primaries that exist in only one of the two layouts, in order. If the node has no partner, the first
@@ -170,20 +190,10 @@ impl Preference {
         &self.fallbacks
     }
 
-    /// The quorum of a write in each layout. In layouts with fewer replicas it is limited to their number.
-    ///
     /// # Errors
-    /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
+    /// See [`Primaries::write_quorums`].
     pub fn write_quorums(&self, w: Level, pw: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
-        Quorum::of_write(w, pw, copies_in(self.reads.primaries()))?;
-        let of = |primaries: &Vec<NodeId>| {
-            let copies = copies_in(primaries);
-            let quorum = Quorum::of_write(w.within(copies), pw.within(copies), copies)?;
-            Ok(LayoutQuorum { primaries: primaries.clone(), quorum })
-        };
-        let written = self.primaries.written();
-        let skipped = if fault::is_on(Fault::WriteToOneLayout) { written.len() - 1 } else { 0 };
-        written.iter().skip(skipped).map(of).collect()
+        self.primaries.write_quorums(w, pw)
     }
 
     /// For a read that waits for its repair: its quorum in the layouts that are written but not read.
@@ -206,10 +216,15 @@ const FAR_SLOWER: u32 = 4;
 
 /// Orders nodes, each given with its usual delay: those that are much slower than the fastest come last, and the others
 /// keep their order. Otherwise several requests in a row would wait for the same slow node.
-pub fn slow_ones_last(nodes: Vec<(NodeId, Duration)>) -> Vec<NodeId> {
+pub fn slow_ones_last(mut nodes: Vec<(NodeId, Duration)>) -> Vec<NodeId> {
+    move_slow_ones_last(&mut nodes);
+    nodes.into_iter().map(|(node, _)| node).collect()
+}
+
+/// Like [`slow_ones_last`], in place.
+pub fn move_slow_ones_last<T>(nodes: &mut [(T, Duration)]) {
     let far_longer = nodes.iter().map(|(_, usual)| *usual).min().unwrap_or_default() * FAR_SLOWER;
-    let (prompt, slow): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|(_, usual)| *usual <= far_longer);
-    prompt.into_iter().chain(slow).map(|(node, _)| node).collect()
+    nodes.sort_by_key(|(_, usual)| *usual > far_longer);
 }
 
 #[cfg(test)]

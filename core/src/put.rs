@@ -95,13 +95,26 @@ pub struct Put {
 }
 
 impl Put {
-    pub fn start(plan: Plan) -> (Put, Vec<Action>) {
-        let others = |candidates: &[Candidate]| -> Vec<Candidate> {
-            candidates.iter().copied().filter(|candidate| candidate.node != plan.coordinator).collect()
-        };
-        let mut attempts = Attempts::new(&others(&plan.fallbacks));
+    pub fn start(mut plan: Plan) -> (Put, Vec<Action>) {
+        let (mut attempts, fallbacks) = (Attempts::new(&[]), std::mem::take(&mut plan.fallbacks));
         attempts.ask_own_store(plan.coordinator, own_role(&plan));
-        (Put { plan, attempts, answered: false, last_step: Duration::ZERO }, vec![Action::Coordinate])
+        let mut put = Put { plan, attempts, answered: false, last_step: Duration::ZERO };
+        put.set_fallbacks(fallbacks);
+        (put, vec![Action::Coordinate])
+    }
+
+    /// Whether this step may depend on the fallbacks. No step of a healthy write does, and listing them takes longer the
+    /// larger the cluster is. So a caller may start without them, and set them before the first such step.
+    pub fn may_need_fallbacks(&self, now: Duration, event: &Event) -> bool {
+        let is_doubtful = |primary: &Candidate| primary.believed_down || now >= primary.slow_after;
+        let is_success = matches!(event, Event::Coordinated | Event::Stored { .. });
+        !is_success || now >= self.plan.give_up_after || self.plan.primaries.iter().any(is_doubtful)
+    }
+
+    /// Replaces [`Plan::fallbacks`]. No fallback may have been asked yet.
+    pub fn set_fallbacks(&mut self, mut fallbacks: Vec<Candidate>) {
+        fallbacks.retain(|candidate| candidate.node != self.plan.coordinator);
+        self.attempts.set_fallbacks(fallbacks);
     }
 
     /// Handles an event at time `now` and returns what the caller has to do.

@@ -45,6 +45,11 @@ impl Plan {
         Plan { own_place: Some(0), ..Plan::default() }
     }
 
+    /// Whether the routing depends on [`Plan::primaries`].
+    pub fn may_forward(&self) -> bool {
+        self.own_place.is_none() || self.is_conditional
+    }
+
     /// Primaries to ask before this node coordinates the write itself, in that order.
     fn to_ask_first(&self) -> VecDeque<Primary> {
         let (available, unavailable): (Vec<Primary>, Vec<Primary>) =

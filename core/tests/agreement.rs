@@ -14,15 +14,29 @@ use starling_core::quorum::Quorum;
 
 const TOOK: Duration = Duration::from_millis(3);
 
-fn reply(node: u64, state: ReplicaState, object: Option<Object>) -> PrimaryReply {
-    PrimaryReply { node: NodeId(node), state, object, took: TOOK }
+#[derive(Debug, Clone)]
+struct Reply {
+    node: NodeId,
+    state: ReplicaState,
+    object: Option<Object>,
+}
+
+fn reply(node: u64, state: ReplicaState, object: Option<Object>) -> Reply {
+    Reply { node: NodeId(node), state, object }
+}
+
+/// The first replica provides the values.
+fn agreement_of(replies: Vec<Reply>, quorum: Quorum) -> Option<Answer> {
+    let short =
+        |Reply { node, state, object }| PrimaryReply { node, state, clock: object.map(Object::into_clock), took: TOOK };
+    agreed(replies[0].object.clone(), replies.into_iter().map(short).collect(), quorum, NOW)
 }
 
 /// What the get machine answers, if it does so after exactly these replies.
-fn answer_of_machine(replies: &[PrimaryReply], quorum: Quorum) -> Option<Answer> {
+fn answer_of_machine(replies: &[Reply], quorum: Quorum) -> Option<Answer> {
     let (mut machine, _) = Get::start(read_plan(quorum));
     let mut actions = Vec::new();
-    for PrimaryReply { node, state, object, .. } in replies.iter().cloned() {
+    for Reply { node, state, object } in replies.iter().cloned() {
         actions = machine.step(TOOK, Event::Reply { from: node, standing: state, object });
     }
     actions.into_iter().find_map(|action| match action {
@@ -35,7 +49,7 @@ fn objects() -> impl Strategy<Value = Option<Object>> {
     prop_oneof![Just(None), Just(Some(version(1))), Just(Some(version(2))), Just(Some(rival()))]
 }
 
-fn replies() -> impl Strategy<Value = Vec<PrimaryReply>> {
+fn replies() -> impl Strategy<Value = Vec<Reply>> {
     let state = prop_oneof![5 => Just(ReplicaState::Complete), 1 => Just(ReplicaState::Filling)];
     prop::collection::vec((state, objects()), 1..=3)
         .prop_map(|all| (1..).zip(all).map(|(node, (state, object))| reply(node, state, object)).collect())
@@ -47,7 +61,7 @@ proptest! {
     #[test]
     fn an_agreement_gives_the_answer_of_the_machine(replies in replies(), r in 1..=3_u8) {
         let quorum = read_quorum(&r.to_string(), "default", 3);
-        if replies.len() == usize::from(r) && let Some(answer) = agreed(replies.clone(), quorum, NOW) {
+        if replies.len() == usize::from(r) && let Some(answer) = agreement_of(replies.clone(), quorum) {
             let mut expected = answer_of_machine(&replies, quorum).expect("the quorum is met by these replies");
             // The machine has asked the others too.
             expected.replicas.truncate(replies.len());
@@ -58,8 +72,7 @@ proptest! {
 
 #[test]
 fn replicas_agree_only_if_they_are_enough_and_complete_and_hold_the_same() {
-    let of =
-        |replies: Vec<PrimaryReply>| agreed(replies, read_quorum("2", "default", 3), NOW).map(|answer| answer.object);
+    let of = |replies: Vec<Reply>| agreement_of(replies, read_quorum("2", "default", 3)).map(|answer| answer.object);
     let complete = |node, object| reply(node, ReplicaState::Complete, object);
     let v1 = || Some(version(1));
     assert_eq!(of(vec![complete(1, v1()), complete(2, v1())]), v1());

@@ -1,8 +1,14 @@
 //! The node's tasks: how they start, and how they end when the node stops.
 
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use starling_core::name::NodeName;
 use starling_proto::CallContext;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -56,6 +62,27 @@ impl Tasks {
         self.tracker.spawn(task.boxed().in_current_span())
     }
 
+    /// Runs `work` on the caller's task until it has sent its answer; none if it ends without one. The rest of the work
+    /// continues in a task of its own, also if the caller stops waiting.
+    ///
+    /// So the requests of one connection run on one task, and their calls to a peer leave together.
+    pub async fn run_until_answered<T>(
+        &self,
+        work: BoxFuture<'static, ()>,
+        mut answer: oneshot::Receiver<T>,
+    ) -> Option<T> {
+        let mut running = SpawnOnDrop { work: Some(work), tracker: &self.tracker };
+        let poll = |cx: &mut Context<'_>| {
+            // Taken, so that work that has panicked is not continued.
+            running.work = running.work.take().and_then(|mut work| work.poll_unpin(cx).is_pending().then_some(work));
+            match answer.try_recv() {
+                Err(TryRecvError::Empty) => Poll::Pending,
+                answer => Poll::Ready(answer.ok()),
+            }
+        };
+        poll_fn(poll).await
+    }
+
     /// Returns when all tasks have ended. No new ones may be started from now on.
     pub async fn ended(&self) {
         self.tracker.close();
@@ -70,5 +97,21 @@ impl Tasks {
     /// The log span of a call that the node serves. Only debug logs have it, because it costs as much as a part of the call.
     pub fn call_span(&self, what: &'static str, context: &CallContext) -> Span {
         tracing::debug_span!(parent: &self.span, "call", what, trace = %context.trace_id())
+    }
+}
+
+struct SpawnOnDrop<'a> {
+    work: Option<BoxFuture<'static, ()>>,
+    tracker: &'a TaskTracker,
+}
+
+impl Drop for SpawnOnDrop<'_> {
+    fn drop(&mut self) {
+        // Without a runtime, the process is ending.
+        if let Some(work) = self.work.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            self.tracker.spawn_on(work.in_current_span(), &runtime);
+        }
     }
 }

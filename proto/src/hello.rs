@@ -95,8 +95,10 @@ impl Features {
     pub const PROCESS_USAGE: Features = Features(1 << 16);
     /// Reports nodes that have lost their place to another directory.
     pub const DISPLACED_NODES: Features = Features(1 << 17);
+    /// Answers a read with the clock of its copy alone.
+    pub const DIGEST_READS: Features = Features(1 << 18);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 18) - 1);
+    pub const ALL: Features = Features((1 << 19) - 1);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

@@ -56,6 +56,10 @@ pub trait PeerService {
     async fn reap(request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError>;
     /// Like [`PeerService::forward`], for a conditional write.
     async fn forward_if(request: ConditionalPut) -> Result<PutReply, RequestError>;
+    /// Like [`PeerService::read`], without the values. Requires [`Features::DIGEST_READS`].
+    ///
+    /// [`Features::DIGEST_READS`]: crate::hello::Features::DIGEST_READS
+    async fn read_digest(request: Read) -> Result<Digest, PeerError>;
 }
 
 /// Makes the calls of this service.
@@ -78,6 +82,20 @@ pub struct Read {
 pub struct ReadReply {
     pub standing: ReplicaState,
     pub object: Option<Object>,
+}
+
+/// Enough of a copy to compare it with another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    pub state: ReplicaState,
+    /// None if the node has no copy.
+    pub clock: Option<Clock>,
+}
+
+impl Digest {
+    pub fn of((state, object): (ReplicaState, Option<Object>)) -> Digest {
+        Digest { state, clock: object.map(Object::into_clock) }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -70,6 +70,9 @@ impl MessageDescriber<'_> {
     fn peer_request(&self, request: &PeerServiceRequest) -> Option<String> {
         match request {
             PeerServiceRequest::Read { request } => Some(format!("read {}", names::key(&request.key))),
+            PeerServiceRequest::ReadDigest { request } => {
+                Some(format!("read the clock of {}", names::key(&request.key)))
+            }
             PeerServiceRequest::Store { request }
             | PeerServiceRequest::StoreRead { request: StoreRead { store: request, .. } } => Some(self.store(request)),
             PeerServiceRequest::Reap { request } => Some(gc_step(request)),
@@ -108,7 +111,13 @@ impl MessageDescriber<'_> {
                 Some(object) => format!("has {keys} = {}", self.names.object(object)),
                 None => format!("has no {keys}"),
             }),
-            PeerServiceResponse::Read(Err(error)) => Some(format!("cannot read {keys}: {error}")),
+            PeerServiceResponse::ReadDigest(Ok(digest)) => Some(match &digest.clock {
+                Some(clock) => format!("has {keys} at {}", self.names.clock(clock)),
+                None => format!("has no {keys}"),
+            }),
+            PeerServiceResponse::Read(Err(error)) | PeerServiceResponse::ReadDigest(Err(error)) => {
+                Some(format!("cannot read {keys}: {error}"))
+            }
             PeerServiceResponse::Store(Ok(())) | PeerServiceResponse::StoreRead(Ok(())) => {
                 Some(format!("stored {keys}"))
             }

@@ -70,7 +70,9 @@ impl MessageObserver {
 
 fn requested_keys(body: &Body) -> Option<Vec<String>> {
     let keys = match body {
-        Body::PeerRequest(PeerServiceRequest::Read { request }) => vec![names::key(&request.key)],
+        Body::PeerRequest(PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request }) => {
+            vec![names::key(&request.key)]
+        }
         Body::PeerRequest(PeerServiceRequest::Store { request }) => vec![names::key(&request.key)],
         Body::PeerRequest(PeerServiceRequest::StoreRead { request }) => vec![names::key(&request.store.key)],
         Body::PeerRequest(PeerServiceRequest::Forward { request }) => vec![names::key(&request.key)],

@@ -96,7 +96,8 @@ impl Scenario {
             |event: &Event| !matches!(event, Event::Stored { by } if by.0 == self.coordinator as u64);
         let mut agenda = Agenda::with(self.noise.iter().filter(|(_, event)| is_possible_event(event)));
         self.schedule_own_store(&mut agenda);
-        let mut write = Write { put, checker: Checker::new(self) };
+        let (lazy, _) = Put::start(Plan { fallbacks: Vec::new(), ..self.plan() });
+        let mut write = Write { put, lazy, withheld: Some(self.plan().fallbacks), checker: Checker::new(self) };
         agenda.run(&mut write, &self.lateness, &Event::Tick)?;
         ensure!(write.put.is_done(), "there are no more events, and the machine is not done");
         write.checker.check_hints()
@@ -141,6 +142,9 @@ impl Scenario {
 
 struct Write<'a> {
     put: Put,
+    /// The same write, which gets its fallbacks only when it may need them.
+    lazy: Put,
+    withheld: Option<Vec<Candidate>>,
     checker: Checker<'a>,
 }
 
@@ -155,7 +159,11 @@ impl Observed<Event> for Write<'_> {
 
     fn step(&mut self, now: Duration, event: Event, agenda: &mut Agenda<Event>) -> Result<(), String> {
         self.checker.record(now, &event);
-        let actions = self.put.step(now, event);
+        if let Some(fallbacks) = self.withheld.take_if(|_| self.lazy.may_need_fallbacks(now, &event)) {
+            self.lazy.set_fallbacks(fallbacks);
+        }
+        let actions = self.put.step(now, event.clone());
+        ensure!(self.lazy.step(now, event) == actions, "the write acts otherwise if it gets its fallbacks late");
         for action in &actions {
             if let Action::Store { to, .. } = action {
                 self.checker.scenario.schedule_answer(now, *to, agenda);

@@ -40,15 +40,23 @@ struct Connection {
     liveness: Arc<Liveness>,
     /// The peer's run.
     run: Run,
+    features: Features,
     /// The cluster that both sides belonged to.
     cluster: Option<ClusterId>,
 }
 
 impl Connection {
-    fn new(stream: impl ByteStream, class: Class, run: Run, cluster: Option<ClusterId>) -> Connection {
+    fn new(stream: impl ByteStream, class: Class, peer: &ServerHello, cluster: Option<ClusterId>) -> Connection {
         let liveness = Liveness::new(WhenIdle::Ping);
-        let (caller, calls) = calls::client::open(Watched::new(stream, &liveness), class);
-        Connection { client: PeerClient::from(caller), calls: calls.boxed(), liveness, run, cluster }
+        let (caller, calls) = calls::client::spawn(Watched::new(stream, &liveness), class);
+        Connection {
+            client: PeerClient::from(caller),
+            calls: calls.boxed(),
+            liveness,
+            run: peer.node.run,
+            features: peer.features,
+            cluster,
+        }
     }
 }
 
@@ -151,7 +159,7 @@ impl Cluster {
         }
         self.note_run_recorded(link.node);
         tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, "connected");
-        Ok(Some(Connection::new(stream, link.class, welcome.node.run, cluster)))
+        Ok(Some(Connection::new(stream, link.class, &welcome, cluster)))
     }
 
     async fn handle_refusal(self: &Arc<Self>, refusal: &HelloRefused, peer: NodeId) {
@@ -209,8 +217,8 @@ impl Cluster {
     /// Offers the connection for calls until it ends. If it falls silent, another one replaces it.
     async fn use_connection(self: &Arc<Self>, link: &Link, mut connection: Connection) {
         loop {
-            let Connection { client, calls, liveness, run, cluster } = &mut connection;
-            link.connect(client.clone(), liveness, run.nonce);
+            let Connection { client, calls, liveness, run, features, cluster } = &mut connection;
+            link.connect(client.clone(), liveness, run.nonce, *features);
             let ping = || client.clock(call_within(SILENCE));
             let dial = || self.dial(link).map(|dialled| dialled.ok().flatten());
             let replacement = tokio::select! {

@@ -17,9 +17,9 @@ use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
 use starling_proto::connection::{MAX_LARGE_BYTES, MAX_MESSAGE_BYTES, calls_at_once, payload_of};
 use starling_proto::control::RecentRequests;
-use starling_proto::hello::Class;
+use starling_proto::hello::{Class, Features};
 use starling_proto::liveness::Liveness;
-use starling_proto::peer::{PeerClient, PeerError, Read, Store, StoreRead};
+use starling_proto::peer::{Digest, PeerClient, PeerError, Read, Store, StoreRead};
 use starling_proto::{CallContext, RpcError, TraceId, call_for};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,8 @@ pub struct Link {
     liveness: ArcSwapOption<Liveness>,
     /// The nonce of the peer's run that was connected last.
     run: AtomicU64,
+    /// The [`Features`] of that run.
+    features: AtomicU64,
     /// Carries objects that are too large for this connection.
     bulk: Option<Arc<Link>>,
     /// Limits the calls in flight. Further calls are refused here, not queued.
@@ -69,6 +71,7 @@ impl Link {
             client: ArcSwapOption::empty(),
             liveness: ArcSwapOption::empty(),
             run: AtomicU64::default(),
+            features: AtomicU64::default(),
             bulk,
             in_flight: Semaphore::new(calls_at_once(class)),
             breaker: CircuitBreaker::default(),
@@ -84,7 +87,8 @@ impl Link {
     }
 
     /// Makes all further calls over this connection. `run` is the nonce of the peer's current run.
-    pub fn connect(&self, client: PeerClient, liveness: &Arc<Liveness>, run: u64) {
+    pub fn connect(&self, client: PeerClient, liveness: &Arc<Liveness>, run: u64, features: Features) {
+        self.features.store(features.0, Ordering::Relaxed);
         self.run.store(run, Ordering::Relaxed);
         self.recent.begin_run(run);
         self.breaker.note_answer();
@@ -138,6 +142,15 @@ impl Link {
             }
             (reply, _) => reply,
         }
+    }
+
+    /// The clock of the peer's copy of a key.
+    pub async fn read_digest(&self, request: Read, trace: TraceId, timeout: Duration) -> Result<Digest, Failure> {
+        if !Features(self.features.load(Ordering::Relaxed)).include(Features::DIGEST_READS) {
+            return Box::pin(self.read(request, trace, timeout)).await.map(Digest::of);
+        }
+        let call = |client: Arc<PeerClient>, context| async move { client.read_digest(context, request).await };
+        self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)
     }
 
     async fn read_here(
@@ -329,7 +342,7 @@ mod tests {
         let (near, _says_nothing) = tokio::io::duplex(1 << 20);
         let (caller, calls) = calls::client::open(near, Class::Peer);
         tokio::spawn(calls);
-        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Ping), 1);
+        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
         let call = |timeout| {
             let call = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
             link.call(new_trace(), timeout, call)

@@ -24,6 +24,14 @@ impl Links {
         self.read().values().filter(|link| link.class == class).cloned().collect()
     }
 
+    /// The number of peers, and how many milliseconds their known clocks are ahead of this node's.
+    pub fn clock_offsets(&self, own_at_start: i64) -> (usize, Vec<i64>) {
+        let links = self.read();
+        let peers = links.values().filter(|link| link.class == Class::Peer);
+        let known = peers.clone().filter_map(|link| link.clock_at_start());
+        (peers.count(), known.map(|theirs| theirs.saturating_sub(own_at_start)).collect())
+    }
+
     /// Nodes whose connections of both classes are established and answer.
     pub fn connected(&self) -> Vec<NodeId> {
         let links = self.read();

@@ -35,7 +35,7 @@ use starling_proto::network::Network;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use crate::cluster::down_since::DownSince;
-use crate::cluster::link::{Link, wall_at_start};
+use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
 use crate::config::Config;
 use crate::local_store::LocalStore;
@@ -153,16 +153,15 @@ impl Cluster {
 
     /// The difference between this node's clock and its peers'; none before enough clocks were compared.
     pub fn clock_skew(&self) -> Option<ClockSkew> {
-        let links = self.links.all(Class::Peer);
-        ClockSkew::of(clock_offsets(&links, self.own_clock_at_start()), links.len())
+        let (peers, offsets) = self.links.clock_offsets(self.own_clock_at_start());
+        ClockSkew::of(offsets, peers)
     }
 
     /// The time by which this node decides what has expired (R12).
     pub fn expiry_time(&self) -> ExpiryTime {
-        let links = self.links.all(Class::Peer);
         let (own, uptime) = (self.store.wall(), self.uptime());
-        let offsets = clock_offsets(&links, wall_at_start(own, uptime)).collect();
-        ExpiryTime::from(KnownClocks { own, offsets, has_peers: !links.is_empty(), uptime })
+        let (peers, offsets) = self.links.clock_offsets(wall_at_start(own, uptime));
+        ExpiryTime::from(KnownClocks { own, offsets, has_peers: peers > 0, uptime })
     }
 
     /// The time since the start of this node, by a clock that nobody can set.
@@ -204,9 +203,4 @@ impl Cluster {
         recorded_by.insert(by);
         recorded_by.len()
     }
-}
-
-/// How many milliseconds the known clocks of peers are ahead of this node's.
-fn clock_offsets(links: &[Arc<Link>], own_at_start: i64) -> impl Iterator<Item = i64> {
-    links.iter().filter_map(|link| link.clock_at_start()).map(move |theirs| theirs.saturating_sub(own_at_start))
 }

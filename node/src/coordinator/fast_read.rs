@@ -1,5 +1,5 @@
-//! The fast path of a read ([`starling_core::agreement`]): this node's copy and as few peers as the quorum needs, without
-//! a task and a state machine. If they do not agree, or one of them is late, a full read begins (`get.rs`).
+//! The fast path of a read ([`starling_core::agreement`]): this node's copy, and the clocks of as few peers as the
+//! quorum needs. If they do not agree, or one of them is late, a full read begins (`get.rs`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,12 +8,14 @@ use futures::future::{try_join, try_join_all};
 use starling_core::agreement::{PrimaryReply, agreed};
 use starling_core::get::Answer;
 use starling_core::ids::NodeId;
-use starling_core::preference::slow_ones_last;
+use starling_core::object::Object;
+use starling_core::preference::move_slow_ones_last;
 use starling_core::quorum::Quorum;
+use starling_core::report::Failure;
 use starling_core::ring::Phase;
 use starling_proto::data::Get;
 use starling_proto::hello::Class;
-use starling_proto::peer::Read;
+use starling_proto::peer::{Digest, Read};
 
 use crate::cluster::link::Link;
 use crate::coordinator::{Coordinator, Request};
@@ -35,9 +37,9 @@ impl Coordinator {
         let replies = try_join_all(peers.iter().map(|link| read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get));
         let own = async { own.await.unwrap_or(Err(NoReply)) };
-        let (mut replies, own) = try_join(replies, own).await.ok()?;
+        let (mut replies, (own, object)) = try_join(replies, own).await.ok()?;
         replies.push(own);
-        let answer = agreed(replies, quorum, self.cluster.expiry_time().now)?;
+        let answer = agreed(object, replies, quorum, self.cluster.expiry_time().now)?;
         // The write may be on a node that holds it for one of the primaries (R8).
         let may_be_elsewhere =
             answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node));
@@ -54,14 +56,11 @@ impl Coordinator {
         let others = primaries.iter().filter(|node| **node != own && !self.has_pending_hints(**node));
         let others = others.filter(|node| self.cluster.is_available(**node));
         let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
-        let links: Vec<Arc<Link>> = links.filter(|link| link.is_connected() && !link.is_silent()).collect();
+        let links = links.filter(|link| link.is_connected() && !link.is_silent());
+        let mut links: Vec<(Arc<Link>, Duration)> = links.map(|link| (Arc::clone(&link), link.reads.mean())).collect();
+        move_slow_ones_last(&mut links);
         let needed = quorum.replicas().max(quorum.primaries()).checked_sub(1)?;
-        if links.len() < needed {
-            return None;
-        }
-        let order = slow_ones_last(links.iter().map(|link| (link.node, link.reads.mean())).collect());
-        let chosen = order.into_iter().take(needed);
-        Some(chosen.filter_map(|node| links.iter().find(|link| link.node == node).cloned()).collect())
+        (links.len() >= needed).then(|| links.into_iter().take(needed).map(|(link, _)| link).collect())
     }
 
     fn has_pending_hints(&self, primary: NodeId) -> bool {
@@ -75,16 +74,24 @@ impl Coordinator {
         usual.filter(|_| self.hedges.earn()).unwrap_or(self.cluster.config.replica_timeout)
     }
 
-    async fn read_own_copy(&self, request: &Request, get: &Get) -> Result<PrimaryReply, NoReply> {
+    async fn read_own_copy(&self, request: &Request, get: &Get) -> Result<(PrimaryReply, Option<Object>), NoReply> {
         let began = Instant::now();
         let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await;
         let (state, object) = read.map_err(|_| NoReply)?;
-        Ok(PrimaryReply { node: self.cluster.id(), state, object, took: began.elapsed() })
+        let clock = object.as_ref().map(|object| object.clock().clone());
+        Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
     }
 }
 
 async fn read_from(link: &Link, request: &Request, get: &Get, patience: Duration) -> Result<PrimaryReply, NoReply> {
     let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
-    let (state, object) = link.read(read, request.trace, patience).await.map_err(|_| NoReply)?;
-    Ok(PrimaryReply { node: link.node, state, object, took: began.elapsed() })
+    match link.read_digest(read, request.trace, patience).await {
+        Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
+        Err(Failure::NoAnswer) => {
+            // So the next reads ask another peer, long before this one counts as dead.
+            link.reads.note(began.elapsed());
+            Err(NoReply)
+        }
+        Err(Failure::Unreachable | Failure::Disconnected | Failure::Refused(_) | Failure::SyncFailed) => Err(NoReply),
+    }
 }

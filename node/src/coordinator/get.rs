@@ -5,11 +5,10 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use starling_core::get::{Action, Answer, Event, Get as Machine, HintHolder, Plan};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
-use starling_core::preference::{LayoutQuorum, PreferenceList};
+use starling_core::preference::PreferenceList;
 use starling_core::quorum::{InvalidQuorum, Quorum};
 use starling_core::report::{Failure, Role};
 use starling_core::ring::Ring;
@@ -19,9 +18,9 @@ use starling_proto::peer::{Read, Store};
 use tokio::sync::oneshot;
 
 use crate::admission::Admitted;
-use crate::cluster::link::Link;
+use crate::coordinator::calls_in_flight::CallsInFlight;
 use crate::coordinator::response::present;
-use crate::coordinator::{Coordinator, Request, Task, next};
+use crate::coordinator::{Coordinator, Request, Task, invalid};
 use crate::local_store::store_failure;
 
 /// The result of a read, and the ring by which it was made.
@@ -86,34 +85,40 @@ impl Coordinator {
 
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.
     async fn coordinate_get(self: Arc<Self>, request: Request, get: Get) -> Result<(Answer, Quorum), RequestError> {
-        let invalid = |error: InvalidQuorum| RequestError::Invalid(error.to_string());
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // For each ring, because the number of replicas may have changed.
         let r = self.cluster.store.bucket_settings(&get.key).r_for(get.r, copies);
         let quorum = Quorum::of_read(r, get.pr, copies).map_err(invalid)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
-        if let Some(answer) = self.fast_read(&request, &get, quorum).await {
-            self.counters.reads_coordinated.add(1);
-            self.admission.enlarge(&mut admitted, answer.object.value_bytes())?;
-            self.admission.note_answered(began);
-            return Ok((answer, quorum));
-        }
-        let key = get.key.clone();
-        let task = Task::begin(&self, request, get.key, |link: &Link| link.reads.slow_after())?;
-        let repair_quorums = task.preference.repair_quorums(r, get.pr).map_err(invalid)?;
-        let plan = task.read_plan(&self, quorum, get.wait_for_repair.then_some(repair_quorums));
-        self.counters.reads_coordinated.add(1);
-        let (reply, answer) = oneshot::channel();
-        let coordinator = Arc::clone(&self);
-        self.cluster.tasks.spawn_for_request(async move {
-            // Admitted until the last repair has ended.
-            task.read(&coordinator, plan, &mut admitted, reply).await;
-        });
-        let task_died = |_| Err(RequestError::Internal("the task of the read has ended early".to_owned()));
-        let answer = answer.await.unwrap_or_else(task_died)?;
+        let answer = match self.fast_read(&request, &get, quorum).await {
+            Some(answer) => {
+                self.counters.reads_coordinated.add(1);
+                self.admission.enlarge(&mut admitted, answer.object.value_bytes())?;
+                answer
+            }
+            None => Box::pin(self.full_read(request, Get { r, ..get }, quorum, admitted)).await?,
+        };
         self.admission.note_answered(began);
-        tracing::debug!(?key, met = answer.met, counted = ?answer.counted, "coordinated a read");
         Ok((answer, quorum))
+    }
+
+    async fn full_read(
+        self: &Arc<Self>,
+        request: Request,
+        get: Get,
+        quorum: Quorum,
+        mut admitted: Admitted,
+    ) -> Result<Answer, RequestError> {
+        let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
+        let plan = task.read_plan(self, &get, quorum).map_err(invalid)?;
+        self.counters.reads_coordinated.add(1);
+        let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
+        // Admitted until the last repair has ended.
+        let work = async move { task.read(&coordinator, plan, &mut admitted, reply).await };
+        let answer = self.cluster.tasks.run_until_answered(work.boxed(), answer).await;
+        let answer = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;
+        tracing::debug!(key = ?get.key, met = answer.met, counted = ?answer.counted, "coordinated a read");
+        Ok(answer)
     }
 
     /// The primaries for which other nodes hold hints.
@@ -127,14 +132,15 @@ impl Coordinator {
 }
 
 impl Task {
-    /// `repair_quorums`: what a read that waits for its repair needs in each layout.
-    fn read_plan(&self, coordinator: &Coordinator, quorum: Quorum, repair_quorums: Option<Vec<LayoutQuorum>>) -> Plan {
-        let (reads, primaries) = (self.preference.reads(), self.preference.primaries());
+    fn read_plan(&self, coordinator: &Coordinator, get: &Get, quorum: Quorum) -> Result<Plan, InvalidQuorum> {
+        let preference = self.request.ring.preference(&self.key);
+        let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
+        let (reads, primaries) = (preference.reads(), preference.primaries());
         let fallbacks: Vec<NodeId> =
             reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
-        Plan {
-            primaries: self.candidates(&primaries.all()),
-            fallbacks: self.candidates(&fallbacks),
+        Ok(Plan {
+            primaries: self.candidates(&coordinator.cluster, &primaries.all()),
+            fallbacks: self.candidates(&coordinator.cluster, &fallbacks),
             hinted: coordinator.hinted(reads),
             quorum,
             wait_for_repair: repair_quorums.is_some(),
@@ -142,7 +148,7 @@ impl Task {
             deadline: self.time_limit(),
             wall: coordinator.cluster.expiry_time().now,
             give_up_after: coordinator.cluster.config.replica_timeout,
-        }
+        })
     }
 
     /// Runs the state machine to its end. Replies as soon as the answer is decided.
@@ -154,7 +160,7 @@ impl Task {
         reply: oneshot::Sender<Result<Answer, RequestError>>,
     ) {
         let (mut machine, mut actions) = Machine::start(plan);
-        let mut running: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
+        let mut running = CallsInFlight::new(self.begun);
         let (mut reply, mut is_size_known) = (Some(reply), false);
         loop {
             for action in std::mem::take(&mut actions) {
@@ -174,7 +180,7 @@ impl Task {
                 return;
             }
             let wake = machine.next_wake(self.begun.elapsed()).map(|at| self.begun + at);
-            let event = next(&mut running, wake).await.unwrap_or(Event::Tick);
+            let event = running.next(wake).await.unwrap_or(Event::Tick);
             if let Event::Reply { object: Some(object), .. } = &event
                 && !std::mem::replace(&mut is_size_known, true)
                 && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.value_bytes())

@@ -2,9 +2,12 @@
 //!
 //! A put goes through [`put`] (checks, expiry time, condition) → `route.rs` (which node coordinates it) → `write.rs`
 //! (sending it to the replicas). A get goes through `get.rs`. The decisions are in [`starling_core::write_routing`],
-//! [`starling_core::put`] and [`starling_core::get`]. Each request runs in a task of its own, which continues after the
-//! client's answer until every replica has answered or was given up. Most reads need none of this: see `fast_read.rs`.
+//! [`starling_core::put`] and [`starling_core::get`]. A request continues after the client's answer until every
+//! replica has answered or was given up. Most reads need none of this: see `fast_read.rs`.
+//!
+//! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
+mod calls_in_flight;
 mod drain;
 mod fast_read;
 mod get;
@@ -19,18 +22,14 @@ mod response_times;
 mod route;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use starling_core::get::Candidate;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::preference::Preference;
 use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::tombstone_gc::{GcFence, GcFences};
@@ -47,6 +46,7 @@ use crate::coordinator::read_sampler::ReadSampler;
 use crate::coordinator::refused_writes::RecentRefusals;
 use crate::coordinator::response_times::ResponseTimes;
 use crate::counters::Counters;
+use crate::latency::Latency;
 
 /// A request that met a newer ring waits this long for this node to adopt it.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -136,14 +136,6 @@ impl Coordinator {
         Some(Request { fences: self.cluster.store.fences(), ..request.clone() })
     }
 
-    fn candidate(&self, node: NodeId, may_hedge: bool, slow_after: impl Fn(&Link) -> Duration) -> Candidate {
-        let link = self.cluster.links.get(node, Class::Peer);
-        let believed_down = !self.cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
-        let usual = link.map(|link| slow_after(&link));
-        let slow_after = usual.filter(|_| may_hedge).unwrap_or(self.cluster.config.replica_timeout);
-        Candidate { node, believed_down, slow_after }
-    }
-
     fn count_hedges(&self, replicas: &[ReplicaReport]) {
         let hedges = replicas.iter().filter(|replica| replica.hedge).count();
         self.hedges.spend(hedges);
@@ -151,13 +143,13 @@ impl Coordinator {
     }
 }
 
-/// A request while it is coordinated: the key, its replicas as they looked at the start, and the time since.
+/// A request while it is coordinated.
 struct Task {
     request: Request,
     key: ObjectKey,
-    preference: Preference,
-    known: BTreeMap<NodeId, Candidate>,
     begun: Instant,
+    /// The latencies that say when a replica is slow. None if the request may not hedge.
+    latency: Option<fn(&Link) -> &Latency>,
 }
 
 impl Task {
@@ -167,22 +159,24 @@ impl Task {
         coordinator: &Coordinator,
         request: Request,
         key: ObjectKey,
-        slow_after: impl Fn(&Link) -> Duration,
+        latency: fn(&Link) -> &Latency,
     ) -> Result<Task, RequestError> {
         let begun = Instant::now();
         if begun >= request.deadline {
             return Err(RequestError::Refused(Refusal::DeadlinePassed));
         }
-        let preference = request.ring.preference(&key);
-        let may_hedge = coordinator.hedges.earn();
-        let nodes = preference.primaries().all().into_iter().chain(preference.fallbacks().iter().copied());
-        let nodes: BTreeSet<NodeId> = nodes.chain(preference.reads().fallbacks().iter().copied()).collect();
-        let known = nodes.into_iter().map(|id| (id, coordinator.candidate(id, may_hedge, &slow_after))).collect();
-        Ok(Task { request, key, preference, known, begun })
+        Ok(Task { request, key, begun, latency: coordinator.hedges.earn().then_some(latency) })
     }
 
-    fn candidates(&self, nodes: &[NodeId]) -> Vec<Candidate> {
-        nodes.iter().filter_map(|node| self.known.get(node)).copied().collect()
+    /// The nodes as they look now.
+    fn candidates(&self, cluster: &Cluster, nodes: &[NodeId]) -> Vec<Candidate> {
+        let candidate = |&node: &NodeId| {
+            let link = cluster.links.get(node, Class::Peer);
+            let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
+            let usual = link.zip(self.latency).map(|(link, latency)| latency(&link).slow_after());
+            Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
+        };
+        nodes.iter().map(candidate).collect()
     }
 
     /// The deadline, counted from the start.
@@ -209,6 +203,10 @@ fn answer_by(deadline: Instant, now: Instant) -> Instant {
     now + left - (left / 10).min(MAX_MARGIN)
 }
 
+fn invalid(error: impl Display) -> RequestError {
+    RequestError::Invalid(error.to_string())
+}
+
 /// Whether this node or a replica refused the request, or its repair, for that reason.
 fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
     let refused = Failure::Refused(reason);
@@ -225,15 +223,6 @@ fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
         | RequestError::Internal(_)
         | RequestError::Overloaded { .. }
         | RequestError::ConditionNotMet(_) => false,
-    }
-}
-
-/// The next result; none if there is none until `wake`.
-async fn next<T>(running: &mut FuturesUnordered<BoxFuture<'_, T>>, wake: Option<Instant>) -> Option<T> {
-    let wake = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(1));
-    tokio::select! {
-        Some(result) = running.next() => Some(result),
-        () = tokio::time::sleep_until(wake.into()) => None,
     }
 }
 

@@ -16,8 +16,9 @@ use starling_core::wall::Lifetime;
 use starling_proto::data::{ConditionalPut, Get, Put, PutReply, RequestError, Ttl};
 
 use crate::config::IntakeLimits;
+use crate::coordinator::get::Found;
 use crate::coordinator::response::{context_of, seen_by_writer};
-use crate::coordinator::{Coordinator, Request};
+use crate::coordinator::{Coordinator, Request, invalid};
 
 /// A write, and the condition that the coordinator's copy has to meet.
 #[derive(Debug, Clone)]
@@ -53,7 +54,7 @@ impl Coordinator {
         match (ttl, &put.value) {
             (Ttl::For(lifetime), _) => {
                 let lifetime = Lifetime::try_from(lifetime);
-                self.expiring(put, lifetime.map_err(|error| RequestError::Invalid(error.to_string()))?)
+                self.expiring(put, lifetime.map_err(invalid)?)
             }
             // `Ttl::Keep` needs a read: see `with_present_expiry`.
             (Ttl::Never | Ttl::Keep, _) => {
@@ -88,7 +89,7 @@ impl Coordinator {
     /// # Errors
     /// Those of a read, and of [`Coordinator::check_put`].
     pub async fn with_present_expiry(self: Arc<Self>, request: Request, put: Put) -> Result<Put, RequestError> {
-        let found = Arc::clone(&self).read(request, read_before(&put)).await?;
+        let found = self.read_before(&request, &put).await?;
         let mode = found.ring.read().rules(put.key.bucket()).mode;
         let present = found.answer.object.present(mode, self.cluster.expiry_time().now);
         match present.iter().map(|sibling| sibling.value.until()).max_by_key(|until| (until.is_none(), *until)) {
@@ -112,7 +113,7 @@ impl Coordinator {
     async fn read_and_write(self: Arc<Self>, request: Request, mut write: Write) -> Result<PutReply, RequestError> {
         let seen = seen_by_writer(&request.ring, &write.put)?;
         if let Some(condition) = write.condition {
-            let found = Arc::clone(&self).read(request.clone(), read_before(&write.put)).await?;
+            let found = self.read_before(&request, &write.put).await?;
             let (object, time) = (found.answer.object, self.cluster.expiry_time());
             let mode = found.ring.read().rules(write.put.key.bucket()).mode;
             let asked = RequestIdentity { request: write.put.request, value_hash: write.put.value.hash() };
@@ -128,18 +129,19 @@ impl Coordinator {
             }
         } else if write.put.context.is_none() && write.put.value == Value::Tombstone {
             // The delete removes the siblings that exist now, including those that a wrong clock may hide.
-            let found = Arc::clone(&self).read(request.clone(), read_before(&write.put)).await?;
+            let found = self.read_before(&request, &write.put).await?;
             let object = found.answer.object;
             let context = || context_of(&found.ring, &write.put.key, object.seen());
             write.put.context = (!object.is_unwritten()).then(context);
         }
         self.route(request, write).await
     }
-}
 
-/// The read before a write that depends on the present value.
-fn read_before(put: &Put) -> Get {
-    Get { key: put.key.clone(), r: put.r, pr: Level::Default, wait_for_repair: false }
+    /// The read before a write that depends on the present value.
+    async fn read_before(self: &Arc<Self>, request: &Request, put: &Put) -> Result<Found, RequestError> {
+        let get = Get { key: put.key.clone(), r: put.r, pr: Level::Default, wait_for_repair: false };
+        Box::pin(Arc::clone(self).read(request.clone(), get)).await
+    }
 }
 
 /// # Errors

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::preference::PreferenceList;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal};
 use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Plan, Primary, WriteRouting};
@@ -44,7 +43,7 @@ impl Coordinator {
         write: Write,
     ) -> Result<PutReply, RequestError> {
         let key = &write.put.key;
-        if !request.ring.read().preference_list(key).is_primary(self.cluster.id()) {
+        if !request.ring.read().primaries_of(key).contains(&self.cluster.id()) {
             return Err(RequestError::Refused(Refusal::OtherLayout));
         }
         if self.cluster.store.may_lack_writes(&request.ring, key) {
@@ -68,7 +67,7 @@ impl Coordinator {
                     let written = Arc::clone(&self).coordinate(request.clone(), write.clone()).await;
                     (event_of(&written), written)
                 }
-                Target::Primary { node, patience } => self.forward(node, patience, &request, &write).await,
+                Target::Primary { node, patience } => Box::pin(self.forward(node, patience, &request, &write)).await,
             };
             let answer = match routing.step(event, request.time_left()) {
                 Action::Try(next) => {
@@ -99,17 +98,18 @@ impl Coordinator {
         if origin == Origin::Peer {
             return Plan::forwarded_here();
         }
-        let list = request.ring.read().preference_list(&write.put.key);
-        Plan {
-            primaries: self.other_primaries(&list),
-            own_place: self.own_place(request, &write.put.key, &list),
+        let primaries = request.ring.read().primaries_of(&write.put.key);
+        let plan = Plan {
+            primaries: Vec::new(),
+            own_place: self.own_place(request, &write.put.key, &primaries),
             is_conditional: write.condition.is_some(),
             replica_timeout: self.cluster.config.replica_timeout,
-        }
+        };
+        if plan.may_forward() { Plan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
     }
 
-    fn other_primaries(&self, list: &PreferenceList) -> Vec<Primary> {
-        let others = list.primaries().iter().copied().filter(|node| *node != self.cluster.id());
+    fn other_primaries(&self, primaries: &[NodeId]) -> Vec<Primary> {
+        let others = primaries.iter().copied().filter(|node| *node != self.cluster.id());
         let seen = |node: NodeId| {
             let link = self.cluster.links.get(node, Class::Peer);
             Primary {
@@ -123,8 +123,8 @@ impl Coordinator {
     }
 
     /// This node's place among the primaries, if it has all data of the partition.
-    fn own_place(&self, request: &Request, key: &ObjectKey, list: &PreferenceList) -> Option<usize> {
-        let place = list.primaries().iter().position(|node| *node == self.cluster.id());
+    fn own_place(&self, request: &Request, key: &ObjectKey, primaries: &[NodeId]) -> Option<usize> {
+        let place = primaries.iter().position(|node| *node == self.cluster.id());
         place.filter(|_| !self.cluster.store.may_lack_writes(&request.ring, key))
     }
 

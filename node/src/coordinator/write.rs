@@ -1,11 +1,10 @@
 //! Coordinates a write: applies it to this node's copy, and sends the result to the other replicas.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use starling_core::coordinate::{Coordinated, Write as StoreWrite, WriteRefused};
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
@@ -13,9 +12,8 @@ use starling_core::ids::{Birth, NodeId, RequestId};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, SiblingMode};
 use starling_core::pacing::LocalWork;
-use starling_core::preference::LayoutQuorum;
 use starling_core::put::{Action, Answer, Event, Plan, Put as Machine, Verdict};
-use starling_core::quorum::{Level, Quorum};
+use starling_core::quorum::{InvalidQuorum, Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::control::KeyLimit;
@@ -25,15 +23,17 @@ use starling_proto::peer::Store;
 use starling_storage::StoreError;
 use tokio::sync::oneshot;
 
-use crate::cluster::link::Link;
+use crate::admission::Admitted;
+use crate::cluster::Cluster;
+use crate::coordinator::calls_in_flight::CallsInFlight;
 use crate::coordinator::put::Write;
 use crate::coordinator::refused_writes::exceeded_limit;
 use crate::coordinator::response::{context_of, seen_by_writer};
 use crate::coordinator::route::outcome_unknown;
-use crate::coordinator::{Coordinator, Request, Task, next};
+use crate::coordinator::{Coordinator, Request, Task, invalid};
 
 /// What the task of a write reports when the client can be answered.
-type Outcome = Result<(Answer, Option<Minted>), RequestError>;
+type Outcome = Result<(Answer, Option<Arc<Minted>>), RequestError>;
 
 enum StepResult {
     OwnCopy(Result<Minted, StoreError>),
@@ -51,36 +51,31 @@ impl Coordinator {
         let (key, mode) = (put.key.clone(), ring.read().rules(put.key.bucket()).mode);
         let (w, quorum) = (self.write_level(&request, &put), self.write_quorum(&request, &put)?);
         self.check_clock(mode)?;
+        let now = self.cluster.expiry_time().now;
         let write = StoreWrite {
             seen: seen_by_writer(&ring, &put)?,
             value: put.value,
             request: put.request,
             condition,
             mode,
-            wall: Hlc::from_millis(self.cluster.expiry_time().now.0),
+            wall: Hlc::from_millis(now.0),
             fresh_birth: Birth(rand::random()),
         };
-        let task = Task::begin(&self, request, key.clone(), |link: &Link| link.writes.slow_after())?;
-        let quorums = task.preference.write_quorums(w, put.pw);
-        let plan = task.write_plan(&self, quorums.map_err(|error| RequestError::Invalid(error.to_string()))?);
-        let admitted = self.admission.admit(write.value.bytes().map_or(0, |bytes| bytes.len()))?;
-        let began = Instant::now();
+        let task = Task::begin(&self, request, key.clone(), |link| &link.writes)?;
+        let plan = task.write_plan(&self.cluster, w, put.pw).map_err(invalid)?;
+        let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
         self.counters.writes_coordinated.add(1);
         let (reply, answer) = oneshot::channel();
-        let coordinator = Arc::clone(&self);
-        self.cluster.tasks.spawn_for_request(async move {
-            task.write(&coordinator, plan, write, reply).await;
-            // Only now: the value stays in memory until the last replica has answered.
-            drop(admitted);
-        });
-        let (answer, minted) = answer.await.unwrap_or_else(|_| Err(outcome_unknown(quorum)))?;
+        let work = task.write(Arc::clone(&self), admitted, plan, write, reply).boxed();
+        let answer = self.cluster.tasks.run_until_answered(work, answer).await;
+        let (answer, minted) = answer.unwrap_or_else(|| Err(outcome_unknown(quorum)))?;
         self.admission.note_answered(began);
         if let Some(minted) = &minted {
             self.counters.longest_clock.raise_to(minted.object.clock().len() as u64);
         }
         let Answer { verdict, quorum, acknowledged, replicas } = answer;
         tracing::debug!(?key, ?verdict, ?acknowledged, "coordinated a write");
-        match (verdict, minted) {
+        match (verdict, minted.as_deref()) {
             (Verdict::NothingDone(refusal), _) => {
                 // The queue of the writer was full. Admission counts only its own refusals.
                 self.counters.requests_refused.add(u64::from(refusal == Refusal::Overloaded));
@@ -91,9 +86,9 @@ impl Coordinator {
                 Err(RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas })
             }
             (Verdict::Acknowledged, Some(Minted { object, how })) => Ok(PutReply {
-                siblings: object.present(mode, self.cluster.expiry_time().now).len(),
-                context: stands_alone(&object, put.request).then(|| context_of(&ring, &key, object.seen())),
-                repeated: how == Coordinated::Repeated,
+                siblings: object.present(mode, now).len(),
+                context: stands_alone(object, put.request).then(|| context_of(&ring, &key, object.seen())),
+                repeated: *how == Coordinated::Repeated,
                 quorum,
                 acknowledged,
                 replicas,
@@ -110,7 +105,7 @@ impl Coordinator {
     pub(super) fn write_quorum(&self, request: &Request, put: &Put) -> Result<Quorum, RequestError> {
         let copies = request.ring.read().replicas_of(put.key.bucket());
         let quorum = Quorum::of_write(self.write_level(request, put), put.pw, copies);
-        quorum.map_err(|error| RequestError::Invalid(error.to_string()))
+        quorum.map_err(invalid)
     }
 
     /// Tells the operator of a key that takes no more writes. Only debug lines contain keys.
@@ -128,9 +123,9 @@ impl Coordinator {
 
     /// R6: with a clock that is ahead, this write would win over later ones.
     fn check_clock(&self, mode: SiblingMode) -> Result<(), RequestError> {
-        let ahead = self.cluster.clock_skew().unwrap_or_default().ahead;
+        let ahead = || self.cluster.clock_skew().unwrap_or_default().ahead;
         match mode {
-            SiblingMode::LastWriteWins if ahead > self.cluster.config.max_clock_drift => {
+            SiblingMode::LastWriteWins if ahead() > self.cluster.config.max_clock_drift => {
                 Err(RequestError::Refused(Refusal::ClockDrift))
             }
             SiblingMode::LastWriteWins | SiblingMode::Keep => Ok(()),
@@ -144,31 +139,43 @@ fn stands_alone(object: &Object, request: RequestId) -> bool {
 }
 
 impl Task {
-    fn write_plan(&self, coordinator: &Coordinator, quorums: Vec<LayoutQuorum>) -> Plan {
-        Plan {
-            coordinator: coordinator.cluster.id(),
-            primaries: self.candidates(&self.preference.primaries().all()),
-            fallbacks: self.candidates(self.preference.fallbacks()),
-            quorums,
+    /// Without the fallbacks: see [`Machine::may_need_fallbacks`].
+    fn write_plan(&self, cluster: &Cluster, w: Level, pw: Level) -> Result<Plan, InvalidQuorum> {
+        let primaries = self.request.ring.primaries(&self.key);
+        Ok(Plan {
+            coordinator: cluster.id(),
+            primaries: self.candidates(cluster, &primaries.all()),
+            fallbacks: Vec::new(),
+            quorums: primaries.write_quorums(w, pw)?,
             deadline: self.time_limit(),
-            give_up_after: coordinator.cluster.config.replica_timeout,
-        }
+            give_up_after: cluster.config.replica_timeout,
+        })
     }
 
-    /// Runs the state machine to its end. Replies as soon as the outcome is decided.
-    async fn write(self, coordinator: &Coordinator, plan: Plan, write: StoreWrite, reply: oneshot::Sender<Outcome>) {
+    /// Runs the state machine to its end. Replies as soon as the outcome is decided. The write stays admitted, because its
+    /// value stays in memory until the last replica has answered.
+    async fn write(
+        self,
+        coordinator: Arc<Coordinator>,
+        _admitted: Admitted,
+        plan: Plan,
+        write: StoreWrite,
+        reply: oneshot::Sender<Outcome>,
+    ) {
+        let coordinator = &*coordinator;
         let (mut machine, mut actions) = Machine::start(plan);
-        let mut running: FuturesUnordered<BoxFuture<'_, StepResult>> = FuturesUnordered::new();
-        let (mut write, mut reply, mut minted) = (Some(write), Some(reply), None::<Minted>);
+        let (mut running, mut now, mut has_fallbacks) = (CallsInFlight::new(self.begun), Duration::ZERO, false);
+        let (mut write, mut reply, mut minted) = (Some(write), Some(reply), None::<Arc<Minted>>);
         loop {
             for action in std::mem::take(&mut actions) {
                 match action {
                     Action::Coordinate => {
-                        running.extend(write.take().map(|write| self.apply_to_own_copy(coordinator, write)));
+                        let write = write.take().expect("the machine coordinates once");
+                        running.push(self.apply_to_own_copy(coordinator, write));
                     }
                     Action::Store { to, role } => {
-                        let send = |minted: &Minted| self.send_to_replica(coordinator, to, role, &minted.object);
-                        running.extend(minted.as_ref().map(send));
+                        let minted = minted.as_ref().expect("the machine sends only after it has coordinated");
+                        running.push(self.send_to_replica(coordinator, to, role, &minted.object));
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
@@ -179,11 +186,11 @@ impl Task {
             if machine.is_done() {
                 return;
             }
-            let wake = machine.next_wake(self.begun.elapsed()).map(|at| self.begun + at);
-            let event = match next(&mut running, wake).await.unwrap_or(StepResult::Replica(Event::Tick)) {
+            let wake = machine.next_wake(now).map(|at| self.begun + at);
+            let event = match running.next(wake).await.unwrap_or(StepResult::Replica(Event::Tick)) {
                 StepResult::Replica(event) => event,
                 StepResult::OwnCopy(Ok(own)) => {
-                    minted = Some(own);
+                    minted = Some(Arc::new(own));
                     Event::Coordinated
                 }
                 StepResult::OwnCopy(Err(error)) => {
@@ -196,7 +203,12 @@ impl Task {
                     }
                 }
             };
-            actions = machine.step(self.begun.elapsed(), event);
+            now = self.begun.elapsed();
+            if machine.may_need_fallbacks(now, &event) && !std::mem::replace(&mut has_fallbacks, true) {
+                let preference = self.request.ring.preference(&self.key);
+                machine.set_fallbacks(self.candidates(&coordinator.cluster, preference.fallbacks()));
+            }
+            actions = machine.step(now, event);
         }
     }
 

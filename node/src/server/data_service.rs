@@ -2,16 +2,21 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use starling_core::condition::Condition;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::Refusal;
 use starling_proto::CallContext;
 use starling_proto::data::{
-    ConditionalPut, DataService, Expiry, Get, GetReply, GetReplyWithExpiry, Keys, KeysPage, Location, Put, PutIf,
-    PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl, RequestError, Ttl,
+    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, Get, GetReply,
+    GetReplyWithExpiry, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl,
+    RequestError, Ttl,
 };
 use starling_proto::hello::Class;
+use tarpc::ServerError;
+use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
 use crate::cluster::link::max_message;
@@ -26,6 +31,19 @@ pub struct Data {
 impl Data {
     pub fn new(node: &Arc<Node>) -> Data {
         Data { node: Arc::clone(node) }
+    }
+
+    /// Answers a call. The frequent methods get futures of their own, as in the peer service.
+    pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
+        match request {
+            Request::GetLasting { request } => {
+                self.get_lasting(context, request).map(|reply| Ok(Response::GetLasting(reply))).boxed()
+            }
+            Request::PutLasting { request } => {
+                self.write(context, request).map(|reply| Ok(Response::PutLasting(reply))).boxed()
+            }
+            other => self.serve().serve(context, other).boxed(),
+        }
     }
 
     async fn write(self, context: CallContext, request: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {

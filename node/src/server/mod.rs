@@ -16,15 +16,13 @@ use starling_core::report::Refusal;
 use starling_core::ring::Membership;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{ControlService, NodeStanding};
-use starling_proto::data::DataService;
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello,
 };
 use starling_proto::network::{ByteStream, Listener};
-use starling_proto::peer::PeerService;
 use starling_proto::{BUILD, calls};
 use starling_storage::StoreError;
-use tarpc::server::{Channel, Serve};
+use tarpc::server::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::cluster::Cluster;
@@ -133,8 +131,8 @@ impl Server {
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
-                let (stream, service) = (TrackedStream { stream, slot }, Data::new(&self.node).serve());
-                let handle = |context, request| service.clone().serve(context, request);
+                let (stream, service) = (TrackedStream { stream, slot }, Data::new(&self.node));
+                let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.client_budget, handle) => {}
                     () = evicted.cancelled() => tracing::debug!("a new client replaces an idle connection"),
@@ -142,8 +140,8 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service = Peer::new(&self.node, node, cluster, class).serve();
-                let handle = |context, request| service.clone().serve(context, request);
+                let service = Peer::new(&self.node, node, cluster, class);
+                let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.peer_budget, handle) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}

@@ -7,8 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use starling_core::get::ReplicaState;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
 use starling_core::paxos::Ballot;
 use starling_core::report::Refusal;
 use starling_core::ring::{Decree, Epoch, Ring};
@@ -20,10 +24,13 @@ use starling_proto::CallContext;
 use starling_proto::data::{ConditionalPut, Put, PutReply, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::{
-    Accept, Compare, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService, Prepare,
-    PullPage, PulledPage, Read, ReadReply, Store, StoreRead, VoteRefused,
+    Accept, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService,
+    PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
+    Store, StoreRead, VoteRefused,
 };
 use starling_storage::StoreError;
+use tarpc::ServerError;
+use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
 use crate::cluster::link::{fits, max_message};
@@ -49,13 +56,34 @@ impl Peer {
         Peer { node: Arc::clone(node), from, cluster, max_bytes: max_message(class) }
     }
 
+    /// Answers a call. The future of tarpc's `serve` is as large as that of the largest method, so the frequent ones get
+    /// their own.
+    pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
+        match request {
+            Request::ReadDigest { request } => {
+                self.read_digest(context, request).map(|reply| Ok(Response::ReadDigest(reply))).boxed()
+            }
+            Request::StoreRead { request } => {
+                self.store_read(context, request).map(|reply| Ok(Response::StoreRead(reply))).boxed()
+            }
+            other => self.serve().serve(context, other).boxed(),
+        }
+    }
+
+    async fn read_copy(&self, Read { epoch, key }: Read) -> Result<(ReplicaState, Option<Object>), PeerError> {
+        self.ring(epoch).await?;
+        tracing::debug!(?key, "reading a copy");
+        self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error)
+    }
+
     /// The ring, if this node serves in the caller's epoch. If it is behind, it first fetches the newer entries from
     /// the caller.
     async fn ring(&self, epoch: Epoch) -> Result<Arc<Ring>, PeerError> {
-        if self.node.cluster.serving_ring()?.epoch() < epoch {
-            self.catch_up().await;
+        let mut ring = self.node.cluster.serving_ring()?;
+        if ring.epoch() < epoch {
+            Box::pin(self.catch_up()).await;
+            ring = self.node.cluster.serving_ring()?;
         }
-        let ring = self.node.cluster.serving_ring()?;
         let is_same = ring.epoch() == epoch && ring.cluster() == self.cluster;
         if is_same { Ok(ring) } else { Err(PeerError::Refused(Refusal::OtherLayout)) }
     }
@@ -96,19 +124,15 @@ impl Peer {
 
 impl PeerService for Peer {
     async fn read(self, context: CallContext, request: Read) -> Result<ReadReply, PeerError> {
-        let span = self.span("read", &context);
-        async move {
-            self.ring(request.epoch).await?;
-            tracing::debug!(key = ?request.key, "reading a copy");
-            let read = self.node.cluster.store.read_copy(request.epoch, request.key.clone()).await;
-            let (standing, object) = read.map_err(peer_error)?;
-            if object.as_ref().is_some_and(|object| !fits(&request.key, object, self.max_bytes)) {
-                return Err(PeerError::Refused(Refusal::TooLarge));
-            }
-            Ok(ReadReply { standing, object })
+        let (standing, object) = self.read_copy(request.clone()).instrument(self.span("read", &context)).await?;
+        if object.as_ref().is_some_and(|object| !fits(&request.key, object, self.max_bytes)) {
+            return Err(PeerError::Refused(Refusal::TooLarge));
         }
-        .instrument(span)
-        .await
+        Ok(ReadReply { standing, object })
+    }
+
+    async fn read_digest(self, context: CallContext, request: Read) -> Result<Digest, PeerError> {
+        self.read_copy(request).instrument(self.span("read", &context)).await.map(Digest::of)
     }
 
     async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {

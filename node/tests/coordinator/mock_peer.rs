@@ -16,10 +16,11 @@ use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Put, PutReply, RequestError};
+use starling_proto::hello::Features;
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::peer::{
-    List, ListReply, PeerClient, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
-    ReadReply, StoreRead,
+    Digest, List, ListReply, PeerClient, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response,
+    Read, ReadReply, StoreRead,
 };
 use starling_proto::{CallContext, calls};
 
@@ -31,6 +32,8 @@ pub const SILENT: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
     Read,
+    /// A read of the clock alone. It counts as a [`Call::Read`] too.
+    Digest,
     Store,
     Forward,
     List,
@@ -84,7 +87,7 @@ impl MockPeer {
         self.script().calls.iter().filter(|made| **made == call).count()
     }
 
-    pub fn connect(&self, link: &Link) {
+    pub fn connect(&self, link: &Link, features: Features) {
         let (near, far) = tokio::io::duplex(1 << 20);
         let (peer, class) = (self.clone(), link.class);
         let (caller, calls) = calls::client::open(near, class);
@@ -93,7 +96,7 @@ impl MockPeer {
             let handle = |context, request| peer.clone().answer(context, request);
             calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
         });
-        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Sleep), RUN);
+        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Sleep), RUN, features);
     }
 
     async fn answer(self, context: CallContext, request: Request) -> Result<Response, tarpc::ServerError> {
@@ -109,6 +112,10 @@ impl Script {
     fn answer(&mut self, request: Request) -> Response {
         match request {
             Request::Read { request } => Response::Read(self.read(&request)),
+            Request::ReadDigest { request } => {
+                self.calls.push(Call::Digest);
+                Response::ReadDigest(self.read(&request).map(|reply| Digest::of((reply.standing, reply.object))))
+            }
             Request::StoreRead { request } => Response::StoreRead(self.store(request)),
             Request::Forward { request } => Response::Forward(self.coordinate(&request)),
             Request::ForwardIf { request } => Response::ForwardIf(self.coordinate(&request.put)),

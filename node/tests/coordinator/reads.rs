@@ -3,6 +3,7 @@
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_proto::data::{Get, RequestError};
+use starling_proto::hello::Features;
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
@@ -122,6 +123,7 @@ async fn a_read_waits_for_a_silent_peer_only_until_its_answer_is_unusually_late(
     node.read(Get { r: Level::All, ..get(&key) }).await.unwrap();
     primaries[0].script().delay = SILENT;
     assert_eq!(timed(node.values(&key)).await, (vec!["apples".to_owned()], 50));
+    assert_eq!(timed(node.values(&key)).await.1, 0, "the next read asks the other peer");
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,4 +199,13 @@ async fn a_read_with_a_short_deadline_has_time_to_pass_over_a_silent_peer() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
     primaries[0].script().delay = SILENT;
     node.coordinator().get(node.request_within(ms(40)), get(&key), 1 << 20).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_sends_only_its_clock_unless_its_build_is_too_old_for_that() {
+    let (node, Placed { key, primaries, .. }) = with_apples().await;
+    assert_eq!(node.values(&key).await, ["apples"]);
+    primaries[0].connect(&node.link(&primaries[0]), Features::default());
+    assert_eq!(node.values(&key).await, ["apples"]);
+    assert_eq!((node.calls(Call::Read), node.calls(Call::Digest)), (2, 1));
 }

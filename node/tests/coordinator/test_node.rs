@@ -32,7 +32,7 @@ use starling_node::node::Node;
 use starling_proto::call_within;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{Get, GetReply, Put, PutReply, RequestError};
-use starling_proto::hello::Class;
+use starling_proto::hello::{Class, Features};
 use starling_proto::network::{BoxedStream, Network};
 use starling_proto::peer::PeerClient;
 use starling_storage::{Identity, MemoryDisk, MemoryEngine, Store, Writer};
@@ -96,7 +96,7 @@ impl TestNode {
         let peers: Vec<MockPeer> = (2..=5).map(NodeId).map(MockPeer::new).collect();
         for peer in &peers {
             for class in [Class::Bulk, Class::Peer] {
-                peer.connect(&node.cluster.links.add(&member(peer.id.0), class).unwrap());
+                peer.connect(&node.cluster.links.add(&member(peer.id.0), class).unwrap(), Features::ALL);
             }
         }
         TestNode { node, disk, peers, machine, gossip, _clock: clock }

@@ -134,3 +134,13 @@ async fn names_and_values_may_reach_their_limits_and_a_delete_may_exceed_them() 
     assert!(check(put(&name(128, 100), &"v".repeat(2049))).unwrap_err().contains("max_value_size"));
     assert_eq!(check(delete(&name(129, 101))), Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_reaches_all_replicas_although_its_client_has_gone() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.own_key();
+    node.slow_down_disk(ms(10));
+    assert!(tokio::time::timeout(ms(5), node.write(put(&key, "apples"))).await.is_err());
+    settle().await;
+    assert!(primaries.iter().all(|peer| peer.copy_of(&key).is_some()));
+}

@@ -10,7 +10,7 @@ use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, Fingerprint, Position, ReplicationClass, Sum};
 use starling_proto::peer::{
-    Accept, BranchSum, Compare, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
+    Accept, BranchSum, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
     PeerServiceRequest, PeerServiceResponse, Prepare, PullPage, PulledPage, Read, ReadReply, Store, StoreRead,
 };
 
@@ -52,6 +52,7 @@ pub fn add_rows(table: &mut Table) {
         RoundsOver => PeerServiceRequest::RoundsOver { epoch },
         Reap => PeerServiceRequest::Reap { request: GcStep::Ask(round()) },
         ForwardIf => PeerServiceRequest::ForwardIf { request: conditional() },
+        ReadDigest => PeerServiceRequest::ReadDigest { request: Read { epoch, key: key() } },
     });
     table.heading("peer: responses");
     let reply = ReadReply { standing: ReplicaState::Complete, object: Some(object()) };
@@ -77,6 +78,7 @@ pub fn add_rows(table: &mut Table) {
         RoundsOver => PeerServiceResponse::RoundsOver(Ok([(Partition(300), GcFence(3))].into())),
         Reap => PeerServiceResponse::Reap(Ok([key()].into())),
         ForwardIf => PeerServiceResponse::ForwardIf(Ok(written())),
+        ReadDigest => PeerServiceResponse::ReadDigest(Ok(Digest::of((ReplicaState::Complete, Some(object()))))),
     });
     let (id, keys) = (round().id, std::collections::BTreeSet::from([key()]));
     table.heading("Reap");

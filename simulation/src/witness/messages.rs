@@ -76,7 +76,7 @@ impl Witness {
         match request {
             PeerServiceRequest::Forward { request } => self.write_requested(call, request),
             PeerServiceRequest::ForwardIf { request } => self.write_requested(call, &request.put),
-            PeerServiceRequest::Read { request } => {
+            PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request } => {
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.key.clone()));
             }
             PeerServiceRequest::Store { request } => self.check_object(&request.key, &request.object, link),
@@ -96,6 +96,9 @@ impl Witness {
                 Some(PendingCall::Put { request, quorum }),
                 PeerServiceResponse::Forward(Ok(reply)) | PeerServiceResponse::ForwardIf(Ok(reply)),
             ) => self.check_write_context(&quorum.key, request, reply, link),
+            (Some(PendingCall::PeerRead(key)), PeerServiceResponse::ReadDigest(Ok(digest))) => {
+                digest.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
+            }
             (Some(PendingCall::PeerRead(key)), PeerServiceResponse::Read(Ok(reply))) => {
                 if let Some(object) = &reply.object {
                     self.check_object(&key, object, link);
