@@ -1,6 +1,8 @@
 //! Whole nodes in memory, without threads, sockets or files.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod paused_clock;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -288,8 +290,9 @@ async fn full_rate_after(bucket: &Bucket, what: &str) -> Duration {
     began.elapsed()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_go_on_within_seconds_after_all_connections_have_died_without_a_reset() {
+    let _clock = paused_clock::PausedClock::install();
     let chaos = Arc::new(Chaos::default());
     let cluster = TestCluster { chaos: Some(Arc::clone(&chaos)), ..TestCluster::default() };
     let disks = [(); 3].map(|()| MemoryDisk::default());
@@ -306,8 +309,8 @@ async fn requests_go_on_within_seconds_after_all_connections_have_died_without_a
         chaos.silence(SilencedConnections { to: (1..=3).map(address).collect(), lost });
         let took = full_rate_after(&carts, &format!("{lost:?}")).await;
         println!("{lost:?}: full rate after {took:?}");
-        // It takes less than three seconds. TCP alone would take a quarter of an hour.
-        assert!(took < Duration::from_secs(6), "{lost:?}: {took:?}");
+        // TCP alone would take a quarter of an hour.
+        assert!(took < Duration::from_secs(3), "{lost:?}: {took:?}");
     }
 }
 

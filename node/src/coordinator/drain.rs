@@ -22,7 +22,7 @@ impl Coordinator {
         }
         let view = self.cluster.view();
         let held = |(target, count)| UndeliveredHints { target, count, alive: view.is_alive(target) };
-        let hints = self.cluster.store.hints().into_iter().filter(|(_, count)| *count > 0).map(held).collect();
+        let hints = self.cluster.store.hints().into_iter().map(held).collect();
         DrainStatus { drained: wanted, under_way: self.admission.in_flight() as u64, hints }
     }
 

@@ -46,4 +46,12 @@ mod tests {
         let until = (0..100).position(|_| budget.earn());
         assert!(until.is_some_and(|requests| requests > 5));
     }
+
+    #[test]
+    fn a_quiet_time_saves_no_more_than_the_reserve() {
+        let budget = HedgeBudget::default();
+        assert!((0..1001).all(|_| budget.earn()));
+        budget.spend(100);
+        assert_eq!((0..100).position(|_| budget.earn()), Some(10));
+    }
 }

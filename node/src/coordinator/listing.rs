@@ -395,6 +395,7 @@ mod tests {
         let mut time = PageTime::begin(began, at(5_000));
         // A step takes as long as nodes may read, even if the last one was short.
         assert!(time.allows_another_step(at(10)) && time.allows_another_step(at(200)));
+        assert!(time.allows_another_step(at(350)), "it ends just in time");
         assert!(!time.allows_another_step(at(400)));
         let mut slow = PageTime::begin(began, at(5_000));
         assert!(!slow.allows_another_step(at(300)), "the next step would take as long as the first");
@@ -447,6 +448,7 @@ mod tests {
             |keys: &[&'static str]| keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect::<Vec<_>>();
         assert_eq!(page(9, &[one.clone(), other.clone()]), (found(&["c", "d"]), Some("d".into())));
         assert_eq!(page(1, &[one, other]), (found(&["c"]), Some("c".into())));
+        assert_eq!(page(1, &[reply(&[("a", live)], false)]), (found(&["a"]), None));
         let all_dead = reply(&[("a", dead), ("b", dead)], true);
         assert_eq!(page(9, &[all_dead.clone(), all_dead]), (found(&[]), Some("b".into())));
     }

@@ -1,38 +1,6 @@
-//! Makes `std::time::Instant` follow the paused clock of tokio, because the deadlines of tarpc are of that type.
+//! Measuring and passing paused time.
 
-use std::cell::Cell;
 use std::time::{Duration, Instant};
-
-#[derive(Clone, Copy)]
-enum Source {
-    System,
-    /// Only to learn which `Instant` stands for a reading of zero.
-    Zero,
-    Tokio {
-        zero: Instant,
-    },
-}
-
-thread_local! {
-    static SOURCE: Cell<Source> = const { Cell::new(Source::System) };
-}
-
-/// While it exists, this thread sees the time of its runtime.
-pub struct PausedClock;
-
-impl PausedClock {
-    pub fn install() -> PausedClock {
-        SOURCE.set(Source::Zero);
-        SOURCE.set(Source::Tokio { zero: Instant::now() });
-        PausedClock
-    }
-}
-
-impl Drop for PausedClock {
-    fn drop(&mut self) {
-        SOURCE.set(Source::System);
-    }
-}
 
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -47,21 +15,4 @@ pub async fn timed<T>(future: impl Future<Output = T>) -> (T, u128) {
 /// Lets all background work of earlier requests end.
 pub async fn settle() {
     tokio::time::sleep(Duration::from_secs(10)).await;
-}
-
-/// clock_gettime(2). The linker prefers this definition to that of libc.
-///
-/// # Safety
-/// `into` points to a `timespec` that may be written.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, into: *mut libc::timespec) -> libc::c_int {
-    let now = match (clock, SOURCE.get()) {
-        (libc::CLOCK_MONOTONIC, Source::Zero) => Duration::ZERO,
-        (libc::CLOCK_MONOTONIC, Source::Tokio { zero }) => tokio::time::Instant::now().into_std() - zero,
-        // SAFETY: the system call that libc's function makes, with the same arguments.
-        _ => return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, into) } as libc::c_int,
-    };
-    // SAFETY: guaranteed by the caller.
-    unsafe { into.write(libc::timespec { tv_sec: now.as_secs() as libc::time_t, tv_nsec: now.subsec_nanos().into() }) };
-    0
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join;
+use starling_core::ids::NodeId;
 use starling_core::object::Value;
 use starling_core::quorum::ReplicaCount;
 use starling_core::report::Refusal;
@@ -11,7 +12,7 @@ use starling_proto::data::{Keys, KeysPage, RequestError};
 
 use crate::clock::{ms, timed};
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{Placed, TestNode, key, object, overwritten, partitions};
+use crate::test_node::{OWN, Placed, TestNode, key, object, overwritten, partitions};
 
 pub fn keys(limit: usize) -> Keys {
     Keys { bucket: "carts".parse().unwrap(), prefix: Bytes::new(), after: None, limit }
@@ -122,4 +123,15 @@ async fn the_buckets_of_all_nodes_are_listed_up_to_a_limit() {
     assert_eq!(node.coordinator().list_buckets(node.request()).await.unwrap().len(), 10_000);
     node.peers[1].hold(&key("another", "k"), &apples);
     assert!(matches!(node.coordinator().list_buckets(node.request()).await, Err(RequestError::Invalid(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_needs_no_hints_of_a_stranger_or_of_a_node_that_is_a_primary_everywhere() {
+    let node = TestNode::of_three().await;
+    let failed = &node.peers[0];
+    failed.script().refusal = Some(Refusal::Stopping);
+    node.announce_hints(failed, [OWN]);
+    assert_eq!(list(&node, 9).await, page(&[], None));
+    node.gossip(failed, |peer| peer.node = NodeId(99));
+    assert_eq!(list(&node, 9).await, page(&[], None));
 }

@@ -6,6 +6,8 @@
 
 mod clock;
 mod mock_peer;
+#[path = "../paused_clock/mod.rs"]
+mod paused_clock;
 mod test_node;
 
 mod conditions;

@@ -1,5 +1,6 @@
 //! Which replicas a read asks, how long it waits for them, and which ones it repairs.
 
+use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_proto::data::{Get, RequestError};
@@ -7,7 +8,7 @@ use starling_proto::hello::Features;
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{OWN, Placed, TestNode, get, live, object, overwritten, put};
+use crate::test_node::{OWN, Placed, TestNode, get, key, live, object, overwritten, put};
 
 /// All primaries of the key have `apples`, and this node is one of them.
 async fn with_apples() -> (TestNode, Placed) {
@@ -208,4 +209,38 @@ async fn a_peer_sends_only_its_clock_unless_its_build_is_too_old_for_that() {
     primaries[0].connect(&node.link(&primaries[0]), Features::default());
     assert_eq!(node.values(&key).await, ["apples"]);
     assert_eq!((node.calls(Call::Read), node.calls(Call::Digest)), (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_primary_is_not_asked_again_as_a_fallback() {
+    let node = TestNode::start().await;
+    node.begin_ring_change().await;
+    let moves = |key: &ObjectKey| {
+        let all = node.ring().primaries(key).all();
+        all.len() == 4 && all[0] == OWN
+    };
+    let moving = (0..1000).map(|number| key("carts", &number.to_string())).find(moves).unwrap();
+    node.peers.iter().for_each(|peer| peer.script().refusal = Some(Refusal::Stopping));
+    assert!(node.read(get(&moving)).await.is_err());
+    assert!(node.peers.iter().all(|peer| peer.count(Call::Read) == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_for_its_repair_only_if_it_is_asked_to() {
+    for (wait_for_repair, wait) in [(false, 10), (true, 20)] {
+        let node = TestNode::start().await;
+        let Placed { key, primaries, .. } = node.foreign_key();
+        primaries[0].hold(&key, &object("apples"));
+        primaries[1..].iter().for_each(|peer| peer.script().delay = ms(10));
+        assert_eq!(timed(node.read(Get { wait_for_repair, ..get(&key) })).await.1, wait);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_copy_that_arrives_counts_towards_the_bytes_in_flight() {
+    let node = TestNode::with(&[("max_request_bytes", "64MiB")]).await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    primaries[0].hold(&key, &object("apples"));
+    let _others = node.node.admission.admit(64 << 20).unwrap();
+    assert_eq!(node.read(Get { r: Level::All, ..get(&key) }).await, Err(RequestError::Refused(Refusal::Overloaded)));
 }

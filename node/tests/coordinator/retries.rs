@@ -34,6 +34,7 @@ const VERBS: [&str; 4] = ["get", "put", "keys", "buckets"];
 async fn a_request_is_repeated_as_soon_as_the_node_has_adopted_the_ring_of_its_peers() {
     for verb in VERBS {
         let node = behind_its_peers().await;
+        node.own_key().fallbacks[1].script().refusal = Some(Refusal::Stopping);
         let adopt = async {
             sleep(ms(100)).await;
             assert!(node.calls(Call::CatchUp) > 0, "{verb}: a refusal makes the node ask for news");
@@ -97,4 +98,14 @@ async fn a_write_waits_for_news_of_a_gc_round_for_a_second_or_until_its_deadline
         let (result, took) = timed(send(&node, "put", timeout)).await;
         assert_eq!((result.is_ok(), took), (false, wait));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_offered_to_the_primaries_again_under_a_newer_ring() {
+    let node = TestNode::start().await;
+    let (request, placed) = (node.request(), node.foreign_key());
+    placed.primaries.iter().for_each(|peer| peer.script().refusal = Some(Refusal::Stopping));
+    node.begin_ring_change().await;
+    node.coordinator().put(request, put(&placed.key, "apples").into()).await.unwrap();
+    assert_eq!(node.calls(Call::Forward), 6);
 }

@@ -38,8 +38,9 @@ use starling_proto::peer::PeerClient;
 use starling_storage::{Identity, MemoryDisk, MemoryEngine, Store, Writer};
 use tokio::sync::watch;
 
-use crate::clock::{PausedClock, ms};
+use crate::clock::ms;
 use crate::mock_peer::{Call, MockPeer, SILENT};
+use crate::paused_clock::PausedClock;
 
 pub const OWN: NodeId = NodeId(1);
 /// The nonce of every peer's run.
@@ -71,15 +72,20 @@ impl TestNode {
     }
 
     pub async fn with(settings: &[(&str, &str)]) -> TestNode {
-        TestNode::open(settings, member(1).directory).await
+        TestNode::open(settings, 5, member(1).directory).await
+    }
+
+    /// Each member is a primary of all keys.
+    pub async fn of_three() -> TestNode {
+        TestNode::open(&[], 3, member(1).directory).await
     }
 
     /// The node has replaced its disk, and has not copied anything yet.
     pub async fn rebuilding() -> TestNode {
-        TestNode::open(&[], DirectoryId(999)).await
+        TestNode::open(&[], 5, DirectoryId(999)).await
     }
 
-    async fn open(settings: &[(&str, &str)], directory: DirectoryId) -> TestNode {
+    async fn open(settings: &[(&str, &str)], members: u64, directory: DirectoryId) -> TestNode {
         let clock = PausedClock::install();
         let flags = [("name", "n1")].iter().chain(settings).map(|(key, value)| (key.to_string(), value.to_string()));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
@@ -87,13 +93,13 @@ impl TestNode {
         let (network, wall, blocking) = (machine.clone(), machine.clone(), machine.clone());
         let environment = Environment { network, wall, blocking, ..Environment::production() };
         let disk = MemoryDisk::default();
-        let store = open_store(&config, &disk, directory, &machine);
+        let store = open_store(&config, &disk, members, directory, &machine);
         let (_, announcement) = gossip_parts(&config, &store, &environment).await.unwrap();
         let gossip = watch::Sender::new(Arc::new(all_alive(&announcement)));
         let node = Node::new(config, environment, Arc::new(store), gossip.subscribe());
         node.cluster.clone().introduce().await;
         tokio::spawn(node.cluster.clone().follow_layout_log());
-        let peers: Vec<MockPeer> = (2..=5).map(NodeId).map(MockPeer::new).collect();
+        let peers: Vec<MockPeer> = (2..=members).map(NodeId).map(MockPeer::new).collect();
         for peer in &peers {
             for class in [Class::Bulk, Class::Peer] {
                 peer.connect(&node.cluster.links.add(&member(peer.id.0), class).unwrap(), Features::ALL);
@@ -278,7 +284,13 @@ fn member(number: u64) -> Member {
     Member { node, directory, name, zone, weight: 1, address: format!("127.0.0.1:{number}") }
 }
 
-fn open_store(config: &Config, disk: &MemoryDisk, directory: DirectoryId, machine: &Arc<Machine>) -> Store {
+fn open_store(
+    config: &Config,
+    disk: &MemoryDisk,
+    members: u64,
+    directory: DirectoryId,
+    machine: &Arc<Machine>,
+) -> Store {
     let identity = Identity { name: config.name.clone(), node: OWN, directory };
     let (store, writers) =
         Store::open_driven(Arc::new(MemoryEngine::open(disk.clone())), identity, config.store).unwrap();
@@ -288,7 +300,7 @@ fn open_store(config: &Config, disk: &MemoryDisk, directory: DirectoryId, machin
         cluster: ClusterId(1),
         partitions: partitions(),
         replicas: ReplicaCount::DEFAULT,
-        members: (1..=5).map(member).collect(),
+        members: (1..=members).map(member).collect(),
         buckets: [(SESSIONS.parse().unwrap(), sessions)].into(),
     });
     let mut log = vec![Ring::first_entry(layout.unwrap())];

@@ -144,3 +144,19 @@ async fn a_write_reaches_all_replicas_although_its_client_has_gone() {
     settle().await;
     assert!(primaries.iter().all(|peer| peer.copy_of(&key).is_some()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn transfers_slow_down_when_syncs_do_and_a_repeated_write_is_no_sync() {
+    let node = TestNode::start().await;
+    let key = node.own_key().key;
+    let delays_transfers = async |writes: [Put; 5], sync| {
+        node.slow_down_disk(ms(sync));
+        join_all(writes.map(|write| node.write(write))).await;
+        settle().await;
+        timed(node.node.cluster.store.pace.yield_to_requests(1 << 20)).await.1 > 0
+    };
+    let [first, later] = ["apples", "pears"].map(|value| [(); 5].map(|()| put(&key, value)));
+    assert!(!delays_transfers(first.clone(), 1).await);
+    assert!(!delays_transfers(first, 30).await);
+    assert!(delays_transfers(later, 30).await);
+}
