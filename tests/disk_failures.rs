@@ -240,7 +240,8 @@ async fn a_truncated_log_is_detected_and_lost_records_are_copied_from_peers() {
     cluster.kill(3);
     let log = largest(&cluster.data_dir(3).join("db"), "log");
     let bytes = std::fs::read(&log).unwrap();
-    std::fs::write(&log, &bytes[..bytes.len() / 2]).unwrap();
+    let without_padding = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    std::fs::write(&log, &bytes[..without_padding / 2]).unwrap();
     recorder.replaced_disk(&cluster, &client, 3);
     cluster.launch(3);
     wait_rebuilt_in_new_database(&mut cluster, 3).await;

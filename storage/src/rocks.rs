@@ -1,6 +1,7 @@
 //! RocksDB as an engine.
 //!
-//! Every commit is written with a sync, and RocksDB shows it to reads only after that.
+//! Every commit is written with a sync, and RocksDB shows it to reads only after that. `record_cache.rs` makes reads
+//! cheaper, and `log_padding.rs` syncs.
 //!
 //! After a crash, a store opens only if nothing but a torn tail of the log is missing (R3). Three checks see to that:
 //!
@@ -147,7 +148,7 @@ impl RocksEngine {
     fn make_durable(&self, batch: &Batch) -> Result<(), EngineError> {
         let began = Instant::now();
         while !self.try_commit(batch)? {
-            self.stall.pause(&self.db, began)?;
+            self.stall.pause(began)?;
         }
         // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
         self.mark.write(self.db.latest_sequence_number());
@@ -168,7 +169,9 @@ impl RocksEngine {
         let bytes = writes.size_in_bytes();
         match self.db.write_opt(writes, &self.synced) {
             Ok(()) => {
-                self.stall.note_written(bytes);
+                if let Some(delay) = self.stall.slowdown(bytes, || self.new_tables()) {
+                    std::thread::sleep(delay);
+                }
                 lock(&self.padding).note_commit(bytes);
                 Ok(true)
             }
@@ -179,6 +182,12 @@ impl RocksEngine {
                 Err(if is_no_space(&error) { EngineError::OutOfSpace(reason) } else { EngineError::NotDurable(reason) })
             }
         }
+    }
+
+    /// The most tables of any space that wait for their first compaction.
+    fn new_tables(&self) -> u64 {
+        let tables = |space| self.db.property_int_value_cf(self.family(space), "rocksdb.num-files-at-level0").ok()?;
+        Space::ALL.into_iter().filter_map(tables).max().unwrap_or(0)
     }
 
     fn check_writable(&self) -> Result<(), EngineError> {
@@ -409,5 +418,6 @@ mod tests {
         assert_eq!(engine.get(Space::Objects, &[refused]).unwrap(), None);
         engine.stall = WriteStall::new();
         engine.commit(batch(refused)).unwrap();
+        assert!(engine.new_tables() > 0, "it has waited for a flush");
     }
 }

@@ -25,7 +25,7 @@
 //! `LAST` record. It begins with its sequence number and the number of its changes.
 
 use std::fs::{self, File};
-use std::io::{self, IoSliceMut, Read};
+use std::io::{self, BufReader, IoSliceMut, Read, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -60,7 +60,7 @@ pub(crate) enum WalDamage {
     Io(#[from] io::Error),
 }
 
-/// Checks the logs of the store in `path`, if there is a store, and cuts off a torn commit at their end.
+/// Checks the logs of the store in `path`, if there is a store, and cuts off a torn commit or padding at their end.
 ///
 /// # Errors
 /// [`WalDamage`] if more than the last commit is missing.
@@ -72,8 +72,12 @@ pub(crate) fn check(path: &Path) -> Result<(), WalDamage> {
     let Some(_lock) = lock(path)? else { return Ok(()) };
     for Log { file, contents } in torn_logs(path)? {
         let (end, length) = (contents.end, fs::metadata(&file)?.len());
-        tracing::info!(file = %file.display(), end, length, "cut off padding or an incomplete commit at the end of the log");
-        let log = File::options().write(true).open(&file)?;
+        let mut log = File::options().read(true).write(true).open(&file)?;
+        log.seek(SeekFrom::Start(end))?;
+        let is_padding = BufReader::new(&log).bytes().all(|byte| matches!(byte, Ok(0)));
+        if !is_padding {
+            tracing::warn!(file = %file.display(), end, length, "cut off an incomplete commit at the end of the log");
+        }
         log.set_len(end)?;
         log.sync_all()?;
     }
@@ -132,7 +136,7 @@ struct Log {
     contents: Contents,
 }
 
-/// The logs that end in a torn commit.
+/// The logs that end in a torn commit or in padding.
 fn torn_logs(path: &Path) -> Result<Vec<Log>, WalDamage> {
     let mut logs = Vec::new();
     for file in log_files(path)? {

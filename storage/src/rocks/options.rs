@@ -35,8 +35,7 @@ impl Default for RocksOptions {
 const MAX_COMPACTION_BUFFERS: usize = 8;
 /// The first level below the write buffers has as many tables as one compaction merges into it.
 const FIRST_LEVEL_BUFFERS: usize = 4;
-/// Compactions of new tables take all of them at once. Commits are slowed down, and then wait, while there are more.
-const MANY_NEW_TABLES: i32 = 8;
+/// Compactions of new tables take all of them at once. Commits wait while there are more.
 const MAX_NEW_TABLES: i32 = 12;
 
 /// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
@@ -94,7 +93,9 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
     options.set_target_file_size_base(sizes.write_buffer as u64);
     options.set_max_compaction_bytes(sizes.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS) as u64);
     options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
-    options.set_level_zero_slowdown_writes_trigger(MANY_NEW_TABLES);
+    // RocksDB only stops writes. `write_stall.rs` slows them down.
+    options.set_soft_pending_compaction_bytes_limit(0);
+    options.set_level_zero_slowdown_writes_trigger(MAX_NEW_TABLES);
     options.set_level_zero_stop_writes_trigger(MAX_NEW_TABLES);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);

@@ -25,7 +25,7 @@ use crate::trees;
 const STRIPES: usize = 32;
 /// For longer values, the search costs little beside the copy.
 const MAX_VALUE_BYTES: usize = 64 << 10;
-/// The share of the sums is one part in this number.
+/// Sums get an eighth of the cache.
 const SUM_DIVISOR: usize = 8;
 /// What an entry takes beside its key and its value, in bytes.
 const OVERHEAD: usize = 160;
@@ -90,8 +90,8 @@ impl RecordCache {
             }
         });
         let committed = commit();
-        // The last change of a key counts, so no earlier one may be visible before it.
-        let is_cached = committed.is_ok() && has_distinct_keys(batch);
+        // If a batch changed a key twice, a read could see the first value. Ascending keys rule this out.
+        let is_cached = committed.is_ok() && has_ascending_keys(batch);
         self.each_change(batch, |stripe, change| {
             stripe.changes_ended += 1;
             stripe.set(&change.key, change.value.as_ref().filter(|_| is_cached));
@@ -119,7 +119,7 @@ impl RecordCache {
 }
 
 /// Whether the records and the sums of a batch are in ascending order, as the writer makes them.
-fn has_distinct_keys(batch: &Batch) -> bool {
+fn has_ascending_keys(batch: &Batch) -> bool {
     let keys = |space| batch.changes().iter().filter(move |change| change.space == space).map(|change| &change.key);
     keys(Space::Objects).is_sorted_by(|one, next| one < next)
         && keys(Space::Trees).filter(|key| trees::is_sum(key)).is_sorted_by(|one, next| one < next)

@@ -1,51 +1,68 @@
 //! Waiting for flushes and compactions.
 //!
-//! RocksDB slows writes down, and then stops them, while its background work is behind. It would wait without a limit,
-//! and on a full disk that work never ends. So commits tell it not to wait, and wait here.
+//! RocksDB stops writes while its background work is far behind. It would wait without a limit, and on a full disk that
+//! work never ends. So commits tell it not to wait, and wait here. RocksDB cannot slow such commits down before it stops
+//! them, so that happens here too.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
-
-use super::Db;
 use crate::engine::EngineError;
 
 /// After this time a commit is refused. Requests have ended long before.
 const MAX_STALL: Duration = Duration::from_secs(30);
-const MIN_PAUSE: Duration = Duration::from_millis(1);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(1);
+/// With this many tables that wait for their first compaction, a writer commits at most [`SLOW_RATE`] bytes a second.
+const MANY_NEW_TABLES: u64 = 8;
+const SLOW_RATE: f64 = (16 << 20) as f64;
+/// The tables are counted once for this many bytes.
+const CHECK_BYTES: usize = 64 << 10;
 
 pub(super) struct WriteStall {
     pub limit: Duration,
-    /// RocksDB delays each write by the size of the one before.
-    last_bytes: AtomicU64,
+    /// Bytes that were committed since the tables were counted.
+    unchecked: AtomicUsize,
 }
 
 impl WriteStall {
     pub fn new() -> WriteStall {
-        WriteStall { limit: MAX_STALL, last_bytes: AtomicU64::new(0) }
+        WriteStall { limit: MAX_STALL, unchecked: AtomicUsize::new(0) }
     }
 
-    pub fn note_written(&self, bytes: usize) {
-        self.last_bytes.store(bytes as u64, Ordering::Relaxed);
+    /// How long to wait after a commit of that many bytes, so that compactions catch up before writes are stopped.
+    pub fn slowdown(&self, bytes: usize, new_tables: impl FnOnce() -> u64) -> Option<Duration> {
+        if self.unchecked.fetch_add(bytes, Ordering::Relaxed) + bytes < CHECK_BYTES {
+            return None;
+        }
+        let bytes = self.unchecked.swap(0, Ordering::Relaxed);
+        (new_tables() >= MANY_NEW_TABLES).then(|| Duration::from_secs_f64(bytes as f64 / SLOW_RATE))
     }
 
-    /// Waits until the next attempt of a commit may succeed.
+    /// Waits before the next attempt of a commit that was stopped.
     ///
     /// # Errors
     /// [`EngineError::Stalled`] if the commit has waited long enough.
-    pub fn pause(&self, db: &Db, began: Instant) -> Result<(), EngineError> {
+    pub fn pause(&self, began: Instant) -> Result<(), EngineError> {
         if began.elapsed() >= self.limit {
             tracing::warn!(waited = ?self.limit, "the store takes no writes, because flushes or compactions are behind");
             return Err(EngineError::Stalled);
         }
-        let property = |name| db.property_int_value(name).ok().flatten().unwrap_or(0);
-        let bytes_a_second = if property(IS_WRITE_STOPPED) == 0 { property(ACTUAL_DELAYED_WRITE_RATE) } else { 0 };
-        // Twice, because RocksDB charges the failed attempt too.
-        let micros = (2_000_000 * self.last_bytes.load(Ordering::Relaxed)).checked_div(bytes_a_second);
-        thread::sleep(Duration::from_micros(micros.unwrap_or(0)).clamp(MIN_PAUSE, MAX_PAUSE));
+        thread::sleep(PAUSE);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_of_any_size_are_slowed_to_one_rate_while_many_tables_wait() {
+        let waited = |bytes: usize, tables| {
+            let stall = WriteStall::new();
+            (0..(16 << 20) / bytes).filter_map(|_| stall.slowdown(bytes, || tables)).sum::<Duration>().as_millis()
+        };
+        assert_eq!([waited(1 << 10, 7), waited(1 << 10, 8), waited(1 << 20, 8)], [0, 1000, 1000]);
     }
 }
