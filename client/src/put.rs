@@ -127,7 +127,10 @@ impl Write {
         let key = object_key(&self.bucket.name, self.key)?;
         check_payload(key.key(), &self.value)?;
         let client = self.bucket.client;
-        let context = client.request(Target::Key(key.clone()), Access::Write, self.timeout);
+        let is_blind_delete = self.value == Value::Tombstone && self.context.is_none();
+        let reads_first = is_blind_delete || self.condition.is_some() || self.ttl == Ttl::Keep;
+        let target = if reads_first { Target::Key(key.clone()) } else { Target::Coordinator(key.clone()) };
+        let context = client.request(target, Access::Write, self.timeout);
         let (ttl, condition, request) = (self.ttl, self.condition, self.request);
         let causal_context = self.context.map(|context| context.as_bytes().clone());
         let put =

@@ -40,6 +40,8 @@ use crate::router::slow_nodes::SlowNodes;
 pub(crate) enum Target {
     /// Any node, preferably a replica of this key.
     Key(ObjectKey),
+    /// Like [`Target::Key`], for a write that any primary coordinates itself, without a read.
+    Coordinator(ObjectKey),
     AnyNode,
     /// Only this node: the name of a member, or an address.
     Node(String),
@@ -76,7 +78,7 @@ pub(crate) struct Router {
     map: ArcSwap<ClusterMap>,
     pool: ConnectionPool,
     avoided: Mutex<AvoidedNodes>,
-    slow_writers: Mutex<SlowNodes>,
+    slow_coordinators: Mutex<SlowNodes>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
     layout_checked: Mutex<Instant>,
@@ -100,7 +102,7 @@ impl Router {
             map: ArcSwap::from_pointee(ClusterMap::new(layout)),
             pool,
             avoided: Mutex::default(),
-            slow_writers: Mutex::default(),
+            slow_coordinators: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),
             addresses_checked: Mutex::default(),
@@ -141,7 +143,7 @@ impl Router {
     {
         lock(&self.budget).deposit();
         let mut retry = Retry::new(request.access, request.deadline, request.patience);
-        retry.begin_round(self.candidates(request));
+        retry.begin_round(self.candidates(&request.target));
         loop {
             let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
             match step {
@@ -156,7 +158,7 @@ impl Router {
                         Box::pin(self.refresh_map(request.deadline)).await;
                     }
                     tokio::time::sleep_until(until.into()).await;
-                    retry.begin_round(self.candidates(request));
+                    retry.begin_round(self.candidates(&request.target));
                 }
                 Step::GiveUp(error) => return Err(error),
             }
@@ -205,8 +207,8 @@ impl Router {
         match tokio::time::timeout_at(until.into(), answer).await {
             Ok(Ok(Ok(answer))) => {
                 lock(&self.avoided).answered(address);
-                if request.access == Access::Write {
-                    lock(&self.slow_writers).note(address, began, Instant::now());
+                if matches!(request.target, Target::Coordinator(_)) {
+                    lock(&self.slow_coordinators).note(address, began, Instant::now());
                 }
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
@@ -277,15 +279,8 @@ impl Router {
     }
 
     /// The nodes for a round, the best one first.
-    fn candidates(self: &Arc<Self>, request: &RequestContext) -> Vec<String> {
-        let mut addresses = self.ranked(&request.target);
-        if let (Access::Write, [first, second, ..]) = (request.access, addresses.as_mut_slice()) {
-            let now = Instant::now();
-            let is_slow = lock(&self.slow_writers).passes_over(first, now);
-            if is_slow && !lock(&self.avoided).contains(second, now) {
-                std::mem::swap(first, second);
-            }
-        }
+    fn candidates(self: &Arc<Self>, target: &Target) -> Vec<String> {
+        let addresses = self.ranked(target);
         self.probe_in_background(&addresses);
         addresses
     }
@@ -295,6 +290,7 @@ impl Router {
             // The name was valid when the request began. A newer layout may not contain the member any more.
             Target::Node(node) => return self.address_of(node).into_iter().collect(),
             Target::Key(key) => self.map.load().preferred(key),
+            Target::Coordinator(key) => self.coordinators_of(key),
             Target::AnyNode => {
                 let mut all = self.map.load().addresses();
                 let start = rand::random_range(0..all.len().max(1));
@@ -304,6 +300,17 @@ impl Router {
         };
         let (avoided, now) = (lock(&self.avoided), Instant::now());
         addresses.sort_by_key(|address| avoided.contains(address, now));
+        addresses
+    }
+
+    /// The preference list of the key. A slow first primary changes places with the second.
+    fn coordinators_of(&self, key: &ObjectKey) -> Vec<String> {
+        let map = self.map.load();
+        let mut addresses = map.preferred(key);
+        let has_second = map.layout().replicas_of(key.bucket()).get() > 1;
+        if has_second && lock(&self.slow_coordinators).passes_over(&addresses[0], Instant::now()) {
+            addresses.swap(0, 1);
+        }
         addresses
     }
 

@@ -90,6 +90,6 @@ impl Router {
         self.map.rcu(|map| newer(map).map_or_else(|| Arc::clone(map), Arc::new));
         let addresses = self.map.load().addresses();
         lock(&self.avoided).keep_only(&addresses);
-        lock(&self.slow_writers).keep_only(&addresses);
+        lock(&self.slow_coordinators).keep_only(&addresses);
     }
 }
