@@ -65,7 +65,8 @@ impl Tasks {
     /// Runs `work` on the caller's task until it has sent its answer; none if it ends without one. The rest of the work
     /// continues in a task of its own, also if the caller stops waiting.
     ///
-    /// So the requests of one connection run on one task, and their calls to a peer leave together.
+    /// So the requests of one connection run on one task, and their calls to a peer leave together. `work` has to send
+    /// the answer itself, because the answer wakes nobody.
     pub async fn run_until_answered<T>(
         &self,
         work: BoxFuture<'static, ()>,

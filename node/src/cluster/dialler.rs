@@ -203,7 +203,7 @@ impl Cluster {
                 tracing::warn!(%peer, "a peer runs on an old copy of its directory; it is not used");
                 false
             }
-            // Reads have to go on. The peer takes only a welcome as proof that its run is recorded, and it gets none.
+            // Reads have to go on. This is safe: a peer counts its run as recorded only if it has dialled itself (R3).
             Err(StoreError::Refused(Refusal::DiskFull)) => {
                 run.judge(self.store.last_run_of(run.directory).as_ref()) == RunVerdict::Newer
             }

@@ -14,8 +14,8 @@ use crate::latency::Latency;
 /// A request has few calls, so all of them are polled whenever one is ready.
 pub struct CallsInFlight<'a, T> {
     calls: Vec<BoxFuture<'a, T>>,
-    /// It may ring too early. At first it is set to the time before which no replica counts as slow, so a healthy request
-    /// sets it once.
+    /// First set to the earliest time at which a replica can count as slow. A healthy request ends before that, and never
+    /// sets it again.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -28,7 +28,7 @@ impl<'a, T> CallsInFlight<'a, T> {
         self.calls.push(call);
     }
 
-    /// The next result; none if there is none until `wake`.
+    /// Waits for the next result. Returns none if the time `wake` comes first.
     pub async fn next(&mut self, wake: Option<Instant>) -> Option<T> {
         let poll = |cx: &mut Context<'_>| match (self.poll_calls(cx), wake) {
             (Poll::Ready(result), _) => Poll::Ready(Some(result)),

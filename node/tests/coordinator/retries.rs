@@ -2,9 +2,10 @@
 
 use futures::future::join;
 use starling_core::ids::DirectoryId;
+use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::ring::Decree;
-use starling_proto::data::{Get, RequestError};
+use starling_proto::data::{Get, Put, RequestError};
 use tokio::time::sleep;
 
 use crate::clock::{ms, settle, timed};
@@ -106,6 +107,7 @@ async fn a_write_is_offered_to_the_primaries_again_under_a_newer_ring() {
     let (request, placed) = (node.request(), node.foreign_key());
     placed.primaries.iter().for_each(|peer| peer.script().refusal = Some(Refusal::Stopping));
     node.begin_ring_change().await;
-    node.coordinator().put(request, put(&placed.key, "apples").into()).await.unwrap();
+    let write = Put { w: Level::One, ..put(&placed.key, "apples") };
+    node.coordinator().put(request, write.into()).await.unwrap();
     assert_eq!(node.calls(Call::Forward), 6);
 }
