@@ -106,9 +106,9 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside a bare cluster of the same libraries: 35 minutes, writes docs/performance.md
+bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/performance.md
 	cargo build --release --package starling-node --package starling-baseline
-	target/release/starling-baseline compare --open --scenarios growth,faults,large \
+	target/release/starling-baseline compare --seconds 2 --open --scenarios growth,faults,large \
 		--write docs/performance.md --output docs/performance.json
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
