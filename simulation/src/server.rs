@@ -1,7 +1,7 @@
 //! One server of the simulated cluster: a disk, a clock, and, while it is up, a process that runs the node.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -149,6 +149,7 @@ struct SharedStatus(Arc<Mutex<Status>>);
 struct Status {
     /// Set once the node has started.
     node: Option<Arc<Node>>,
+    store: Weak<Store>,
     /// Set once the process has ended by itself.
     exit_reason: Option<String>,
     restart_as: Option<RestartAs>,
@@ -207,6 +208,10 @@ impl Server {
     /// None until the node has started.
     pub fn node(&self) -> Option<Arc<Node>> {
         self.running.as_ref()?.status.lock().node.clone()
+    }
+
+    pub fn store(&self) -> Option<Arc<Store>> {
+        self.running.as_ref()?.status.lock().store.upgrade()
     }
 
     /// Why the process has ended by itself; none if it has not.
@@ -321,6 +326,7 @@ impl NodeProcess {
             tokio::spawn(run_writer(writer, self.disk.clone()));
         }
         let store = Arc::new(store);
+        self.status.lock().store = Arc::downgrade(&store);
         let (settings, announcement) = gossip_parts(&config, &store, &environment).await?;
         let transport = GossipTransport(self.network.clone());
         let gossip = Gossip::start_with_transport(settings, announcement, &transport).await?;

@@ -120,7 +120,12 @@ pub fn tree_partition(key: &[u8]) -> Result<Partition, InspectError> {
     trees::partition_of(key).ok_or_else(|| InspectError::Misplaced(Bytes::copy_from_slice(key)))
 }
 
-/// All entries that [`Space::Trees`] must have for these records.
+/// Whether an entry of [`Space::Trees`] is a sum. Sums are up to date only after a clean stop.
+pub fn is_sum(key: &[u8]) -> bool {
+    trees::is_sum(key)
+}
+
+/// All entries that [`Space::Trees`] must have for these records after a clean stop.
 pub fn trees_of<'a>(
     records: impl Iterator<Item = &'a HeldRecord>,
     partitions: PartitionCount,
@@ -128,11 +133,12 @@ pub fn trees_of<'a>(
     let (mut batch, mut trees) = (Batch::default(), TreeChanges::default());
     for HeldRecord { place: RecordPlace { partition, key }, record } in records {
         let leaf = record.class.and_then(|class| Leaf::of(key.clone(), &record.object, class, partitions));
-        trees.replace(&mut batch, *partition, None, leaf);
-        gc_index::replace(&mut batch, &RecordKey::new(*partition, key), None, record.object.gc_reason());
+        let at = RecordKey::new(*partition, key);
+        trees.replace(&mut batch, &at, None, leaf);
+        gc_index::replace(&mut batch, &at, None, record.object.gc_reason());
     }
     let empty = MemoryEngine::open(MemoryDisk::default());
-    trees.finish(&empty, &mut batch).expect("an empty engine has nothing that cannot be read");
+    trees.save(&empty, &mut batch).expect("an empty engine has nothing that cannot be read");
     batch.changes().iter().filter_map(|change| Some((change.key.clone(), change.value.clone()?))).collect()
 }
 

@@ -12,7 +12,7 @@
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `settings/` + bucket | the settings of a bucket |
-//! | `trees`, `tombstones` | the indexes exist |
+//! | `trees`, `tombstones` | the indexes exist; `trees` has format 2 while the saved sums are outdated |
 //!
 //! Numbers in keys are big-endian. Each value begins with a format byte.
 
@@ -40,6 +40,7 @@ use crate::key_range::KeyRange;
 use crate::store::Pulled;
 
 const FORMAT: u8 = 1;
+const SUMS_OUTDATED: u8 = 2;
 const IDENTITY: &[u8] = b"identity";
 const RUN: &[u8] = b"run";
 const RETIRED: &[u8] = b"retired";
@@ -143,11 +144,20 @@ pub(crate) fn write_left_out(batch: &mut Batch, partitions: &BTreeSet<Partition>
     write(batch, LEFT_OUT, partitions);
 }
 
-/// Notes that the store has hash trees and an index for tombstone GC. The first release builds them if the notes are
-/// missing.
+/// Notes that the store has hash trees with saved sums, and an index for tombstone GC. The first release builds them if the
+/// notes are missing.
 pub(crate) fn write_has_trees(batch: &mut Batch) {
     write(batch, HAS_TREES, &());
     write(batch, HAS_GC_INDEX, &());
+}
+
+/// The first release would trust the saved sums. It refuses the format of this note.
+pub(crate) fn write_sums_outdated(batch: &mut Batch) {
+    batch.put(Space::Meta, HAS_TREES, vec![SUMS_OUTDATED]);
+}
+
+pub(crate) fn read_sums_saved(engine: &dyn Engine) -> Result<bool, EngineError> {
+    Ok(engine.get(Space::Meta, HAS_TREES)?.is_some_and(|note| *note == [FORMAT]))
 }
 
 pub(crate) fn read_peer_runs(engine: &dyn Engine) -> Result<BTreeMap<DirectoryId, Run>, EngineError> {

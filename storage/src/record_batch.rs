@@ -20,11 +20,18 @@ use crate::store::GcState;
 use crate::trees::{Leaf, TreeChanges};
 
 pub(crate) struct RecordBatch<'a> {
-    engine: &'a dyn Engine,
     ring: &'a Ring,
     context: BatchContext<'a>,
     /// Ascending by key.
     records: Vec<Loaded<'a>>,
+}
+
+/// What a batch changes on disk, and in memory once it is durable.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub batch: Batch,
+    pub trees: TreeChanges,
+    pub hints: BTreeMap<NodeId, HintsChange>,
 }
 
 struct Loaded<'a> {
@@ -35,7 +42,7 @@ struct Loaded<'a> {
 
 impl<'a> RecordBatch<'a> {
     pub fn load(
-        engine: &'a dyn Engine,
+        engine: &dyn Engine,
         node: NodeId,
         ring: &'a Ring,
         gc: &GcState,
@@ -67,7 +74,7 @@ impl<'a> RecordBatch<'a> {
                 keys.into_iter().map(|(key, name)| Loaded { key, name, replica: Err(error.clone()) }).collect()
             }
         };
-        RecordBatch { engine, ring, context, records }
+        RecordBatch { ring, context, records }
     }
 
     /// Applies one request to the record of a key.
@@ -85,12 +92,8 @@ impl<'a> RecordBatch<'a> {
         Ok(request(replica, &mut self.context)?)
     }
 
-    /// The engine batch with all changes, and how it changes the hints for each primary.
-    ///
-    /// # Errors
-    /// The hash trees cannot be read.
-    pub fn finish(self) -> Result<(Batch, BTreeMap<NodeId, HintsChange>), StoreError> {
-        let (mut batch, mut trees, mut hints) = (Batch::default(), TreeChanges::default(), BTreeMap::new());
+    pub fn finish(self) -> Changes {
+        let Changes { mut batch, mut trees, mut hints } = Changes::default();
         for Loaded { key, name, replica } in self.records {
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
@@ -102,11 +105,10 @@ impl<'a> RecordBatch<'a> {
             let leaf = |entries: &IndexEntries| {
                 entries.leaf.map(|(class, fingerprint)| Leaf { key: name.clone(), position, class, fingerprint })
             };
-            trees.replace(&mut batch, key.partition(), leaf(before), leaf(after));
+            trees.replace(&mut batch, key, leaf(before), leaf(after));
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
-        trees.finish(self.engine, &mut batch)?;
-        Ok((batch, hints))
+        Changes { batch, trees, hints }
     }
 }

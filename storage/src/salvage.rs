@@ -67,7 +67,7 @@ pub fn salvage(from: &dyn Engine, to: &dyn Engine) -> Result<Salvaged, EngineErr
                 None => salvaged.invalid += 1,
             }
         }
-        trees.finish(to, &mut batch)?;
+        trees.save(to, &mut batch)?;
         to.commit(batch)?;
     }
     Ok(salvaged)
@@ -125,7 +125,7 @@ fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, reco
         Leaf::of(name, &record.object, class, layout.partitions())
     });
     let class = leaf.as_ref().map(|leaf| leaf.class);
-    trees.replace(batch, key.partition(), None, leaf);
+    trees.replace(batch, key, None, leaf);
     // No epoch is 0, so hints are retargeted, and what primaries have confirmed to the old directory does not count.
     let hinted_in = record.hinted_in.map(|_| Epoch(0));
     let confirmed_by = BTreeSet::new();

@@ -21,6 +21,7 @@ use crate::error::StoreError;
 use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
+use crate::trees::SumCache;
 
 /// What this node remembers about the starts of other directories (R3).
 pub(crate) struct PeerRuns {
@@ -61,6 +62,7 @@ pub(crate) struct Shared {
     /// Where the members were last reached.
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
+    pub sums: SumCache,
     /// See [`Store::answer_on`](crate::Store::answer_on).
     pub runtime: OnceLock<Handle>,
 }

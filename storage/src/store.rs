@@ -7,6 +7,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `open.rs`, `open_directory.rs` | opens a store, and decides whether it may serve |
+//! | `close.rs` | stops the writers, and prepares the next start |
 //! | `requests.rs` | sends changes of records to the writers |
 //! | `reads.rs`, `hints.rs` | reads records, listings and hints |
 //! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers how far a change of the ring is |
@@ -31,11 +32,12 @@ use tokio::sync::{mpsc, watch};
 use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::engine::Batch;
 use crate::error::StoreError;
-use crate::meta::{self, OwnRun};
+use crate::meta::OwnRun;
 use crate::shared::{Shared, lock};
 use crate::writer::Job;
 
 mod addresses;
+mod close;
 mod hints;
 mod layout_log;
 mod open;
@@ -199,33 +201,6 @@ impl Store {
         self.shared.retire(reason);
     }
 
-    /// Refuses new changes, and waits until all writers have ended. A driven store needs this before [`Store::close`],
-    /// while its writers are still driven.
-    pub async fn drain(&self) {
-        lock(&self.queues).clear();
-        self.running.closed().await;
-    }
-
-    /// Refuses new changes, applies those that are queued, and marks the stop as clean. Blocks until then. The stop of
-    /// a driven store is clean only after [`Store::drain`].
-    pub fn close(&self) {
-        self.stop_threads();
-        if self.running.is_closed() && self.shared.check_health().is_ok() {
-            let mut batch = Batch::default();
-            meta::write_run(&mut batch, &OwnRun { stopped_cleanly: true, ..self.shared.run });
-            // If this fails, the next start sees an unclean stop, which is safe.
-            drop(self.shared.commit(batch));
-        }
-    }
-
-    fn stop_threads(&self) {
-        lock(&self.queues).clear();
-        for thread in std::mem::take(&mut *lock(&self.threads)) {
-            // A writer that panics has stopped the store already.
-            drop(thread.join());
-        }
-    }
-
     fn check_health(&self) -> Result<(), StoreError> {
         self.shared.check_health().map_err(StoreError::Refused)
     }
@@ -241,13 +216,5 @@ impl Store {
         let mut batch = Batch::default();
         write(&mut batch);
         self.shared.commit(batch)
-    }
-}
-
-impl Drop for Store {
-    /// Waits for the writers, so that none outlives the lock of the directory. The stop is not a clean one. Nobody
-    /// waits for the queued jobs any more, so this takes only as long as the present batch.
-    fn drop(&mut self) {
-        self.stop_threads();
     }
 }

@@ -1,10 +1,11 @@
-//! Hash trees on disk ([`starling_core::tree`]). They change in the same batch as the records, so they are exact after
-//! any crash.
+//! Hash trees on disk ([`starling_core::tree`]).
 //!
-//! [`Space::Trees`] holds two kinds of entries for them: a *leaf* for each record, and a *sum* for each branch of one
-//! level ([`STORED_LEVEL`]). Sums of the levels above are computed from the stored sums, sums of the levels below from
-//! the leaves. A copy that this node keeps for others has a leaf too, so that the tree is complete if the node becomes
-//! a primary of it.
+//! Each record has a *leaf* in [`Space::Trees`]. It changes in the same batch as the record, so the trees are exact after
+//! any crash. A copy that this node keeps for others has a leaf too, so that the tree is complete if the node becomes a
+//! primary of it.
+//!
+//! The *sums* of one level ([`CACHED_LEVEL`]) are in memory, and are saved at a clean stop (`trees/sum_cache.rs`). The levels
+//! above are computed from these sums, the levels below from the leaves.
 //!
 //! ```text
 //!       key                                                                    value
@@ -14,7 +15,10 @@
 //!
 //! Numbers are big-endian, and the values begin with a format byte. The other kinds of entries are in `gc_index.rs`.
 
+mod sum_cache;
+
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use starling_core::fault::{self, Fault};
@@ -23,18 +27,41 @@ use starling_core::object::Object;
 use starling_core::token::{Partition, PartitionCount};
 use starling_core::tree::{Branch, CHILDREN, Fingerprint, Position, ReplicationClass, Sum, Tree};
 
+pub(crate) use self::sum_cache::SumCache;
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::error::StoreError;
 use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 
-/// The level whose sums are stored: 256 branches of a partition.
-const STORED_LEVEL: u8 = 2;
+/// The level whose sums are cached: 256 branches of a partition.
+const CACHED_LEVEL: u8 = 2;
 const FORMAT: u8 = 1;
 const SUM: u8 = 0;
 const LEAF: u8 = 1;
 
-type SumKey = [u8; 5];
+/// Names one sum of [`CACHED_LEVEL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SumKey {
+    partition: Partition,
+    branch: u8,
+    class: ReplicationClass,
+}
+
+impl SumKey {
+    fn of(partition: Partition, leaf: &Leaf) -> SumKey {
+        SumKey { partition, branch: branch_of(leaf.position), class: leaf.class }
+    }
+
+    fn encode(self) -> [u8; 5] {
+        let [high, low] = self.partition.0.to_be_bytes();
+        [SUM, high, low, self.branch, self.class.0]
+    }
+
+    fn decode(key: &[u8]) -> Result<SumKey, EngineError> {
+        let &[SUM, high, low, branch, class] = key else { return Err(unreadable("the key of a sum")) };
+        Ok(SumKey { partition: Partition(u16::from_be_bytes([high, low])), branch, class: ReplicationClass(class) })
+    }
+}
 
 /// What a record adds to the tree of its partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,78 +88,61 @@ impl Leaf {
 /// The changes of one batch to the hash trees.
 #[derive(Default)]
 pub(crate) struct TreeChanges {
-    /// What has to be added to each stored sum.
-    sums: BTreeMap<SumKey, Sum>,
+    /// What has to be added to the sums.
+    sums: Vec<(SumKey, Sum)>,
 }
 
 impl TreeChanges {
-    /// Replaces the leaf of a key.
-    pub fn replace(&mut self, batch: &mut Batch, partition: Partition, before: Option<Leaf>, after: Option<Leaf>) {
+    /// Replaces the leaf of a record.
+    pub fn replace(&mut self, batch: &mut Batch, record: &RecordKey, before: Option<Leaf>, after: Option<Leaf>) {
         let is_skipped = |leaf: &Leaf| fault::is_on(Fault::StaleTree) && leaf.fingerprint.0.is_multiple_of(8);
         if before == after || after.as_ref().is_some_and(is_skipped) {
             return;
         }
         if let Some(before) = before {
-            self.change_sum(partition, &before, |sum| sum.minus(before.sum()));
+            self.sums.push((SumKey::of(record.partition(), &before), Sum::default().minus(before.sum())));
             // The new leaf of the key has the same place.
             if after.is_none() {
-                batch.delete(Space::Trees, leaf_key(partition, before.position, &before.key));
+                batch.delete(Space::Trees, leaf_key(record, before.position));
             }
         }
         if let Some(after) = after {
-            self.change_sum(partition, &after, |sum| sum.plus(after.sum()));
-            batch.put(Space::Trees, leaf_key(partition, after.position, &after.key), leaf_value(&after));
+            self.sums.push((SumKey::of(record.partition(), &after), after.sum()));
+            batch.put(Space::Trees, leaf_key(record, after.position), leaf_value(&after));
         }
     }
 
-    fn change_sum(&mut self, partition: Partition, leaf: &Leaf, change: impl FnOnce(Sum) -> Sum) {
-        let sum = self.sums.entry(sum_key(partition, leaf.position, leaf.class)).or_default();
-        *sum = change(*sum);
-    }
-
-    /// Adds the new sums to the batch.
+    /// Changes the saved sums of an engine that no store has opened yet.
     ///
     /// # Errors
-    /// The stored sums cannot be read.
-    pub fn finish(self, engine: &dyn Engine, batch: &mut Batch) -> Result<(), EngineError> {
-        let keys: Vec<&[u8]> = self.sums.keys().map(SumKey::as_slice).collect();
-        let stored = engine.get_many(Space::Trees, &keys)?;
-        for ((key, change), stored) in self.sums.iter().zip(stored) {
-            let before = stored.map(|bytes| decode_sum(&bytes)).transpose()?.unwrap_or_default();
-            match before.plus(*change) {
-                sum if sum == Sum::default() => batch.delete(Space::Trees, key.as_slice()),
-                sum => batch.put(Space::Trees, key.as_slice(), sum_value(sum)),
-            }
+    /// The saved sums cannot be read.
+    pub fn save(self, engine: &dyn Engine, batch: &mut Batch) -> Result<(), EngineError> {
+        let mut changes = BTreeMap::new();
+        self.sums.into_iter().for_each(|(key, change)| add(&mut changes, key, change));
+        for (key, change) in changes {
+            let saved = engine.get(Space::Trees, &key.encode())?.map(|bytes| decode_sum(&bytes)).transpose()?;
+            write_sum(batch, key, saved.unwrap_or_default().plus(change));
         }
         Ok(())
     }
 }
 
 /// The hash trees of a node, over the keys of buckets that have at least some replication class. Each call blocks on
-/// the disk and sees what is stored at that moment.
+/// the disk and sees every change that was answered before.
 pub struct PartitionTree<'a> {
     engine: &'a dyn Engine,
+    sums: &'a SumCache,
     least: ReplicationClass,
 }
 
 impl<'a> PartitionTree<'a> {
-    pub(crate) fn new(engine: &'a dyn Engine, least: ReplicationClass) -> PartitionTree<'a> {
-        PartitionTree { engine, least }
-    }
-
-    /// Like [`Tree::sum`], but without the stored sums.
-    pub(crate) fn sum_of_leaves(&self, branch: Branch) -> Result<Sum, StoreError> {
-        let mut sum = Sum::default();
-        self.each_leaf(branch, |leaf| sum = sum.plus(leaf.sum()))?;
-        Ok(sum)
+    pub(crate) fn new(engine: &'a dyn Engine, sums: &'a SumCache, least: ReplicationClass) -> PartitionTree<'a> {
+        PartitionTree { engine, sums, least }
     }
 
     fn each_leaf(&self, branch: Branch, mut visit: impl FnMut(Leaf)) -> Result<(), StoreError> {
-        let start = |position| leaves_start(branch.partition, position);
-        let (first, last) = branch.positions().into_inner();
-        for entry in KeyRange::spanning(start(first), start(last)).entries(self.engine, Space::Trees) {
-            let (key, value) = entry?;
-            let leaf = decode_leaf(&key, &value)?;
+        for leaf in leaves(self.engine, branch.partition, branch.positions()) {
+            let leaf = leaf?;
             if leaf.class >= self.least {
                 visit(leaf);
             }
@@ -140,15 +150,12 @@ impl<'a> PartitionTree<'a> {
         Ok(())
     }
 
-    /// The stored sums in a branch, each with the first position that it covers.
+    /// The cached sums in a branch, each with the first position that it covers.
     fn each_sum(&self, branch: Branch, mut visit: impl FnMut(Position, Sum)) -> Result<(), StoreError> {
-        let start = |position| sums_start(branch.partition, position).to_vec();
         let (first, last) = branch.positions().into_inner();
-        for entry in KeyRange::spanning(start(first), start(last)).entries(self.engine, Space::Trees) {
-            let (key, value) = entry?;
-            let &[_, _, _, number, class] = &*key else { return Err(unreadable("the key of a sum").into()) };
-            if ReplicationClass(class) >= self.least {
-                visit(Position(u64::from(number) << (u64::BITS - u8::BITS)), decode_sum(&value)?);
+        for (key, sum) in self.sums.get(self.engine, branch.partition, branch_of(first)..=branch_of(last))? {
+            if key.class >= self.least {
+                visit(first_position(key.branch), sum);
             }
         }
         Ok(())
@@ -159,11 +166,12 @@ impl Tree for PartitionTree<'_> {
     type Error = StoreError;
 
     fn sum(&self, branch: Branch) -> Result<Sum, StoreError> {
-        if branch.level() > STORED_LEVEL {
-            return self.sum_of_leaves(branch);
-        }
         let mut sum = Sum::default();
-        self.each_sum(branch, |_, stored| sum = sum.plus(stored))?;
+        if branch.level() > CACHED_LEVEL {
+            self.each_leaf(branch, |leaf| sum = sum.plus(leaf.sum()))?;
+        } else {
+            self.each_sum(branch, |_, cached| sum = sum.plus(cached))?;
+        }
         Ok(sum)
     }
 
@@ -176,7 +184,7 @@ impl Tree for PartitionTree<'_> {
                 *below = below.plus(sum);
             }
         };
-        if branch.level() < STORED_LEVEL {
+        if branch.level() < CACHED_LEVEL {
             self.each_sum(branch, add)?;
         } else {
             self.each_leaf(branch, |leaf| add(leaf.position, leaf.sum()))?;
@@ -194,15 +202,8 @@ impl Tree for PartitionTree<'_> {
 }
 
 /// Whether a key of [`Space::Trees`] is that of a sum.
-#[cfg(feature = "rocksdb")]
 pub(crate) fn is_sum(key: &[u8]) -> bool {
     key.first() == Some(&SUM)
-}
-
-/// The branches whose sums are stored.
-pub(crate) fn stored_branches(partition: Partition) -> Vec<Branch> {
-    let above = Branch::root(partition).children();
-    above.into_iter().flat_map(Branch::children).collect()
 }
 
 /// All leaves of a partition.
@@ -216,7 +217,7 @@ pub(crate) fn read_leaf(
     position: Position,
     key: &ObjectKey,
 ) -> Result<Option<Leaf>, EngineError> {
-    let at = leaf_key(partition, position, key);
+    let at = leaf_key(&RecordKey::new(partition, key), position);
     engine.get(Space::Trees, &at)?.map(|value| decode_leaf(&at, &value)).transpose()
 }
 
@@ -238,12 +239,22 @@ pub(crate) fn entries_start(kind: u8, partition: Partition) -> Vec<u8> {
     vec![kind, high, low]
 }
 
-fn leaves_start(partition: Partition, position: Position) -> Vec<u8> {
-    [&[LEAF][..], &partition.0.to_be_bytes(), &position.0.to_be_bytes()].concat()
+fn leaves(
+    engine: &dyn Engine,
+    partition: Partition,
+    positions: RangeInclusive<Position>,
+) -> impl Iterator<Item = Result<Leaf, EngineError>> {
+    let start = |position: &Position| leaf_prefix(partition, *position, &[]);
+    let entries = KeyRange::spanning(start(positions.start()), start(positions.end())).entries(engine, Space::Trees);
+    entries.map(|entry| entry.and_then(|(key, value)| decode_leaf(&key, &value)))
 }
 
-fn leaf_key(partition: Partition, position: Position, key: &ObjectKey) -> Vec<u8> {
-    [&leaves_start(partition, position), RecordKey::new(partition, key).without_partition()].concat()
+fn leaf_key(record: &RecordKey, position: Position) -> Vec<u8> {
+    leaf_prefix(record.partition(), position, record.without_partition())
+}
+
+fn leaf_prefix(partition: Partition, position: Position, name: &[u8]) -> Vec<u8> {
+    [&[LEAF][..], &partition.0.to_be_bytes(), &position.0.to_be_bytes(), name].concat()
 }
 
 fn leaf_value(leaf: &Leaf) -> Bytes {
@@ -264,19 +275,36 @@ fn decode_leaf(key: &[u8], value: &[u8]) -> Result<Leaf, EngineError> {
     })
 }
 
-/// The prefix of the sums of the stored branch that contains a position; one for each class.
-fn sums_start(partition: Partition, position: Position) -> [u8; 4] {
-    let ([high, low], [branch, ..]) = (partition.0.to_be_bytes(), position.0.to_be_bytes());
-    [SUM, high, low, branch]
+/// The number of the branch of [`CACHED_LEVEL`] that contains a position.
+fn branch_of(position: Position) -> u8 {
+    position.0.to_be_bytes()[0]
 }
 
-fn sum_key(partition: Partition, position: Position, class: ReplicationClass) -> SumKey {
-    let [kind, high, low, branch] = sums_start(partition, position);
-    [kind, high, low, branch, class.0]
+fn first_position(branch: u8) -> Position {
+    Position(u64::from(branch) << (u64::BITS - u8::BITS))
 }
 
-fn sum_value(sum: Sum) -> Bytes {
-    [&[FORMAT][..], &sum.keys.to_be_bytes(), &sum.hash.to_be_bytes()].concat().into()
+fn add(sums: &mut BTreeMap<SumKey, Sum>, key: SumKey, change: Sum) {
+    let sum = sums.entry(key).or_default();
+    *sum = sum.plus(change);
+}
+
+/// The saved sums whose keys have this prefix.
+fn saved_sums(engine: &dyn Engine, prefix: Vec<u8>) -> impl Iterator<Item = Result<(SumKey, Sum), EngineError>> {
+    let entries = KeyRange::with_prefix(prefix).entries(engine, Space::Trees);
+    entries.map(|entry| entry.and_then(|(key, value)| Ok((SumKey::decode(&key)?, decode_sum(&value)?))))
+}
+
+fn write_sum(batch: &mut Batch, key: SumKey, sum: Sum) {
+    if sum == Sum::default() {
+        batch.delete(Space::Trees, key.encode());
+    } else {
+        batch.put(
+            Space::Trees,
+            key.encode(),
+            [&[FORMAT][..], &sum.keys.to_be_bytes(), &sum.hash.to_be_bytes()].concat(),
+        );
+    }
 }
 
 fn decode_sum(value: &[u8]) -> Result<Sum, EngineError> {

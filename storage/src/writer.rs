@@ -18,7 +18,6 @@
 //! A store normally gives each writer a thread. A simulation has no threads: it calls the three steps itself and
 //! decides how long a sync takes ([`Store::open_driven`](crate::Store::open_driven)).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
@@ -37,9 +36,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::engine::Batch;
 use crate::error::StoreError;
-use crate::hint_index::HintsChange;
 use crate::keys::RecordKey;
-use crate::record_batch::RecordBatch;
+use crate::record_batch::{Changes, RecordBatch};
 use crate::shared::{Shared, lock};
 
 /// A batch takes no further job once its values have this size.
@@ -187,9 +185,7 @@ pub struct Prepared {
 
 /// What has to be done before the callers are answered.
 enum Work {
-    Commit(Batch, BTreeMap<NodeId, HintsChange>),
-    /// The batch could not be made.
-    Fail(StoreError),
+    Commit(Changes),
     /// Another process uses a copy of this directory. Nothing of the batch may be stored.
     Retire(String),
 }
@@ -198,18 +194,15 @@ impl Prepared {
     /// The batch that will be committed; none if nothing changes.
     pub fn batch(&self) -> Option<&Batch> {
         match &self.work {
-            Work::Commit(batch, _) => Some(batch).filter(|batch| !batch.is_empty()),
-            Work::Fail(_) | Work::Retire(_) => None,
+            Work::Commit(changes) => Some(&changes.batch).filter(|batch| !batch.is_empty()),
+            Work::Retire(_) => None,
         }
     }
 
     fn of(records: RecordBatch, outcomes: Vec<Outcome>) -> Prepared {
         let work = match outcomes.iter().find_map(Outcome::directory_copied) {
             Some(copied) => Work::Retire(copied.to_string()),
-            None => match records.finish() {
-                Ok((batch, hints)) => Work::Commit(batch, hints),
-                Err(error) => Work::Fail(error),
-            },
+            None => Work::Commit(records.finish()),
         };
         if fault::is_on(Fault::AcknowledgeBeforeSync) {
             outcomes.into_iter().for_each(|outcome| outcome.send(None));
@@ -221,7 +214,7 @@ impl Prepared {
     /// An empty batch, after all its jobs were refused.
     fn refused(jobs: Vec<Job>, refusal: Refusal) -> Prepared {
         jobs.into_iter().for_each(|job| job.refuse(refusal));
-        Prepared { work: Work::Commit(Batch::default(), BTreeMap::new()), outcomes: Vec::new() }
+        Prepared { work: Work::Commit(Changes::default()), outcomes: Vec::new() }
     }
 }
 
@@ -310,14 +303,13 @@ impl Writer {
 
     fn make_durable(&self, work: Work) -> Result<(), StoreError> {
         match work {
-            Work::Commit(batch, hints) => {
+            Work::Commit(Changes { batch, trees, hints }) => {
                 if !batch.is_empty() {
-                    self.shared.commit(batch)?;
+                    self.shared.sums.write_through(&trees, || self.shared.commit(batch))?;
                 }
                 lock(&self.shared.hints).apply_all(&hints);
                 Ok(())
             }
-            Work::Fail(error) => Err(error),
             Work::Retire(reason) => {
                 self.shared.retire(&reason);
                 Err(StoreError::Refused(Refusal::NotAMember))

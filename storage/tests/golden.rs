@@ -190,6 +190,9 @@ fn the_entries_of_a_hash_tree() {
     let engine = engine();
     let store = open(engine.clone());
     block_on(store.merge(EPOCH, NONE_OVER, key("b", "k"), Peer::with(201, 3, "").object, Role::Primary)).unwrap();
+    assert_eq!(meta(&*engine, b"trees"), "02", "the saved sums are outdated");
+    store.close();
+    assert_eq!(meta(&*engine, b"trees"), "01");
     let entries = engine.scan(Space::Trees, b"", None, 9).unwrap();
     let entries: Vec<_> = entries.iter().map(|(key, value)| (hex(key), hex(value))).collect();
     let expected: [(&[&str], &[&str]); 2] = [

@@ -1,4 +1,5 @@
-//! Requests to the converged cluster whose result is known: listings, and requests that must be rejected.
+//! Requests to the converged cluster whose result is known: listings, and requests that must be rejected. Then the
+//! sums of all hash trees are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use starling_client::{Bucket, Client, ClientError, ClientOptions};
 use starling_core::ids::RequestId;
 use starling_core::quorum::Level;
+use starling_storage::Flaw;
 
 use super::{LAST_OPERATIONS, Simulation, lock};
 use crate::kernel::host::Process;
@@ -45,13 +47,23 @@ impl Simulation {
             let result = lock(&self.shared).final_checks.take();
             if let Some(result) = result {
                 self.final_checks_passed = result.is_ok();
-                return result.err();
+                return result.err().or_else(|| self.find_wrong_sum());
             }
             if self.now >= limit {
                 return Some("the final requests are not answered".to_owned());
             }
             self.tick();
         }
+    }
+
+    fn find_wrong_sum(&self) -> Option<String> {
+        self.servers.iter().find_map(|server| {
+            let store = server.store()?;
+            let layout = store.layout()?;
+            let checked = self.plan.keys.iter().filter_map(|key| store.verify(layout.partition_of(key)).ok());
+            let wrong = checked.flat_map(|checked| checked.flaws).find(|flaw| matches!(flaw, Flaw::WrongSum(_)))?;
+            Some(format!("{}: a hash tree does not match its leaves: {wrong:?}", self.names.host(server.host)))
+        })
     }
 
     fn expected_listings(&self) -> ExpectedListings {

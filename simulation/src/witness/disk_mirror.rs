@@ -95,12 +95,14 @@ impl DiskMirror {
         self.trees = inspect::trees_of(self.records.values(), partitions);
     }
 
-    /// Compares the hash tree of a partition with one that is computed from the records.
+    /// Compares the leaves of a partition with its records. The sums are in memory, where the final checks compare them.
     pub fn has_correct_tree(&self, partition: Partition, partitions: PartitionCount) -> bool {
         let records = self.records.values().filter(|record| record.place.partition == partition);
         let expected = inspect::trees_of(records, partitions);
-        let is_of_partition = |key: &[u8]| inspect::tree_partition(key).is_ok_and(|of| of == partition);
-        self.trees.iter().filter(|(key, _)| is_of_partition(key)).eq(&expected)
+        let is_compared = |(key, _): &(&Vec<u8>, &Bytes)| {
+            !inspect::is_sum(key) && inspect::tree_partition(key).is_ok_and(|of| of == partition)
+        };
+        self.trees.iter().filter(is_compared).eq(expected.iter().filter(is_compared))
     }
 
     /// Returns the keys whose records or hints have changed.

@@ -1,6 +1,6 @@
-//! Records and tree sums in a hash table, in front of RocksDB.
+//! Records in a hash table, in front of RocksDB.
 //!
-//! Each write reads a record and a sum first. Even from memory, RocksDB finds them only by a search in its write buffers and
+//! Each write reads its record first. Even from memory, RocksDB finds it only by a search in its write buffers and
 //! in several tables. Its own row cache has entries for each table, so a flush makes it cold.
 //!
 //! The cache never shows another value than RocksDB would (R4):
@@ -8,7 +8,7 @@
 //! 1. A commit clears its entries before it begins, and sets them after its sync. Reads go to RocksDB in between.
 //! 2. A value that was read from RocksDB is kept only if no commit of its stripe has overlapped the read.
 //!
-//! Two commits that run at once never change the same record or sum, because each partition has one writer. Scans do not
+//! Two commits that run at once never change the same record, because each partition has one writer. Scans do not
 //! use the cache, so the scrub still reads the disk.
 
 use std::sync::{Mutex, MutexGuard};
@@ -19,20 +19,16 @@ use quick_cache::unsync::Cache;
 
 use crate::engine::{Batch, Change, Space};
 use crate::shared::lock;
-use crate::trees;
 
-/// Parts with a lock of their own, for each of the two spaces.
+/// Parts with a lock of their own.
 const STRIPES: usize = 32;
 /// For longer values, the search costs little beside the copy.
 const MAX_VALUE_BYTES: usize = 64 << 10;
-/// Sums get an eighth of the cache.
-const SUM_DIVISOR: usize = 8;
 /// What an entry takes beside its key and its value, in bytes.
 const OVERHEAD: usize = 160;
 
 pub(super) struct RecordCache {
-    records: [Mutex<Stripe>; STRIPES],
-    sums: [Mutex<Stripe>; STRIPES],
+    stripes: [Mutex<Stripe>; STRIPES],
 }
 
 struct Stripe {
@@ -53,8 +49,7 @@ impl Weighter<Box<[u8]>, Option<Bytes>> for Size {
 
 impl RecordCache {
     pub fn new(bytes: usize) -> RecordCache {
-        let stripes = |bytes: usize| std::array::from_fn(|_| Mutex::new(Stripe::new(bytes / STRIPES)));
-        RecordCache { records: stripes(bytes - bytes / SUM_DIVISOR), sums: stripes(bytes / SUM_DIVISOR) }
+        RecordCache { stripes: std::array::from_fn(|_| Mutex::new(Stripe::new(bytes / STRIPES))) }
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
@@ -109,20 +104,14 @@ impl RecordCache {
 
     /// None if such an entry is never cached.
     fn stripe(&self, space: Space, key: &[u8]) -> Option<MutexGuard<'_, Stripe>> {
-        let stripes = match space {
-            Space::Objects => &self.records,
-            Space::Trees if trees::is_sum(key) => &self.sums,
-            Space::Trees | Space::Meta | Space::Hints => return None,
-        };
-        Some(lock(&stripes[crc32c::crc32c(key) as usize % STRIPES]))
+        (space == Space::Objects).then(|| lock(&self.stripes[crc32c::crc32c(key) as usize % STRIPES]))
     }
 }
 
-/// Whether the records and the sums of a batch are in ascending order, as the writer makes them.
+/// Whether the records of a batch are in ascending order, as the writer makes them.
 fn has_ascending_keys(batch: &Batch) -> bool {
-    let keys = |space| batch.changes().iter().filter(move |change| change.space == space).map(|change| &change.key);
-    keys(Space::Objects).is_sorted_by(|one, next| one < next)
-        && keys(Space::Trees).filter(|key| trees::is_sum(key)).is_sorted_by(|one, next| one < next)
+    let records = batch.changes().iter().filter(|change| change.space == Space::Objects);
+    records.is_sorted_by(|one, next| one.key < next.key)
 }
 
 impl Stripe {

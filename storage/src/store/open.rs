@@ -18,6 +18,7 @@ use crate::engine::{Batch, Engine, EngineError};
 use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::shared::{PeerRuns, Shared, lock};
+use crate::trees::SumCache;
 use crate::writer::Writer;
 
 /// Why a store could not be opened.
@@ -102,6 +103,7 @@ impl Store {
         check_owner(&*engine, &identity)?;
         let ring = read_ring(&*engine)?;
         let retired = why_retired(&*engine, &identity, ring.as_ref())?;
+        let sums = SumCache::open(&*engine)?;
         let last_run = meta::read_run(&*engine)?;
         let (run, is_read_only) = match (begin_run(&*engine, last_run, retired.as_deref()), last_run) {
             // At a quota, the disk refuses the commit although it has free bytes.
@@ -129,6 +131,7 @@ impl Store {
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
             runtime: OnceLock::new(),
+            sums,
             engine,
             identity,
             limits,
@@ -189,6 +192,7 @@ fn begin_run(engine: &dyn Engine, last: Option<OwnRun>, retired: Option<&str>) -
     let run = OwnRun::next(last, rand::random());
     let mut batch = Batch::default();
     meta::write_run(&mut batch, &run);
+    meta::write_sums_outdated(&mut batch);
     if let Some(reason) = retired {
         meta::write_retired(&mut batch, reason);
     }

@@ -89,7 +89,7 @@ impl Store {
     /// [`StoreError::Refused`] if the store does not serve.
     pub fn tree(&self, least: ReplicationClass) -> Result<PartitionTree<'_>, StoreError> {
         self.serving_layout()?;
-        Ok(PartitionTree::new(&*self.shared.engine, least))
+        Ok(PartitionTree::new(&*self.shared.engine, &self.shared.sums, least))
     }
 
     /// Up to `limit` keys of a bucket in a partition that start with `prefix` and come after `after`, ascending, with

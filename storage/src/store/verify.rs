@@ -10,7 +10,7 @@ use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
 use starling_core::token::Partition;
-use starling_core::tree::{Branch, Position, ReplicationClass, Tree};
+use starling_core::tree::{Branch, Position};
 
 use super::Store;
 use crate::engine::{Engine, Space};
@@ -18,7 +18,7 @@ use crate::error::StoreError;
 use crate::gc_index;
 use crate::keys::{self, RecordKey};
 use crate::record;
-use crate::trees::{self, Leaf, PartitionTree};
+use crate::trees::{self, Leaf};
 
 /// Comparisons of an entry that changes each time.
 const MAX_ATTEMPTS: usize = 100;
@@ -33,7 +33,7 @@ pub enum Flaw {
     WrongLeaf(ObjectKey),
     /// A leaf, or an entry in the index for tombstone GC, has no record.
     LeafWithoutRecord(ObjectKey),
-    /// The stored sum of a branch is not the sum of its leaves.
+    /// The cached sum of a branch is not the sum of its leaves.
     WrongSum(Branch),
     /// The key of an entry makes no sense.
     Misplaced,
@@ -60,7 +60,8 @@ impl Store {
         check.records(&mut verified)?;
         check.leaves(&mut verified)?;
         check.gc_entries(&mut verified)?;
-        check.sums(&mut verified)?;
+        let wrong = self.shared.sums.wrong_branches(check.engine, partition)?;
+        verified.flaws.extend(wrong.into_iter().map(Flaw::WrongSum));
         verified.flaws.truncate(MAX_FLAWS);
         Ok(verified)
     }
@@ -105,15 +106,6 @@ impl Check<'_> {
                     None => Some(Flaw::Misplaced),
                 });
             }
-        }
-        Ok(())
-    }
-
-    fn sums(&self, verified: &mut Verified) -> Result<(), StoreError> {
-        let tree = PartitionTree::new(self.engine, ReplicationClass::ANY);
-        for branch in trees::stored_branches(self.partition) {
-            let is_right = self.compare(|| tree.sum(branch), |stored| Ok(tree.sum_of_leaves(branch)? == *stored))?;
-            verified.flaws.extend((!is_right).then_some(Flaw::WrongSum(branch)));
         }
         Ok(())
     }

@@ -24,6 +24,9 @@ enum Step {
     Receive(u64),
     /// A primary confirms the copy.
     Confirm(usize),
+    /// The sums of the partition are read.
+    Compare,
+    Crash,
     Restart,
 }
 
@@ -33,6 +36,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Delete),
         4 => (1_u64..4).prop_map(Step::Receive),
         3 => (0_usize..3).prop_map(Step::Confirm),
+        2 => Just(Step::Compare),
+        1 => Just(Step::Crash),
         1 => Just(Step::Restart),
     ]
 }
@@ -60,7 +65,9 @@ fn take(store: &Store, key: &ObjectKey, step: &Step, n: u64) {
         Step::Confirm(primary) => {
             block_on(store.confirm(EPOCH, key.clone(), primaries[*primary], held.clock().clone())).unwrap();
         }
-        Step::Restart => {}
+        Step::Compare => assert_eq!(store.verify(layout().partition_of(key)).unwrap().flaws, []),
+        Step::Crash => {}
+        Step::Restart => store.close(),
     }
 }
 
@@ -73,15 +80,14 @@ proptest! {
         let mut engine = Arc::new(MemoryEngine::open(disk.clone()));
         let mut store = open(engine.clone());
         for (n, (number, step)) in (1..).zip(&steps) {
-            if matches!(step, Step::Restart) {
+            take(&store, &key("carts", number.to_string()), step, n);
+            assert_trees_agree(&*engine, &layout());
+            if matches!(step, Step::Crash | Step::Restart) {
                 drop(store);
                 disk.crash(0);
                 engine = Arc::new(MemoryEngine::open(disk.clone()));
                 store = open(engine.clone());
-            } else {
-                take(&store, &key("carts", number.to_string()), step, n);
             }
-            assert_trees_agree(&*engine, &layout());
         }
         // Reading the trees through the store gives the same result.
         let tree = store.tree(ReplicationClass::ANY).unwrap();
@@ -140,6 +146,8 @@ fn the_upper_levels_of_a_tree_are_computed_without_its_leaves() {
     let [key] = our_keys();
     write(&store, &key, put(1, "a"));
     let sum = Sum::of(&key, Fingerprint::of(store.get(&key).unwrap().unwrap().clock()));
+    store.close();
+    let store = open(engine.clone());
     let mut without_leaves = Batch::default();
     for (leaf, _) in engine.scan(Space::Trees, b"\x01", None, 9).unwrap() {
         without_leaves.delete(Space::Trees, leaf.to_vec());
@@ -162,6 +170,7 @@ fn each_entry_of_a_tree_names_its_partition() {
     let store = open(engine.clone());
     let [key] = our_keys();
     write(&store, &key, delete_after(&CausalContext::default(), 1));
+    store.close();
     let entries = engine.scan(Space::Trees, b"", None, 9).unwrap();
     assert_eq!(entries.len(), 3, "a sum, a leaf, and an entry of the index for tombstone GC");
     for (at, _) in entries {
@@ -199,4 +208,23 @@ fn a_check_reports_each_kind_of_flaw() {
     let unreadable = |flaw: &Flaw| matches!(flaw, Flaw::Unreadable { key, .. } if *key == second);
     assert!(found.iter().any(unreadable), "{found:?}");
     assert!(found.iter().any(|flaw| matches!(flaw, Flaw::WrongSum(_))), "{found:?}");
+}
+
+#[test]
+fn sums_that_are_computed_during_writes_are_exact() {
+    let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::open(MemoryDisk::default()));
+    let [key] = our_keys();
+    let partition = layout().partition_of(&key);
+    for run in 0..50 {
+        // The last stop was not clean, so no sum is known.
+        let store = open(engine.clone());
+        std::thread::scope(|scope| {
+            let writes = scope.spawn(|| (0..10).for_each(|n| take(&store, &key, &Step::Delete, run * 10 + n)));
+            while !writes.is_finished() {
+                assert_eq!(store.verify(partition).unwrap().flaws, []);
+            }
+        });
+        let sum = Sum::of(&key, Fingerprint::of(store.get(&key).unwrap().unwrap().clock()));
+        assert_eq!(store.tree(ReplicationClass::ANY).unwrap().sum(Branch::root(partition)), Ok(sum));
+    }
 }

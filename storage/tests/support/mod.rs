@@ -305,10 +305,13 @@ pub fn trees_of(records: &BTreeMap<Vec<u8>, RawRecord>, layout: &Layout) -> BTre
     trees
 }
 
+/// Compares the sums too, unless the store has noted that they are outdated.
 pub fn assert_trees_agree(engine: &dyn Engine, layout: &Layout) {
+    let has_sums = engine.get(Space::Meta, b"trees").unwrap().as_deref() != Some(&[2]);
+    let is_compared = |(at, _): &(Vec<u8>, Vec<u8>)| has_sums || at[0] != 0;
     let found = engine.scan(Space::Trees, b"", None, usize::MAX).unwrap();
-    let found: BTreeMap<Vec<u8>, Vec<u8>> = found.into_iter().map(|(at, is)| (at.to_vec(), is.to_vec())).collect();
-    assert_eq!(found, trees_of(&raw_records(engine), layout));
+    let found: Vec<_> = found.into_iter().map(|(at, is)| (at.to_vec(), is.to_vec())).filter(is_compared).collect();
+    assert_eq!(found, trees_of(&raw_records(engine), layout).into_iter().filter(is_compared).collect::<Vec<_>>());
 }
 
 pub fn raw_record(engine: &dyn Engine, wanted: &ObjectKey) -> Option<RawRecord> {
