@@ -3,8 +3,7 @@
 //! bytes.
 
 use bincode::Options;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// Bytes that do not encode the expected type.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +12,13 @@ pub struct DecodeError {
     what: &'static str,
     #[source]
     source: bincode::Error,
+}
+
+impl DecodeError {
+    /// For a value that fails a check after it was decoded.
+    pub fn invalid(what: &'static str, reason: impl std::fmt::Display) -> DecodeError {
+        DecodeError { what, source: serde::de::Error::custom(reason) }
+    }
 }
 
 /// Encodes a value of one of Starling's types, none of which fails to serialise.
@@ -24,19 +30,9 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 ///
 /// # Errors
 /// [`DecodeError`] if there are more than `limit` bytes, too few or too many for a `T`, or others than a `T` has.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8], limit: usize, what: &'static str) -> Result<T, DecodeError> {
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], limit: usize, what: &'static str) -> Result<T, DecodeError> {
     check_length(bytes, limit, what)?;
     options().with_limit(limit as u64).deserialize(bytes).map_err(|source| DecodeError { what, source })
-}
-
-/// Like [`decode`], for a value at the beginning of `bytes`. The rest is ignored.
-///
-/// # Errors
-/// [`DecodeError`] if there are more than `limit` bytes, or they do not begin with a `T`.
-pub fn decode_first<T: DeserializeOwned>(bytes: &[u8], limit: usize, what: &'static str) -> Result<T, DecodeError> {
-    check_length(bytes, limit, what)?;
-    let options = options().with_limit(limit as u64).allow_trailing_bytes();
-    options.deserialize(bytes).map_err(|source| DecodeError { what, source })
 }
 
 /// bincode's own limit does not count single bytes.
@@ -62,8 +58,6 @@ mod tests {
         let mut tailed = bytes.clone();
         tailed.push(0);
         assert!(decode::<Vec<u8>>(&tailed, 1024, "a list").is_err(), "a tail");
-        assert_eq!(decode_first::<Vec<u8>>(&tailed, 1024, "a list").unwrap(), vec![7; 100]);
-        assert!(decode_first::<Vec<u8>>(&tailed, 50, "a list").is_err(), "over the limit");
     }
 
     #[test]

@@ -13,9 +13,12 @@
 //! is stored changes, so replicas whose wall clocks differ hold the same objects. Once all siblings have expired, the
 //! object is deleted like a tombstone ([`crate::tombstone_gc`]).
 
+mod borrowed;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::borrowed::BorrowedObject;
 use crate::clock::{Clock, Dot};
 use crate::expiry::ExpiryTime;
 use crate::fault::{self, Fault};
@@ -305,18 +308,14 @@ impl Object {
 
     /// The object without its values: enough to compare replicas and to list keys.
     pub fn outline(&self) -> Object {
-        self.clone().into_outline()
-    }
-
-    /// Like [`Object::outline`], without a copy.
-    pub fn into_outline(mut self) -> Object {
-        for sibling in &mut self.siblings {
+        let mut outline = self.clone();
+        for sibling in &mut outline.siblings {
             match &mut sibling.value {
                 Value::Live(bytes) | Value::Expiring { bytes, .. } => *bytes = Bytes::new(),
                 Value::Tombstone => {}
             }
         }
-        self
+        outline
     }
 
     /// Whether any sibling has a value at time `now`. If all objects of a key have none, neither has their merge.

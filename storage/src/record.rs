@@ -6,10 +6,14 @@
 //! Records of the formats [`PLAIN`] and [`HINTED`] have no leaf in a hash tree. A salvage writes them if the damaged
 //! store had no layout any more, and they keep their format until the next write of the key.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use starling_core::codec;
-use starling_core::object::Object;
+use starling_core::dot_generator::OwnCounter;
+use starling_core::ids::NodeId;
+use starling_core::object::{BorrowedObject, Object};
 use starling_core::replica::Record;
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::RoundId;
@@ -54,58 +58,54 @@ pub(crate) fn encode(record: &Record) -> Bytes {
     bytes.into()
 }
 
-/// Like [`decode`], for a record that was read from the store.
-pub(crate) fn read(bytes: &[u8]) -> Result<Record, StoreError> {
-    decode(bytes).map_err(|error| StoreError::Damaged(format!("a record cannot be read: {error}")))
+/// A record that was read from the store. Its values share the memory of `bytes`.
+pub(crate) fn read(bytes: &Bytes) -> Result<Record, StoreError> {
+    decode_with(bytes, |value| bytes.slice_ref(value)).map_err(damaged)
 }
 
-/// Like [`read`], for the object's outline alone. The parts of the record that follow the object are not decoded.
+/// Like [`read`], for the object's outline alone.
 pub(crate) fn read_outline(bytes: &[u8]) -> Result<Object, StoreError> {
-    let object = decode_object(bytes);
-    object.map(Object::into_outline).map_err(|error| StoreError::Damaged(format!("a record cannot be read: {error}")))
-}
-
-fn decode_object(bytes: &[u8]) -> Result<Object, UnreadableRecord> {
-    let (&format, body) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
-    Ok(match format {
-        PLAIN => decode_first(body)?,
-        HINTED => decode_first::<(Epoch, Object)>(body)?.1,
-        WITH_LEAF => decode_first::<(ReplicationClass, Option<Epoch>, Object)>(body)?.2,
-        MARKED => decode_first::<(RoundId, Option<Epoch>, Object)>(body)?.2,
-        EXPIRING => decode_first::<(Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Object)>(body)?.3,
-        newer => return Err(UnreadableRecord::NewerFormat(newer)),
-    })
+    Ok(decode_with(bytes, |_value| Bytes::new()).map_err(damaged)?.object)
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Record, UnreadableRecord> {
+    decode_with(bytes, Bytes::copy_from_slice)
+}
+
+/// The encoded fields of a [`Record`].
+type Fields<'a> = (BorrowedObject<'a>, Option<OwnCounter>, BTreeSet<NodeId>, BTreeSet<NodeId>);
+
+fn decode_with(bytes: &[u8], own: impl Fn(&[u8]) -> Bytes) -> Result<Record, UnreadableRecord> {
     let (&format, body) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
-    let (class, marked_by, hinted_in, record): (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Record) =
+    let (class, marked_by, hinted_in, fields): (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Fields) =
         match format {
             PLAIN => (None, None, None, decode_body(body)?),
             HINTED => {
-                let (epoch, record) = decode_body(body)?;
-                (None, None, Some(epoch), record)
+                let (epoch, fields) = decode_body(body)?;
+                (None, None, Some(epoch), fields)
             }
             WITH_LEAF => {
-                let (class, hinted_in, record) = decode_body(body)?;
-                (Some(class), None, hinted_in, record)
+                let (class, hinted_in, fields) = decode_body(body)?;
+                (Some(class), None, hinted_in, fields)
             }
             MARKED => {
-                let (round, hinted_in, record) = decode_body(body)?;
-                (None, Some(round), hinted_in, record)
+                let (round, hinted_in, fields) = decode_body(body)?;
+                (None, Some(round), hinted_in, fields)
             }
             EXPIRING => decode_body(body)?,
             newer => return Err(UnreadableRecord::NewerFormat(newer)),
         };
-    Ok(Record { class, marked_by, hinted_in, ..record })
+    let (object, own_counter, hints_for, confirmed_by) = fields;
+    let object = object.into_object(own).map_err(|invalid| codec::DecodeError::invalid("a record", invalid))?;
+    Ok(Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by })
 }
 
-fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, codec::DecodeError> {
+fn decode_body<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, codec::DecodeError> {
     codec::decode(body, MAX_RECORD_BYTES, "a record")
 }
 
-fn decode_first<T: DeserializeOwned>(body: &[u8]) -> Result<T, codec::DecodeError> {
-    codec::decode_first(body, MAX_RECORD_BYTES, "a record")
+fn damaged(error: UnreadableRecord) -> StoreError {
+    StoreError::Damaged(format!("a record cannot be read: {error}"))
 }
 
 #[cfg(test)]
@@ -113,7 +113,7 @@ mod tests {
     use starling_core::coordinate::{ObjectLimits, Write, coordinate};
     use starling_core::dot_generator::{DotGenerator, TrustedCounters};
     use starling_core::hlc::Hlc;
-    use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
+    use starling_core::ids::{Birth, DirectoryId, RequestId};
     use starling_core::object::{CausalContext, SiblingMode, Value};
     use starling_core::token::Partition;
     use starling_core::wall::WallTime;
@@ -138,7 +138,14 @@ mod tests {
     }
 
     #[test]
-    fn an_outline_is_read_from_every_format() {
+    fn reading_a_record_does_not_copy_its_value() {
+        let bytes = encode(&record_of(Value::Live("apples".into())));
+        let record = read(&bytes).unwrap();
+        assert!(bytes.as_ptr_range().contains(&record.object.siblings()[0].value.bytes().unwrap().as_ptr()));
+    }
+
+    #[test]
+    fn a_record_and_its_outline_are_read_from_every_format() {
         let (class, epoch) = (Some(ReplicationClass(3)), Some(Epoch(5)));
         let round = Some(RoundId { epoch: Epoch(5), partition: Partition(6), number: 7 });
         let lives = || record_of(Value::Live("apples".into()));
@@ -154,6 +161,7 @@ mod tests {
             let bytes = encode(&record);
             assert_eq!(bytes[0], format);
             assert_eq!(read_outline(&bytes), Ok(record.object.outline()), "format {format}");
+            assert_eq!(read(&bytes), Ok(record), "format {format}");
         }
         assert!(read_outline(&[]).is_err() && read_outline(&[PLAIN]).is_err() && read_outline(&[99, 0]).is_err());
     }
