@@ -109,7 +109,6 @@ fn options(block_cache: usize) -> Options {
     options.set_memtable_prefix_bloom_ratio(0.02);
     options.set_target_file_size_base(write_buffer as u64);
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
     options

@@ -87,9 +87,11 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
         Space::Objects => sizes.write_buffer,
         Space::Meta | Space::Hints | Space::Trees => sizes.write_buffer / INDEX_BUFFER_DIVISOR,
     });
-    // Most keys that are read or written are not in the write buffer. The filter takes 2% of it.
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(0.02);
+    if space == Space::Objects {
+        // Most records that are read or written are not in the write buffer. The filter takes 2% of it.
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(0.02);
+    }
     options.set_target_file_size_base(sizes.write_buffer as u64);
     options.set_max_compaction_bytes(sizes.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS) as u64);
     options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
@@ -97,8 +99,8 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
     options.set_soft_pending_compaction_bytes_limit(0);
     options.set_level_zero_slowdown_writes_trigger(MAX_NEW_TABLES);
     options.set_level_zero_stop_writes_trigger(MAX_NEW_TABLES);
+    // Tables of the first release use zstd, so that codec has to stay linked.
     options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_level_compaction_dynamic_level_bytes(true);
     options
 }

@@ -11,6 +11,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Mutex;
 
+use rustix::fs::{AtFlags, StatxFlags, statx};
+
 use crate::shared::lock;
 
 const NAME: &str = "STARLING-SYNCED";
@@ -48,7 +50,11 @@ impl SyncedMark {
 
     /// Whether the store was deleted while it was open. RocksDB would continue with files that nobody can find again.
     pub fn is_deleted(&self) -> bool {
-        self.file.metadata().is_ok_and(|file| file.nlink() == 0)
+        // Reading the timestamps of a file makes Linux journal a new one at the next write.
+        match statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
+            Ok(file) => file.stx_nlink == 0,
+            Err(_unsupported) => self.file.metadata().is_ok_and(|file| file.nlink() == 0),
+        }
     }
 }
 
