@@ -113,7 +113,10 @@ async fn carry(
     };
     let receive = async {
         while let Some((due, sent)) = delayed.recv().await {
-            tokio::time::sleep_until(due).await;
+            // A timer would wait for the next millisecond, also without a delay.
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
             chaos.wait_until_connected(address).await;
             if sent.is_empty() {
                 return to.shutdown().await;
