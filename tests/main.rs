@@ -21,6 +21,7 @@ mod forgotten_connections;
 mod handoff;
 mod listings;
 mod local_clusters;
+mod lost_dots;
 mod namesakes;
 mod network_partition;
 mod overload;

@@ -34,6 +34,23 @@ async fn a_rolling_downgrade_to_the_first_release_fails_no_request() {
     replace_builds(cluster, Some(first_release)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_release_opens_the_directory_of_a_killed_node_only_after_a_clean_stop() {
+    let Some(first_release) = first_release() else { return };
+    let mut cluster = Cluster::start(1).await;
+    cluster.client().await.bucket("carts").unwrap().put("alice", "apples").await.unwrap();
+    cluster.kill(1);
+    let mut older = std::process::Command::new(&first_release);
+    older.args(["--name", "n1", "--listen", cluster.address(1), "--data-dir"]).arg(cluster.data_dir(1));
+    let refused = older.output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("newer than this build"), "{refused:?}");
+    cluster.restart(1).await;
+    cluster.stop(1);
+    cluster.set_build(Some(first_release));
+    cluster.restart(1).await;
+    assert!(cluster.verify(1).await > 0);
+}
+
 /// Restarts each node with another program while clients read and write.
 async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
     let recorder = Recorder::default();

@@ -23,7 +23,7 @@ pub(crate) struct Attempt {
     pub node: NodeId,
     pub role: Role,
     hedge: bool,
-    /// None for the coordinator's own store: no fallback replaces it, and it always answers.
+    /// None for the coordinator's own store: it never counts as slow, and it always answers.
     slow_after: Option<Duration>,
     asked_at: Duration,
     ended_at: Option<Duration>,
@@ -113,7 +113,7 @@ impl Attempts {
         self.asked.iter()
     }
 
-    /// Asks the coordinator's own store. It always answers in the end, and no fallback replaces it.
+    /// Asks the coordinator's own store. It always answers in the end, and never counts as slow.
     pub fn ask_own_store(&mut self, node: NodeId, role: Role) {
         self.push(Duration::ZERO, node, role, false, None);
     }

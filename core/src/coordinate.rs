@@ -4,7 +4,7 @@
 //! [`coordinate`] works as follows:
 //!
 //! 1. A request that the object remembers is a retry, and changes nothing (R7).
-//! 2. If a clock is ahead of this replica's own counter, the data directory was copied, and the write is refused (R3).
+//! 2. If a clock has dots that this replica cannot have minted, the data directory was copied, and the write is refused (R3).
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
 //! 5. The new sibling replaces the siblings that the writer's context covers. In a last-write-wins bucket it replaces

@@ -7,6 +7,10 @@
 //!
 //! The counter is local. It is never sent, and never learnt from a merged clock: that could bring back the counter of a
 //! copy that was deleted.
+//!
+//! A coordinator sends a write while it syncs it. After a crash, peers can therefore know one dot more than its counter: a
+//! *lost dot*. It is never minted again, because no history is continued after a crash. If the disk refuses the commit, the
+//! store drops the counter.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,8 +46,8 @@ pub enum TrustedCounters {
     Since(u64),
 }
 
-/// A clock is ahead of this replica's own counter. So another copy of this directory mints dots too, and this one has
-/// to stop.
+/// A clock is further ahead of this replica's own counter than a lost dot explains. So another copy of this directory mints
+/// dots too, and this one has to stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("directory {directory} was copied: it has minted {minted} dots of birth {birth}, and a peer knows dot {seen}")]
 pub struct DirectoryCopied {
@@ -79,14 +83,22 @@ impl DotGenerator {
     }
 
     /// # Errors
-    /// [`DirectoryCopied`] if `seen` covers more dots than this directory has minted.
+    /// [`DirectoryCopied`] if `seen` covers more dots than this directory can have minted.
     pub fn check(&self, own: Option<&OwnCounter>, seen: &Clock) -> Result<(), DirectoryCopied> {
         let Some(own) = own else { return Ok(()) };
         let seen = seen.counter(&History { directory: self.directory, birth: own.birth });
-        if seen <= own.counter {
+        let may_have_lost_one = !self.may_continue(own) && !fault::is_on(Fault::LostDotMeansCopy);
+        if seen.saturating_sub(own.counter) <= u64::from(may_have_lost_one) {
             return Ok(());
         }
         Err(DirectoryCopied { directory: self.directory, birth: own.birth, minted: own.counter, seen })
+    }
+
+    /// Like [`DotGenerator::check`], for a clock that is merged. A lost dot in it ends the history of the counter.
+    pub(crate) fn merge(&self, own: &mut Option<OwnCounter>, seen: &Clock) -> Result<(), DirectoryCopied> {
+        self.check(own.as_ref(), seen)?;
+        own.take_if(|own| seen.counter(&History { directory: self.directory, birth: own.birth }) > own.counter);
+        Ok(())
     }
 
     fn may_continue(&self, own: &OwnCounter) -> bool {
@@ -132,5 +144,17 @@ mod tests {
         seen.advance(dot.history, 2);
         assert!(minter.check(Some(&own), &seen).is_err());
         assert!(minter.check(None, &seen).is_ok(), "without an own counter there is nothing to compare");
+    }
+
+    #[test]
+    fn a_crash_explains_one_lost_dot_and_a_clean_stop_none() {
+        let (dot, own) = minter(1, TrustedCounters::OfThisRun).mint(None, Birth(10));
+        let merged = |trusted, counter| {
+            let (mut seen, mut own) = (Clock::default(), Some(own));
+            seen.advance(dot.history, counter);
+            minter(2, trusted).merge(&mut own, &seen).ok().map(|()| own)
+        };
+        assert_eq!([1, 2, 3].map(|seen| merged(TrustedCounters::Since(2), seen)), [Some(Some(own)), Some(None), None]);
+        assert_eq!(merged(TrustedCounters::Since(1), 2), None);
     }
 }

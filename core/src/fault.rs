@@ -133,6 +133,10 @@ faults! {
     WriteOfOldEpoch = "write-of-old-epoch",
     /// Of two versions of a setting, a node adopts the one that arrives, not the later one.
     SettingsByArrival = "settings-by-arrival",
+    /// R3: a node takes its directory for a copy when it meets a write that it had sent and then lost in a crash.
+    LostDotMeansCopy = "lost-dot-means-copy",
+    /// R2: a replica continues a history after its disk has refused a write that was already sent.
+    ContinueAfterRefusal = "continue-after-refusal",
 }
 
 impl fmt::Display for Fault {

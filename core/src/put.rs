@@ -1,12 +1,14 @@
 //! The put machine: from a client's write to an acknowledged write (Dynamo, sections 4.5 and 4.6).
 //!
 //! 1. The coordinator applies the write to its own copy and syncs it ([`Action::Coordinate`]).
-//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]). Primaries that gossip considers
-//!    dead are included: gossip can be wrong, and a connection to a dead node fails quickly.
+//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]): during its sync if its store allows
+//!    that ([`Event::Minted`]), otherwise after it. Primaries that gossip considers dead are included: gossip can be
+//!    wrong, and a connection to a dead node fails quickly.
 //! 3. If a primary is considered dead, fails or is slow, the next fallback stores the object with a hint for this
 //!    primary. Each node is asked once.
 //! 4. The client gets its answer ([`Action::Answer`]) when the write quorum is met; while the ring changes, when it is
-//!    met in each layout that is written.
+//!    met in each layout that is written. Until the deadline the answer also waits for the coordinator's sync, because
+//!    the client's next read goes there first.
 //! 5. If the quorum becomes impossible, or the deadline passes, the result is [`Verdict::Unknown`], because the copies
 //!    that exist may survive. An impossible write first waits for nodes that are within their usual delay, so that the
 //!    answer can say how many copies there are.
@@ -54,6 +56,8 @@ pub enum Event {
     Failed { by: NodeId, failure: Failure },
     /// Time has passed.
     Tick,
+    /// The merged object may be sent, although the coordinator has not synced it yet.
+    Minted,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +94,8 @@ pub struct Answer {
 pub struct Put {
     plan: Plan,
     attempts: Attempts,
+    /// The object has left the coordinator.
+    is_sent: bool,
     answered: bool,
     last_step: Duration,
 }
@@ -98,7 +104,7 @@ impl Put {
     pub fn start(mut plan: Plan) -> (Put, Vec<Action>) {
         let (mut attempts, fallbacks) = (Attempts::new(&[]), std::mem::take(&mut plan.fallbacks));
         attempts.ask_own_store(plan.coordinator, own_role(&plan));
-        let mut put = Put { plan, attempts, answered: false, last_step: Duration::ZERO };
+        let mut put = Put { plan, attempts, is_sent: false, answered: false, last_step: Duration::ZERO };
         put.set_fallbacks(fallbacks);
         (put, vec![Action::Coordinate])
     }
@@ -107,7 +113,7 @@ impl Put {
     /// larger the cluster is. So a caller may start without them, and set them before the first such step.
     pub fn may_need_fallbacks(&self, now: Duration, event: &Event) -> bool {
         let is_doubtful = |primary: &Candidate| primary.believed_down || now >= primary.slow_after;
-        let is_success = matches!(event, Event::Coordinated | Event::Stored { .. });
+        let is_success = matches!(event, Event::Minted | Event::Coordinated | Event::Stored { .. });
         !is_success || now >= self.plan.give_up_after || self.plan.primaries.iter().any(is_doubtful)
     }
 
@@ -122,10 +128,18 @@ impl Put {
         let mut actions = Vec::new();
         self.last_step = now;
         match event {
+            Event::Minted => {
+                if self.is_own_copy_pending() {
+                    self.send_to_primaries(now, &mut actions);
+                }
+            }
             Event::Coordinated => {
                 if self.attempts.end(now, self.plan.coordinator, Outcome::Stored) {
                     self.send_to_primaries(now, &mut actions);
                 }
+            }
+            Event::NotCoordinated(refusal) if self.is_sent => {
+                self.fail(now, self.plan.coordinator, Failure::Refused(refusal), &mut actions);
             }
             Event::NotCoordinated(refusal) => {
                 if self.attempts.end(now, self.plan.coordinator, Outcome::Failed(Failure::Refused(refusal))) {
@@ -135,7 +149,7 @@ impl Put {
             Event::Stored { by } => {
                 self.attempts.end(now, by, Outcome::Stored);
             }
-            Event::Failed { by, failure } if by == self.plan.coordinator => {
+            Event::Failed { by, failure } if by == self.plan.coordinator && !self.is_sent => {
                 // The write may or may not be durable (R13), and there is no merged object to send.
                 if self.attempts.end(now, by, Outcome::Failed(failure)) {
                     self.answer(now, Verdict::Unknown, &mut actions);
@@ -164,7 +178,14 @@ impl Put {
         self.answered && !self.attempts.any_pending()
     }
 
+    fn is_own_copy_pending(&self) -> bool {
+        self.attempts.iter().any(|attempt| attempt.node == self.plan.coordinator && attempt.is_pending())
+    }
+
     fn send_to_primaries(&mut self, now: Duration, actions: &mut Vec<Action>) {
+        if std::mem::replace(&mut self.is_sent, true) {
+            return;
+        }
         for primary in self.plan.primaries.clone() {
             if primary.node == self.plan.coordinator {
                 continue;
@@ -226,13 +247,15 @@ impl Put {
     }
 
     fn answer_if_decided(&mut self, now: Duration, actions: &mut Vec<Action>) {
-        let is_possible = self.is_met_by(self.stored().chain(self.attempts.within_reach()));
-        // The coordinator's own write has no `slow_after`, so it is awaited until the deadline.
-        let is_worth_waiting = is_possible || self.attempts.iter().any(|a| a.is_pending() && !a.is_slow(now));
+        if self.answered || (self.is_own_copy_pending() && now < self.plan.deadline) {
+            return;
+        }
+        let is_possible = || self.is_met_by(self.stored().chain(self.attempts.within_reach()));
+        let is_worth_waiting = || self.attempts.iter().any(|a| a.is_pending() && !a.is_slow(now)) || is_possible();
         let one_is_enough = fault::is_on(Fault::AcknowledgeByOne) && self.stored().next().is_some();
         if one_is_enough || self.is_met_by(self.stored()) {
             self.answer(now, Verdict::Acknowledged, actions);
-        } else if now >= self.plan.deadline || !is_worth_waiting {
+        } else if now >= self.plan.deadline || !is_worth_waiting() {
             self.answer(now, Verdict::Unknown, actions);
         }
     }

@@ -27,7 +27,7 @@ use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::name::ObjectKey;
-use crate::object::{GcReason, Object};
+use crate::object::{GcReason, Object, SiblingMode};
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
 use crate::token::Partition;
@@ -251,6 +251,23 @@ impl Replica {
         Replica { before: IndexEntries::default(), is_guard: guard.is_some(), ..Replica::stored(owners, record) }
     }
 
+    pub fn own_counter(&self) -> Option<OwnCounter> {
+        self.record.own_counter
+    }
+
+    /// Whether the result of this write may go to other replicas before the batch is synced. Ask before the write is applied.
+    ///
+    /// - Only the first change of a batch may, so a crash loses at most one dot that peers know ([`crate::dot_generator`]).
+    /// - A conditional write may not: after a crash, the condition would hold for a second writer.
+    /// - A last-write-wins write may only if its timestamp is the wall clock's. The next write would repeat any other (R6).
+    /// - A hint may not, and neither may a copy that tombstone GC has marked or guards. Their rules rely on synced state.
+    pub fn may_send_before_sync(&self, write: &Write) -> bool {
+        let is_plain_copy = self.owners.confirmers.is_empty() && !self.is_guard && self.record.marked_by.is_none();
+        let seen = self.record.object.greatest_stamp().max(write.seen.requests.greatest_stamp());
+        let keeps_order = write.mode == SiblingMode::Keep || seen < Some(write.wall);
+        is_plain_copy && !self.has_changed && write.condition.is_none() && keeps_order
+    }
+
     /// Applies a client's write.
     ///
     /// # Errors
@@ -421,7 +438,7 @@ impl Replica {
 
     /// False if all of the object was there.
     fn take_in(&mut self, batch: &BatchContext, object: &Object) -> Result<bool, Rejected> {
-        batch.minter.check(self.record.own_counter.as_ref(), object.clock()).map_err(WriteRefused::from)?;
+        batch.minter.merge(&mut self.record.own_counter, object.clock()).map_err(WriteRefused::from)?;
         let held = &mut self.record.object;
         if self.is_guard {
             // The guard is stored nowhere yet, and the sender relies on all that this node answers for.

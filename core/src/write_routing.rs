@@ -165,7 +165,7 @@ impl WriteRouting {
             // so the first one gets as long as a replica.
             self.replica_timeout.min(time_left / 2)
         } else {
-            // The coordinator's own sync and a replica's, one after the other.
+            // At worst the coordinator's own sync and a replica's, one after the other.
             (primary.slow_write_after * 2).min(time_left)
         };
         Coordinator::Primary { node: primary.node, patience }

@@ -28,6 +28,8 @@ fn step_without_disk_loss() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (replica(), replica()).prop_map(|(at, and)| Step::Read { at, and }),
         1 => (any_index(), any_index()).prop_map(|(one, other)| Step::JoinContexts { one, other }),
+        1 => (0..PRIMARIES, prop::option::of(any_index()), 0u64..20)
+            .prop_map(|(at, context, wall)| Step::SendAndCrash { at, context, wall }),
         6 => (replica(), context, what, 0u64..20)
             .prop_map(|(at, context, what, wall)| Step::Write { at, context, what, wall }),
         2 => (any_index(), replica(), 0u64..20).prop_map(|(request, at, wall)| Step::Retry { request, at, wall }),
@@ -164,18 +166,15 @@ fn a_wiped_disk_needs_a_new_directory_id() {
 }
 
 #[test]
-fn an_old_copy_stops_when_it_sees_a_later_dot_of_its_own() {
-    // After the snapshot the directory has minted another dot, which a client sends back in a context.
-    let steps = [
-        write(0),
-        Step::Snapshot { at: 0 },
-        write(0),
-        Step::Read { at: 0, and: 0 },
-        Step::RollBack { at: 0 },
-        write_after(0, 0),
-    ];
-    let model = run(&steps);
-    assert_eq!(model.dots().len(), 2, "the third write is refused");
+fn an_old_copy_stops_when_it_sees_more_dots_of_its_own_than_a_crash_can_lose() {
+    // After the snapshot the directory has minted further dots, which a client sends back in a context.
+    let dots_after = |further| {
+        let restore = vec![Step::Read { at: 0, and: 0 }, Step::RollBack { at: 0 }, write_after(0, 0)];
+        run(&[vec![write(0), Step::Snapshot { at: 0 }], vec![write(0); further], restore].concat()).dots()
+    };
+    assert_eq!(dots_after(2).len(), 3, "the last write is refused");
+    let dots = dots_after(1);
+    assert_ne!(dots[2].history, dots[0].history, "the last write begins a new history");
 }
 
 #[test]
@@ -235,4 +234,10 @@ fn a_delete_does_not_remove_a_write_that_it_has_not_seen() {
     let model = run(&steps);
     assert_eq!(model.siblings_shown(2), 1);
     assert_eq!(model.object(2).siblings().len(), 2, "the tombstone stays, and readers see only the write");
+}
+
+#[test]
+fn a_dot_that_was_sent_and_then_lost_in_a_crash_is_not_minted_again() {
+    let steps = [write(0), Step::SendAndCrash { at: 0, context: None, wall: 0 }, write(0)];
+    needs_the_rule(&steps, Sabotage::EveryCounterTrusted, "two values");
 }

@@ -6,6 +6,8 @@ mod support;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 use starling_core::fault::{Fault, switch_on};
+use starling_core::object::SiblingMode;
+use support::causality_model::{CausalityModel, Step, What};
 use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_model, routing_model};
 
 /// The violation that the model reports for the first scenario in which it notices the fault.
@@ -33,6 +35,13 @@ fn the_models_notice_deliberate_faults() {
     }
     let fault = Fault::FallbackCountsAsPrimary;
     println!("{fault}: {}", violation(fault, put_model::scenarios(), put_model::Scenario::run));
+    let fault = Fault::LostDotMeansCopy;
+    let steps = [
+        Step::Write { at: 0, context: None, what: What::Put, wall: 0 },
+        Step::SendAndCrash { at: 0, context: None, wall: 0 },
+    ];
+    let run = |steps: &[Step; 2]| CausalityModel::run(steps, SiblingMode::Keep, None).map(drop);
+    assert!(violation(fault, Just(steps), run).contains("was never rolled back"));
     let fault = Fault::ForgetSilentForward;
     println!("{fault}: {}", violation(fault, routing_model::scenarios(), routing_model::Scenario::run));
     let fault = Fault::ForgetfulAcceptor;

@@ -16,6 +16,7 @@ use starling_core::tree::{Answer, Branch, Comparison, Difference, ReplicationCla
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::peer::{BranchSum, Compare, Fetch, Fetched, MAX_BRANCHES, PeerClient, PeerError};
 use starling_storage::{Store, StoreError};
+use tokio::sync::Semaphore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Cluster;
@@ -31,6 +32,8 @@ pub const PAGE_BYTES: usize = 1 << 20;
 pub const KEYS_PER_FETCH: usize = 128;
 /// Branches of one partition in one request.
 const BRANCHES_PER_REQUEST: usize = 32;
+/// After a crash, reading a tree can mean a long scan of its leaves. Most threads for disk reads stay free for requests.
+const MAX_TREE_READS: usize = 4;
 
 /// Why a transfer cannot continue.
 pub enum SyncError {
@@ -49,11 +52,12 @@ impl From<SyncError> for Failure {
 pub struct TreeSync {
     cluster: Arc<Cluster>,
     counters: Arc<Counters>,
+    tree_reads: Arc<Semaphore>,
 }
 
 impl TreeSync {
     pub fn new(cluster: Arc<Cluster>, counters: Arc<Counters>) -> Arc<TreeSync> {
-        Arc::new(TreeSync { cluster, counters })
+        Arc::new(TreeSync { cluster, counters, tree_reads: Arc::new(Semaphore::new(MAX_TREE_READS)) })
     }
 
     /// Asks a peer about branches, and sends this node's sums of them.
@@ -67,7 +71,7 @@ impl TreeSync {
             let compared = |(branch, least)| Ok(BranchSum { branch, least, sum: store.tree(least)?.sum(branch)? });
             branches.into_iter().map(compared).collect()
         };
-        let branches = self.cluster.store.read_in(epoch, sums).await;
+        let branches = self.read_trees(epoch, sums).await;
         let branches = branches.map_err(|error| SyncError::Local(store_failure(error)))?;
         let request = Compare { epoch, branches: branches.clone() };
         let call = |client: Arc<PeerClient>, context| async move { client.compare(context, request).await };
@@ -101,7 +105,21 @@ impl TreeSync {
             let answer = |compared: BranchSum| answer(&store.tree(compared.least)?, compared.branch, compared.sum);
             branches.into_iter().map(answer).collect::<Result<Vec<Answer>, StoreError>>()
         };
-        self.cluster.store.read_in(epoch, answers).await.map_err(unreadable)
+        self.read_trees(epoch, answers).await.map_err(unreadable)
+    }
+
+    async fn read_trees<T: Send + 'static>(
+        &self,
+        epoch: Epoch,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let permit = Arc::clone(&self.tree_reads).acquire_owned().await;
+        let read = move |store: &Store| {
+            // The read continues when its caller has gone.
+            let _permit = permit;
+            read(store)
+        };
+        self.cluster.store.read_in(epoch, read).await
     }
 
     /// Fetches a peer's copies of the first of these keys. Returns the copies, and how many keys they answer for.

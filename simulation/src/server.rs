@@ -77,6 +77,12 @@ impl Disk {
         damaged.is_some()
     }
 
+    /// A slow disk refuses one batch in three, like RocksDB in a write stall.
+    fn refuses_batch(&self) -> bool {
+        let is_slow = self.latency.slowdown.load(Ordering::Relaxed) > 1;
+        is_slow && self.latency.rng.lock().unwrap_or_else(PoisonError::into_inner).random_ratio(1, 3)
+    }
+
     fn sync_latency(&self) -> Duration {
         self.latency.draw(300..4_000)
     }
@@ -365,10 +371,15 @@ impl NodeProcess {
 async fn run_writer(mut writer: Writer, disk: Disk) {
     while let Some(jobs) = writer.next().await {
         let prepared = writer.prepare(jobs);
+        let is_refused = disk.refuses_batch();
         if let Some(batch) = prepared.batch() {
-            disk.memory.append(batch.clone());
+            if !is_refused {
+                disk.memory.append(batch.clone());
+            }
             tokio::time::sleep(disk.sync_latency()).await;
         }
+        disk.memory.stall(is_refused);
         writer.commit(prepared);
+        disk.memory.stall(false);
     }
 }

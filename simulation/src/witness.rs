@@ -259,6 +259,10 @@ impl Witness {
             self.check_hints(host, &key);
         }
         let meta = batch.changes().iter().filter(|change| change.space == Space::Meta);
+        if meta.clone().any(|change| inspect::is_retirement(&change.key)) && !self.rolled_back.contains(&host.0) {
+            let what = format!("{} takes its directory for a copy, and it is none", self.names.host(host));
+            self.report_violation(Invariant::Liveness, what);
+        }
         meta.filter_map(|change| inspect::filled(&change.key, change.value.as_deref()))
             .for_each(|partition| self.check_rebuilt(host, partition));
     }

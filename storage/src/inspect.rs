@@ -197,3 +197,8 @@ pub fn log_entry(key: &[u8], value: &[u8]) -> Result<Option<LogEntry>, InspectEr
 pub fn filled(key: &[u8], value: Option<&[u8]>) -> Option<Partition> {
     meta::partition_of_rebuild(key).filter(|_| value.is_none())
 }
+
+/// Whether a change of this key of [`Space::Meta`] retires the directory as a copy (R3).
+pub fn is_retirement(key: &[u8]) -> bool {
+    meta::is_retirement(key)
+}

@@ -39,6 +39,7 @@ struct State {
     has_failed: bool,
     free_bytes: Option<u64>,
     refuses_writes: bool,
+    is_stalled: bool,
     /// Entries that cannot be read.
     rotten: BTreeSet<(Space, Vec<u8>)>,
     /// Counts the crashes. An engine works only in the incarnation in which it was opened.
@@ -85,6 +86,11 @@ impl MemoryDisk {
     /// Makes commits fail for lack of space, whatever the number of free bytes, as at a quota.
     pub fn refuse_writes(&self, refuses: bool) {
         self.lock().refuses_writes = refuses;
+    }
+
+    /// Makes the engine refuse commits for a while, as in a write stall.
+    pub fn stall(&self, is_stalled: bool) {
+        self.lock().is_stalled = is_stalled;
     }
 
     /// Calls `observer` with each batch that becomes durable, through a sync or because it survives a crash, in the
@@ -143,6 +149,9 @@ impl State {
     fn commit(&mut self, batch: Batch) -> Result<Vec<Arc<Batch>>, EngineError> {
         if self.has_failed {
             return Err(EngineError::NotDurable("an earlier sync has failed".to_owned()));
+        }
+        if self.is_stalled {
+            return Err(EngineError::Stalled);
         }
         if self.refuses_writes {
             self.has_failed = true;

@@ -113,6 +113,10 @@ pub(crate) fn read_retired(engine: &dyn Engine) -> Result<Option<String>, Engine
     read(engine, RETIRED)
 }
 
+pub(crate) fn is_retirement(key: &[u8]) -> bool {
+    key == RETIRED
+}
+
 pub(crate) fn write_retired(batch: &mut Batch, reason: &str) {
     write(batch, RETIRED, &reason);
 }

@@ -10,12 +10,13 @@ use starling_core::replica::{BatchContext, Finished, IndexEntries, Ownership, Re
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
-use crate::engine::{Batch, Engine, Space};
+use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
 use crate::keys::RecordKey;
 use crate::record;
+use crate::shared::Shared;
 use crate::store::GcState;
 use crate::trees::{Leaf, TreeChanges};
 
@@ -42,8 +43,7 @@ struct Loaded<'a> {
 
 impl<'a> RecordBatch<'a> {
     pub fn load(
-        engine: &dyn Engine,
-        node: NodeId,
+        shared: &Shared,
         ring: &'a Ring,
         gc: &GcState,
         context: BatchContext<'a>,
@@ -54,16 +54,20 @@ impl<'a> RecordBatch<'a> {
         keys.dedup_by_key(|(key, _)| *key);
         let bytes: Vec<&[u8]> = keys.iter().map(|(key, _)| key.as_bytes()).collect();
         let open = |name: &ObjectKey, found: Option<Bytes>| {
-            let owners = Ownership::of(ring, name, node);
+            let owners = Ownership::of(ring, name, shared.identity.node);
             match found {
-                Some(bytes) => Ok(Replica::stored(owners, record::read(&bytes)?)),
+                Some(bytes) => {
+                    let mut record = record::read(&bytes)?;
+                    shared.ended_histories.remove_counter(&mut record);
+                    Ok(Replica::stored(owners, record))
+                }
                 None => {
                     let guard = gc.guard(owners.epoch, owners.partition, name);
                     Ok(Replica::missing(owners, guard))
                 }
             }
         };
-        let records = match engine.get_many(Space::Objects, &bytes) {
+        let records = match shared.engine.get_many(Space::Objects, &bytes) {
             Ok(found) => keys
                 .into_iter()
                 .zip(found)

@@ -48,6 +48,7 @@ use self::synced_mark::SyncedMark;
 use self::write_stall::WriteStall;
 use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space};
 use crate::shared::lock;
+use crate::trees;
 use crate::wal_check::{self, WalDamage};
 
 mod log_padding;
@@ -332,8 +333,8 @@ impl Engine for RocksEngine {
 
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError> {
         let mut options = ReadOptions::default();
-        // A scan of records reads most blocks once, and would evict those that requests need.
-        options.fill_cache(space != Space::Objects);
+        // A scan of records or leaves reads most blocks once, and would evict those that requests need.
+        options.fill_cache(space != Space::Objects && !(space == Space::Trees && trees::is_leaf(from)));
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
         }

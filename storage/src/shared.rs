@@ -22,6 +22,7 @@ use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
 use crate::trees::SumCache;
+use crate::writer::EndedHistories;
 
 /// What this node remembers about the starts of other directories (R3).
 pub(crate) struct PeerRuns {
@@ -41,6 +42,7 @@ pub(crate) struct Shared {
     /// again: a run that nobody can tell from the one before must mint no dots (R3).
     pub is_read_only: bool,
     pub trusted: Mutex<TrustedCounters>,
+    pub ended_histories: EndedHistories,
     pub health: watch::Sender<Health>,
     /// Held during each change that depends on what [`Space::Meta`](crate::Space::Meta) has: of the layout log, votes,
     /// GC promises, the rebuild, settings, the last addresses and the owner of the directory.

@@ -112,7 +112,7 @@ impl TreeChanges {
         }
     }
 
-    /// Changes the saved sums of an engine that no store has opened yet.
+    /// Adds new leaves to the saved sums of an engine that no store has opened yet.
     ///
     /// # Errors
     /// The saved sums cannot be read.
@@ -121,7 +121,7 @@ impl TreeChanges {
         self.sums.into_iter().for_each(|(key, change)| add(&mut changes, key, change));
         for (key, change) in changes {
             let saved = engine.get(Space::Trees, &key.encode())?.map(|bytes| decode_sum(&bytes)).transpose()?;
-            write_sum(batch, key, saved.unwrap_or_default().plus(change));
+            batch.put(Space::Trees, key.encode(), sum_value(saved.unwrap_or_default().plus(change)));
         }
         Ok(())
     }
@@ -204,6 +204,12 @@ impl Tree for PartitionTree<'_> {
 /// Whether a key of [`Space::Trees`] is that of a sum.
 pub(crate) fn is_sum(key: &[u8]) -> bool {
     key.first() == Some(&SUM)
+}
+
+/// Whether a key of [`Space::Trees`] is that of a leaf.
+#[cfg(feature = "rocksdb")]
+pub(crate) fn is_leaf(key: &[u8]) -> bool {
+    key.first() == Some(&LEAF)
 }
 
 /// All leaves of a partition.
@@ -289,22 +295,13 @@ fn add(sums: &mut BTreeMap<SumKey, Sum>, key: SumKey, change: Sum) {
     *sum = sum.plus(change);
 }
 
-/// The saved sums whose keys have this prefix.
-fn saved_sums(engine: &dyn Engine, prefix: Vec<u8>) -> impl Iterator<Item = Result<(SumKey, Sum), EngineError>> {
-    let entries = KeyRange::with_prefix(prefix).entries(engine, Space::Trees);
+fn saved_sums(engine: &dyn Engine) -> impl Iterator<Item = Result<(SumKey, Sum), EngineError>> {
+    let entries = KeyRange::with_prefix([SUM]).entries(engine, Space::Trees);
     entries.map(|entry| entry.and_then(|(key, value)| Ok((SumKey::decode(&key)?, decode_sum(&value)?))))
 }
 
-fn write_sum(batch: &mut Batch, key: SumKey, sum: Sum) {
-    if sum == Sum::default() {
-        batch.delete(Space::Trees, key.encode());
-    } else {
-        batch.put(
-            Space::Trees,
-            key.encode(),
-            [&[FORMAT][..], &sum.keys.to_be_bytes(), &sum.hash.to_be_bytes()].concat(),
-        );
-    }
+fn sum_value(sum: Sum) -> Bytes {
+    [&[FORMAT][..], &sum.keys.to_be_bytes(), &sum.hash.to_be_bytes()].concat().into()
 }
 
 fn decode_sum(value: &[u8]) -> Result<Sum, EngineError> {

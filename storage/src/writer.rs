@@ -4,7 +4,7 @@
 //!
 //! 1. [`Writer::next`] waits for a job, and takes the jobs that are queued behind it.
 //! 2. [`Writer::prepare`] loads the records, applies the jobs to them one after another (R4), and makes one engine
-//!    batch of the result.
+//!    batch of the result. Coordinators can send their writes to other replicas from here on (`writer/early_sends.rs`).
 //! 3. [`Writer::commit`] commits the batch with one sync, and then answers the callers.
 //!
 //! So records need no locks, and a busy node needs one sync for many writes.
@@ -18,22 +18,25 @@
 //! A store normally gives each writer a thread. A simulation has no threads: it calls the three steps itself and
 //! decides how long a sync takes ([`Store::open_driven`](crate::Store::open_driven)).
 
+mod early_sends;
+mod job;
+
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use starling_core::clock::Clock;
-use starling_core::coordinate::{ObjectLimits, Write, WriteRefused};
 use starling_core::fault::{self, Fault};
-use starling_core::ids::NodeId;
+use starling_core::ids::Birth;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::object::Object;
-use starling_core::replica::{BatchContext, Confirmed, GcStep, HintQuota, Minted};
-use starling_core::report::{Refusal, Role};
-use starling_core::ring::{Epoch, Ring};
-use starling_core::tombstone_gc::GcFence;
-use tokio::sync::{mpsc, oneshot, watch};
+use starling_core::replica::{BatchContext, HintQuota};
+use starling_core::report::Refusal;
+use starling_core::ring::Ring;
+use tokio::sync::{mpsc, watch};
 
+use self::early_sends::EarlySends;
+pub(crate) use self::early_sends::EndedHistories;
+use self::job::Outcome;
+pub(crate) use self::job::{Change, Job};
 use crate::engine::Batch;
 use crate::error::StoreError;
 use crate::keys::RecordKey;
@@ -43,127 +46,6 @@ use crate::shared::{Shared, lock};
 /// A batch takes no further job once its values have this size.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_JOBS: usize = 1024;
-
-type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
-
-/// A change of one record, requested in an epoch.
-pub(crate) struct Job {
-    pub epoch: Epoch,
-    pub key: ObjectKey,
-    pub change: Change,
-}
-
-pub(crate) enum Change {
-    Coordinate { write: Write, deadline: Option<Instant>, reply: Reply<Minted> },
-    Merge { gc_fence: GcFence, object: Object, role: Role, reply: Reply<()> },
-    Confirm { by: NodeId, clock: Clock, reply: Reply<Confirmed> },
-    RetargetHints { reply: Reply<bool> },
-    Copy { object: Object, reply: Reply<()> },
-    Collect { step: GcStep, reply: Reply<bool> },
-}
-
-impl Job {
-    fn is_abandoned(&self) -> bool {
-        match &self.change {
-            Change::Coordinate { reply, .. } => reply.is_closed(),
-            Change::Merge { reply, .. } => reply.is_closed(),
-            Change::Confirm { reply, .. } => reply.is_closed(),
-            Change::RetargetHints { reply } => reply.is_closed(),
-            Change::Copy { reply, .. } => reply.is_closed(),
-            Change::Collect { reply, .. } => reply.is_closed(),
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        match &self.change {
-            Change::Coordinate { write, .. } => write.value.size(),
-            Change::Merge { object, .. } | Change::Copy { object, .. } => object.value_bytes(),
-            Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } => 0,
-        }
-    }
-
-    /// Past its deadline the caller has given up, and must not find the write applied later.
-    fn is_late(&self, now: Instant) -> bool {
-        matches!(&self.change, Change::Coordinate { deadline: Some(deadline), .. } if *deadline <= now)
-    }
-
-    fn refuse(self, refusal: Refusal) {
-        let error = StoreError::Refused(refusal);
-        match self.change {
-            Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
-            Change::Merge { reply, .. } => drop(reply.send(Err(error))),
-            Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
-            Change::RetargetHints { reply } => drop(reply.send(Err(error))),
-            Change::Copy { reply, .. } => drop(reply.send(Err(error))),
-            Change::Collect { reply, .. } => drop(reply.send(Err(error))),
-        }
-    }
-
-    /// Applies the job to its record.
-    fn apply(self, at: &RecordKey, records: &mut RecordBatch, limits: impl Fn(&BucketName) -> ObjectLimits) -> Outcome {
-        match self.change {
-            Change::Coordinate { write, reply, .. } => {
-                let limits = limits(self.key.bucket());
-                Outcome::Minted(records.apply(at, |replica, batch| replica.coordinate(batch, write, &limits)), reply)
-            }
-            Change::Merge { gc_fence, object, role, reply } => Outcome::Merged(
-                records.apply(at, |replica, batch| replica.merge(batch, gc_fence, &object, role)),
-                reply,
-            ),
-            Change::Confirm { by, clock, reply } => {
-                Outcome::Confirmed(records.apply(at, |replica, batch| Ok(replica.confirm(batch, by, &clock))), reply)
-            }
-            Change::RetargetHints { reply } => {
-                Outcome::Done(records.apply(at, |replica, batch| Ok(replica.retarget_hints(batch))), reply)
-            }
-            Change::Copy { object, reply } => {
-                Outcome::Merged(records.apply(at, |replica, batch| replica.copy(batch, &object)), reply)
-            }
-            Change::Collect { step, reply } => {
-                Outcome::Done(records.apply(at, |replica, _batch| Ok(replica.collect(&step))), reply)
-            }
-        }
-    }
-}
-
-/// The answer to a job, which is sent when the batch is durable.
-enum Outcome {
-    Minted(Result<Minted, StoreError>, Reply<Minted>),
-    Merged(Result<(), StoreError>, Reply<()>),
-    Confirmed(Result<Confirmed, StoreError>, Reply<Confirmed>),
-    Done(Result<bool, StoreError>, Reply<bool>),
-}
-
-impl Outcome {
-    /// The job has shown that another process uses a copy of this directory.
-    fn directory_copied(&self) -> Option<&WriteRefused> {
-        let error = match self {
-            Outcome::Minted(result, _) => result.as_ref().err(),
-            Outcome::Merged(result, _) => result.as_ref().err(),
-            Outcome::Confirmed(result, _) => result.as_ref().err(),
-            Outcome::Done(result, _) => result.as_ref().err(),
-        };
-        match error {
-            Some(StoreError::Write(refused @ WriteRefused::DirectoryCopied(_))) => Some(refused),
-            _ => None,
-        }
-    }
-
-    /// Answers the caller, with `batch_error` if the whole batch has failed.
-    fn send(self, batch_error: Option<&StoreError>) {
-        fn send<T>(result: Result<T, StoreError>, reply: Reply<T>, batch_error: Option<&StoreError>) {
-            let result = result.and_then(|done| batch_error.map_or(Ok(done), |error| Err(error.clone())));
-            // The caller may have stopped waiting.
-            drop(reply.send(result));
-        }
-        match self {
-            Outcome::Minted(result, reply) => send(result, reply, batch_error),
-            Outcome::Merged(result, reply) => send(result, reply, batch_error),
-            Outcome::Confirmed(result, reply) => send(result, reply, batch_error),
-            Outcome::Done(result, reply) => send(result, reply, batch_error),
-        }
-    }
-}
 
 /// The writer of one shard.
 pub struct Writer {
@@ -181,6 +63,8 @@ pub struct Jobs(Vec<Job>);
 pub struct Prepared {
     work: Work,
     outcomes: Vec<Outcome>,
+    /// The histories of the writes that were sent before the sync.
+    sent: Vec<Birth>,
 }
 
 /// What has to be done before the callers are answered.
@@ -206,15 +90,15 @@ impl Prepared {
         };
         if fault::is_on(Fault::AcknowledgeBeforeSync) {
             outcomes.into_iter().for_each(|outcome| outcome.send(None));
-            return Prepared { work, outcomes: Vec::new() };
+            return Prepared { work, outcomes: Vec::new(), sent: Vec::new() };
         }
-        Prepared { work, outcomes }
+        Prepared { work, outcomes, sent: Vec::new() }
     }
 
     /// An empty batch, after all its jobs were refused.
     fn refused(jobs: Vec<Job>, refusal: Refusal) -> Prepared {
         jobs.into_iter().for_each(|job| job.refuse(refusal));
-        Prepared { work: Work::Commit(Changes::default()), outcomes: Vec::new() }
+        Prepared { work: Work::Commit(Changes::default()), outcomes: Vec::new(), sent: Vec::new() }
     }
 }
 
@@ -282,22 +166,35 @@ impl Writer {
         };
         let keys_of = |job: &Job| (RecordKey::new(ring.read().partition_of(&job.key), &job.key), job.key.clone());
         let keys: Vec<(RecordKey, ObjectKey)> = jobs.iter().map(keys_of).collect();
-        let mut records = RecordBatch::load(&*self.shared.engine, node, ring, &gc, context, &keys);
+        let mut records = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
         let limits_of = |bucket: &BucketName| settings.settings.of(bucket).limits_or(limits.object);
-        let outcomes =
-            jobs.into_iter().zip(&keys).map(|(job, (at, _))| job.apply(at, &mut records, limits_of)).collect();
-        Prepared::of(records, outcomes)
+        let mut early_sends = EarlySends::default();
+        let jobs = jobs.into_iter().zip(&keys);
+        let outcomes = jobs.map(|(job, (at, _))| job.apply(at, &mut records, &mut early_sends, limits_of)).collect();
+        let mut prepared = Prepared::of(records, outcomes);
+        if prepared.batch().is_some() && !self.shared.ended_histories.is_full() {
+            prepared.sent = early_sends.births();
+            self.wake_callers(prepared.sent.len(), || early_sends.release());
+        }
+        prepared
     }
 
     /// Makes the batch durable and answers the callers. Blocks on the disk.
-    pub fn commit(&self, Prepared { work, outcomes }: Prepared) {
+    pub fn commit(&self, Prepared { work, outcomes, sent }: Prepared) {
         let batch_error = self.make_durable(work).err();
+        if batch_error.is_some() && !fault::is_on(Fault::ContinueAfterRefusal) {
+            self.shared.ended_histories.add(&sent);
+        }
         self.shared.end_batch(self.shard);
-        let runtime = self.shared.runtime.get().filter(|_| outcomes.len() > 1);
-        let answer = move || outcomes.into_iter().for_each(|outcome| outcome.send(batch_error.as_ref()));
-        match runtime {
-            Some(runtime) => drop(runtime.spawn(async { answer() })),
-            None => answer(),
+        let callers = outcomes.len();
+        self.wake_callers(callers, move || outcomes.into_iter().for_each(|outcome| outcome.send(batch_error.as_ref())));
+    }
+
+    /// See [`Store::answer_on`](crate::Store::answer_on).
+    fn wake_callers(&self, callers: usize, wake: impl FnOnce() + Send + 'static) {
+        match self.shared.runtime.get().filter(|_| callers > 1) {
+            Some(runtime) => drop(runtime.spawn(async { wake() })),
+            None => wake(),
         }
     }
 

@@ -46,6 +46,12 @@ pub enum Step {
         what: What,
         wall: u64,
     },
+    /// A replica sends a write during its sync, and crashes before the end of it.
+    SendAndCrash {
+        at: usize,
+        context: Option<usize>,
+        wall: u64,
+    },
     /// A client repeats a request at the same replica or at another.
     Retry {
         request: usize,
@@ -163,6 +169,8 @@ pub struct CausalityModel {
     writes: Vec<ModelWrite>,
     contexts: Vec<Context>,
     messages: Vec<(Object, Known)>,
+    /// The messages whose writes their senders have lost. They arrive at the end, if not before.
+    unsynced: Vec<usize>,
     requests: Vec<Request>,
     /// The latest run of each directory, as its peers remember it.
     runs: BTreeMap<DirectoryId, Run>,
@@ -185,6 +193,7 @@ impl CausalityModel {
             writes: Vec::new(),
             contexts: Vec::new(),
             messages: Vec::new(),
+            unsynced: Vec::new(),
             requests: Vec::new(),
             runs: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
@@ -224,6 +233,7 @@ impl CausalityModel {
                 let request = self.new_request(context, what);
                 self.coordinate(at, request, wall)?;
             }
+            Step::SendAndCrash { at, context, wall } => self.send_and_crash(at, context, wall)?,
             Step::Retry { request, at, wall } => {
                 if let Some(request) = request.checked_rem(self.requests.len()) {
                     self.coordinate(at, request, wall)?;
@@ -320,6 +330,19 @@ impl CausalityModel {
             }
             Err(Rejected::Write(WriteRefused::DirectoryCopied(_))) => self.retire(at)?,
             Err(refused) => return Err(format!("replica {at} refuses a write: {refused}")),
+        }
+        Ok(())
+    }
+
+    fn send_and_crash(&mut self, at: usize, context: Option<usize>, wall: u64) -> Result<(), Violation> {
+        let (synced, writes) = (self.replicas[at].disk.clone(), self.writes.len());
+        let request = self.new_request(context, What::Put);
+        self.coordinate(at, request, wall)?;
+        if self.writes.len() > writes {
+            self.unsynced.push(self.messages.len());
+            self.messages.extend(self.message_of(at));
+            self.replicas[at].disk = synced;
+            self.restart(at, Stop::Crash);
         }
         Ok(())
     }
@@ -457,6 +480,9 @@ impl CausalityModel {
 
     /// All replicas exchange their objects.
     fn exchange_all(&mut self) -> Result<(), Violation> {
+        for message in self.unsynced.clone() {
+            self.step(&Step::Deliver { message, to: 0 })?;
+        }
         for _ in 0..2 {
             for from in 0..REPLICAS {
                 for to in 0..REPLICAS {

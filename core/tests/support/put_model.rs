@@ -37,6 +37,8 @@ pub struct Scenario {
     layouts: Vec<LayoutQuorum>,
     deadline: u64,
     give_up_after: u64,
+    /// When the store allows the write to be sent. This can be after its answer.
+    minted_after: Option<u64>,
     lateness: Vec<u64>,
     /// Unexpected events: repeated, from the wrong node, or invented.
     noise: Vec<(u64, Event)>,
@@ -52,13 +54,25 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
             prop::collection::vec(node, all),
             coordinator,
             layouts(primaries),
-            (5u64..300, 5u64..200),
+            (5u64..300, 5u64..200, prop::option::of(0u64..4)),
             lateness(),
             prop::collection::vec((0u64..300, noise(all)), 0..4),
         )
-            .prop_map(move |(nodes, coordinator, layouts, (deadline, give_up_after), lateness, noise)| {
-                Scenario { primaries, nodes, coordinator, layouts, deadline, give_up_after, lateness, noise }
-            })
+            .prop_map(
+                move |(nodes, coordinator, layouts, (deadline, give_up_after, minted_after), lateness, noise)| {
+                    Scenario {
+                        primaries,
+                        nodes,
+                        coordinator,
+                        layouts,
+                        deadline,
+                        give_up_after,
+                        minted_after,
+                        lateness,
+                        noise,
+                    }
+                },
+            )
     })
 }
 
@@ -80,6 +94,7 @@ fn noise(nodes: usize) -> impl Strategy<Value = Event> {
         node().prop_map(|by| Event::Stored { by }),
         node().prop_map(|by| Event::Failed { by, failure: Failure::Unreachable }),
         node().prop_map(|by| Event::Failed { by, failure: Failure::NoAnswer }),
+        Just(Event::Minted),
         Just(Event::Coordinated),
         Just(Event::NotCoordinated(Refusal::Stopping)),
         Just(Event::Tick),
@@ -127,6 +142,9 @@ impl Scenario {
             End::Failed(Failure::Refused(refusal)) => Event::NotCoordinated(refusal),
             End::Failed(failure) => Event::Failed { by, failure },
         };
+        if let Some(after) = self.minted_after {
+            agenda.add(ms(after), Event::Minted);
+        }
         agenda.add(ms(after), event);
     }
 
@@ -182,6 +200,7 @@ struct Checker<'a> {
     ended: BTreeMap<NodeId, Outcome>,
     /// When the machine could first know that a node will not answer.
     over_at: BTreeMap<NodeId, Duration>,
+    is_minted: bool,
     answered: Option<Answer>,
 }
 
@@ -194,6 +213,7 @@ impl<'a> Checker<'a> {
             on_behalf_of: BTreeMap::new(),
             ended: BTreeMap::new(),
             over_at: BTreeMap::new(),
+            is_minted: false,
             answered: None,
         }
     }
@@ -212,6 +232,7 @@ impl<'a> Checker<'a> {
             Event::NotCoordinated(refusal) => (self.coordinator(), Outcome::Failed(Failure::Refused(*refusal))),
             Event::Stored { by } => (*by, Outcome::Stored),
             Event::Failed { by, failure } => (*by, Outcome::Failed(*failure)),
+            Event::Minted => return self.is_minted |= !self.ended.contains_key(&self.coordinator()),
             Event::Tick => return,
         };
         // Answers count only from nodes that were asked, and only once. An answer after a timeout counts.
@@ -234,7 +255,7 @@ impl<'a> Checker<'a> {
 
     fn check_store(&mut self, now: Duration, to: NodeId, role: Role) -> Result<(), String> {
         ensure!(self.asked.insert(to, now).is_none(), "{to} is asked twice");
-        ensure!(self.coordinated(), "{to} is sent the write before the coordinator has synced it");
+        ensure!(self.may_send(), "{to} is sent the write before the store has allowed it");
         match role {
             Role::Primary => ensure!(self.is_primary(to), "{to} is not a primary"),
             Role::Fallback { stands_in_for } => {
@@ -265,16 +286,20 @@ impl<'a> Checker<'a> {
         );
         let own = self.ended.get(&self.coordinator());
         match answer.verdict {
-            Verdict::Acknowledged => ensure!(met, "it acknowledges below the quorum, {stored:?}"),
+            Verdict::Acknowledged => {
+                ensure!(met, "it acknowledges below the quorum, {stored:?}");
+                ensure!(own.is_some() || now >= ms(self.scenario.deadline), "it does not wait for its own sync");
+            }
             Verdict::NothingDone(refusal) => {
                 let refused = own == Some(&Outcome::Failed(Failure::Refused(refusal)));
                 ensure!(
-                    refused && stored.is_empty(),
-                    "it reports that nothing was done, and {stored:?} stored the write"
+                    refused && self.asked.len() == 1,
+                    "it reports that nothing was done, and has asked {:?}",
+                    self.asked
                 );
             }
             Verdict::Unknown => {
-                let own_failed = matches!(own, Some(Outcome::Failed(_)));
+                let own_failed = matches!(own, Some(Outcome::Failed(_))) && !self.is_minted;
                 let is_impossible =
                     own.is_some() && !self.is_met_by(&self.possible(now)) && !self.is_reply_expected(now);
                 let late = now >= ms(self.scenario.deadline);
@@ -314,7 +339,11 @@ impl<'a> Checker<'a> {
     fn check_machine(&self, now: Duration, put: &Put) -> Result<(), String> {
         let (met, late) = (self.is_met_by(&self.stored()), now >= ms(self.scenario.deadline));
         let answered = self.answered.is_some();
-        ensure!(answered || !met, "{:?} stored, and it does not answer", self.stored());
+        let is_syncing = !self.ended.contains_key(&self.coordinator());
+        let all_primaries_asked =
+            (0..self.scenario.primaries as u64).all(|node| self.asked.contains_key(&NodeId(node)));
+        ensure!(all_primaries_asked || !self.may_send(), "it may send the write, and does not");
+        ensure!(answered || !met || is_syncing, "{:?} stored, and it does not answer", self.stored());
         ensure!(answered || !late, "it is {now:?}, past the deadline, and it does not answer");
         let is_impossible = self.ended.contains_key(&self.coordinator()) && !self.is_met_by(&self.possible(now));
         ensure!(
@@ -395,6 +424,10 @@ impl<'a> Checker<'a> {
         let Some(asked_at) = self.asked.get(&node) else { return false };
         let silent_too_long = node != self.coordinator() && now >= *asked_at + ms(self.scenario.give_up_after);
         !self.ended.contains_key(&node) && !silent_too_long
+    }
+
+    fn may_send(&self) -> bool {
+        self.is_minted || self.coordinated()
     }
 
     fn coordinated(&self) -> bool {

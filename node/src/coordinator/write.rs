@@ -36,6 +36,8 @@ use crate::coordinator::{Coordinator, Request, Task, invalid};
 type Outcome = Result<(Answer, Option<Arc<Minted>>), RequestError>;
 
 enum StepResult {
+    /// The own copy before its sync.
+    Unsynced(Minted),
     OwnCopy(Result<Minted, StoreError>),
     Replica(Event),
 }
@@ -171,7 +173,9 @@ impl Task {
                 match action {
                     Action::Coordinate => {
                         let write = write.take().expect("the machine coordinates once");
-                        running.push(self.apply_to_own_copy(coordinator, write));
+                        let (early, unsynced) = oneshot::channel();
+                        running.push(self.apply_to_own_copy(coordinator, write, early));
+                        running.push(wait_for_unsynced(unsynced).boxed());
                     }
                     Action::Store { to, role } => {
                         let minted = minted.as_ref().expect("the machine sends only after it has coordinated");
@@ -189,8 +193,12 @@ impl Task {
             let wake = machine.next_wake(now).map(|at| self.begun + at);
             let event = match running.next(wake).await.unwrap_or(StepResult::Replica(Event::Tick)) {
                 StepResult::Replica(event) => event,
+                StepResult::Unsynced(own) => {
+                    minted.get_or_insert_with(|| Arc::new(own));
+                    Event::Minted
+                }
                 StepResult::OwnCopy(Ok(own)) => {
-                    minted = Some(Arc::new(own));
+                    minted.get_or_insert_with(|| Arc::new(own));
                     Event::Coordinated
                 }
                 StepResult::OwnCopy(Err(error)) => {
@@ -212,11 +220,16 @@ impl Task {
         }
     }
 
-    fn apply_to_own_copy<'a>(&self, coordinator: &'a Coordinator, write: StoreWrite) -> BoxFuture<'a, StepResult> {
+    fn apply_to_own_copy<'a>(
+        &self,
+        coordinator: &'a Coordinator,
+        write: StoreWrite,
+        early: oneshot::Sender<Minted>,
+    ) -> BoxFuture<'a, StepResult> {
         let (key, epoch, deadline) = (self.key.clone(), self.epoch(), self.request.deadline);
         async move {
             let (store, began) = (&coordinator.cluster.store, Instant::now());
-            let minted = store.coordinate(epoch, key, write, Some(deadline)).await;
+            let minted = store.coordinate_early(epoch, key, write, Some(deadline), early).await;
             // A refused or repeated write waits for no sync, and would make the disk look fast.
             if minted.as_ref().is_ok_and(|minted| minted.how == Coordinated::Minted) {
                 store.pace.note_request(LocalWork::Write, began);
@@ -250,6 +263,14 @@ impl Task {
             })
         }
         .boxed()
+    }
+}
+
+/// Never ends if the write has to be synced before it is sent.
+async fn wait_for_unsynced(unsynced: oneshot::Receiver<Minted>) -> StepResult {
+    match unsynced.await {
+        Ok(minted) => StepResult::Unsynced(minted),
+        Err(_closed) => std::future::pending().await,
     }
 }
 

@@ -160,3 +160,27 @@ async fn transfers_slow_down_when_syncs_do_and_a_repeated_write_is_no_sync() {
     assert!(!delays_transfers(first, 30).await);
     assert!(delays_transfers(later, 30).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_takes_the_longer_of_the_own_sync_and_a_replicas_not_their_sum() {
+    for (own, theirs) in [(30, 20), (20, 30)] {
+        let node = TestNode::start().await;
+        let Placed { key, primaries, .. } = node.own_key();
+        node.slow_down_disk(ms(own));
+        primaries.iter().for_each(|peer| peer.script().delay = ms(theirs));
+        let (written, took) = timed(node.write(put(&key, "apples"))).await;
+        assert_eq!((written.is_ok(), took), (true, 30));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_was_sent_is_not_called_refused_when_the_own_disk_refuses_it() {
+    let node = TestNode::of_three().await;
+    let key = node.own_key().key;
+    node.slow_down_disk(ms(10));
+    node.disk.stall(true);
+    assert_eq!(node.write(put(&key, "apples")).await.unwrap().acknowledged.primaries, 2);
+    let to_all = node.write(Put { w: Level::All, ..put(&key, "pears") }).await;
+    assert!(matches!(to_all, Err(RequestError::WriteOutcomeUnknown { .. })), "{to_all:?}");
+    assert_eq!(node.own_copy(&key), None);
+}

@@ -58,7 +58,7 @@ impl Invariant {
             Invariant::OneValuePerDot => "a dot stands for one value",
             Invariant::NoSiblingLost => "a sibling disappears only if a write that had seen it supersedes it",
             Invariant::AcknowledgedWritesKept => "an acknowledged write stays on as many disks as acknowledged it",
-            Invariant::ClocksWithinHistory => "no clock counts a history further than its owner has synced",
+            Invariant::ClocksWithinHistory => "no clock counts a history further than its owner has synced or sent",
             Invariant::HintsDroppedWhenConfirmed => "a held copy is dropped only when every primary has it",
             Invariant::HintsConsistent => "hint markers, the hint index and the held copies match",
             Invariant::HashTreesConsistent => "hash trees match the records",

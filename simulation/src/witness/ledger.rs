@@ -43,6 +43,8 @@ pub struct Ledger {
     requests: BTreeMap<RequestId, Request>,
     /// The highest counter of each history that its owner has synced.
     synced_counters: BTreeMap<History, u64>,
+    /// The last dot of each history that its owner has sent before the sync.
+    sent_counters: BTreeMap<History, u64>,
     /// Keys that may have been deleted without a context.
     blindly_deleted: BTreeSet<ObjectKey>,
 }
@@ -52,6 +54,8 @@ struct KeyLedger {
     dots: BTreeMap<Dot, WrittenSibling>,
     /// The dots that no write has superseded.
     current: BTreeSet<Dot>,
+    /// Writes that are on no disk yet, with the dots that they supersede once they are.
+    unstored: BTreeMap<Dot, BTreeSet<Dot>>,
     /// Covers all tombstones that were removed.
     removed: Clock,
     removed_by: BTreeSet<usize>,
@@ -97,6 +101,7 @@ impl Ledger {
             keys: BTreeMap::new(),
             requests: BTreeMap::new(),
             synced_counters: BTreeMap::new(),
+            sent_counters: BTreeMap::new(),
             blindly_deleted: BTreeSet::new(),
         }
     }
@@ -156,6 +161,23 @@ impl Ledger {
     /// Records a new sibling. `clock` is that of the object which its coordinator has synced. False if no request asked
     /// for it.
     pub fn add(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
+        self.note_synced(sibling.dot.history, sibling.dot.counter);
+        self.knows(key, &sibling.dot) || self.insert(key, sibling, clock)
+    }
+
+    /// Records a sibling that its coordinator sends during its sync. Only the dot after the last synced one may be sent.
+    pub fn add_unsynced(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) {
+        let Dot { history, counter } = sibling.dot;
+        if counter == self.synced(&history) + 1 && !self.knows(key, &sibling.dot) && self.insert(key, sibling, clock) {
+            self.sent_counters.insert(history, counter);
+        }
+    }
+
+    pub fn synced(&self, history: &History) -> u64 {
+        self.synced_counters.get(history).copied().unwrap_or(0)
+    }
+
+    fn insert(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
         let Some(Request { supersedes, .. }) = self.requests.get(&sibling.request) else { return false };
         let key = self.keys.entry(key.clone()).or_default();
         let is_superseded = |dot: &&Dot| match supersedes {
@@ -166,7 +188,7 @@ impl Ledger {
             }
         };
         let superseded: BTreeSet<Dot> = key.current.iter().filter(is_superseded).copied().collect();
-        key.current.retain(|dot| !superseded.contains(dot));
+        key.unstored.insert(sibling.dot, superseded);
         key.current.insert(sibling.dot);
         let written = WrittenSibling {
             value_hash: sibling.value_hash,
@@ -176,8 +198,15 @@ impl Ledger {
             lost_by: BTreeSet::new(),
         };
         key.dots.insert(sibling.dot, written);
-        self.note_synced(sibling.dot.history, sibling.dot.counter);
         true
+    }
+
+    /// A disk has the key with this clock.
+    pub fn stored(&mut self, key: &ObjectKey, clock: &Clock) {
+        let Some(key) = self.keys.get_mut(key) else { return };
+        for (_, superseded) in key.unstored.extract_if(.., |dot, _| clock.covers(dot)) {
+            key.current.retain(|dot| !superseded.contains(dot));
+        }
     }
 
     pub fn own_counter_synced(&mut self, directory: DirectoryId, own: &OwnCounter) {
@@ -189,10 +218,13 @@ impl Ledger {
         *highest = counter.max(*highest);
     }
 
-    /// Whether the directory has once synced a higher counter than this one.
+    /// Whether other nodes can know a higher counter of the directory than this one.
     pub fn is_behind(&self, directory: DirectoryId, own: &OwnCounter) -> bool {
-        let highest = self.synced_counters.get(&History { directory, birth: own.birth });
-        highest.is_some_and(|highest| *highest > own.counter)
+        self.published(&History { directory, birth: own.birth }) > own.counter
+    }
+
+    fn published(&self, history: &History) -> u64 {
+        self.synced(history).max(self.sent_counters.get(history).copied().unwrap_or(0))
     }
 
     pub fn acknowledge(&mut self, key: &ObjectKey, request: RequestId, disks: usize) {
@@ -255,7 +287,11 @@ impl Ledger {
             }
         }
         let has = |dot: &Dot| object.siblings().iter().any(|sibling| sibling.dot == *dot);
-        if let Some(lost) = key.current.iter().find(|dot| object.clock().covers(dot) && !has(dot)) {
+        let is_superseded =
+            |dot: &Dot| key.unstored.iter().any(|(by, dots)| object.clock().covers(by) && dots.contains(dot));
+        if let Some(lost) =
+            key.current.iter().find(|dot| object.clock().covers(dot) && !has(dot) && !is_superseded(dot))
+        {
             let what = format!(
                 "its clock covers {}, which is not there, and which no write has superseded",
                 self.names.dot(lost)
@@ -284,11 +320,10 @@ impl Ledger {
         Some(format!("the context that a write returns covers {dot}, which its writer has not seen"))
     }
 
-    /// Finds a history that a clock counts further than its owner has synced.
+    /// Finds a history that a clock counts further than its owner has synced, or has sent during its sync.
     pub fn counts_too_far(&self, clock: &Clock) -> Option<String> {
-        let synced = |history: &History| self.synced_counters.get(history).copied().unwrap_or(0);
-        let (history, counter) = clock.entries().find(|(history, counter)| *counter > synced(history))?;
-        let (name, synced) = (self.names.history(history), synced(history));
+        let (history, counter) = clock.entries().find(|(history, counter)| *counter > self.published(history))?;
+        let (name, synced) = (self.names.history(history), self.synced(history));
         Some(format!("its clock counts {name} to {counter}, but the owner has synced only {synced}"))
     }
 }

@@ -14,10 +14,11 @@ use starling_core::token::Token;
 use starling_proto::data::{
     DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, Put, PutReply, PutReplyWithExpiry,
 };
-use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
+use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse, Store};
 
 use super::ledger::Supersedes;
 use super::{Invariant, QuorumSize, Witness};
+use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
 use crate::message_decoder::{Body, CallId, Message};
 use crate::names;
@@ -61,7 +62,7 @@ impl Witness {
             (Body::HelloReply { connection, reply: Ok(reply) }, _) => {
                 self.seen_runs.accepted(*connection, message.from, reply);
             }
-            (Body::PeerRequest(request), Some(call)) => self.peer_request(call, request, &link),
+            (Body::PeerRequest(request), Some(call)) => self.peer_request(message.from, call, request, &link),
             (Body::PeerResponse(response), Some(call)) => self.peer_response(call, response, &link),
             (Body::ClientRequest(request), Some(call)) => self.client_request(call, request),
             (Body::ClientResponse(response), Some(call)) => self.client_response(call, response, &link),
@@ -72,22 +73,28 @@ impl Witness {
         }
     }
 
-    fn peer_request(&mut self, call: CallId, request: &PeerServiceRequest, link: &str) {
+    fn peer_request(&mut self, from: HostId, call: CallId, request: &PeerServiceRequest, link: &str) {
         match request {
             PeerServiceRequest::Forward { request } => self.write_requested(call, request),
             PeerServiceRequest::ForwardIf { request } => self.write_requested(call, &request.put),
             PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request } => {
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.key.clone()));
             }
-            PeerServiceRequest::Store { request } => self.check_object(&request.key, &request.object, link),
-            PeerServiceRequest::StoreRead { request } => {
-                self.check_object(&request.store.key, &request.store.object, link);
-            }
+            PeerServiceRequest::Store { request } => self.store_requested(from, request, link),
+            PeerServiceRequest::StoreRead { request } => self.store_requested(from, &request.store, link),
             PeerServiceRequest::Offer { request } => {
                 request.hints.iter().for_each(|(key, clock)| self.check_clock(key, clock, link));
             }
             _ => {}
         }
+    }
+
+    fn store_requested(&mut self, from: HostId, Store { key, object, .. }: &Store, link: &str) {
+        let directory = self.disks[from.0].directory;
+        for own in object.siblings().iter().filter(|sibling| sibling.dot.history.directory == directory) {
+            self.ledger.add_unsynced(key, own, object.clock());
+        }
+        self.check_object(key, object, link);
     }
 
     fn peer_response(&mut self, call: CallId, response: &PeerServiceResponse, link: &str) {

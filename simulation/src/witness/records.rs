@@ -26,6 +26,7 @@ impl Witness {
                 self.report_violation(Invariant::ClocksWithinHistory, what);
             }
         }
+        self.ledger.stored(key, after.object.clock());
         if let Some(own) = &after.own_counter {
             self.ledger.own_counter_synced(self.disks[host.0].directory, own);
         }
@@ -50,8 +51,11 @@ impl Witness {
         let directory = self.disks[host.0].directory;
         let is_new = |sibling: &&Sibling| {
             let dot = &sibling.dot;
-            let is_known =
-                before.is_some_and(|before| before.object.clock().covers(dot)) || self.ledger.knows(key, dot);
+            // A dot that was sent before its sync is new now, unless a crash has lost it and a peer has returned it.
+            let is_synced_now = dot.counter > self.ledger.synced(&dot.history)
+                && after.own_counter.is_some_and(|own| own.birth == dot.history.birth);
+            let is_known = before.is_some_and(|before| before.object.clock().covers(dot))
+                || (self.ledger.knows(key, dot) && !is_synced_now);
             dot.history.directory == directory && !is_known
         };
         after.object.siblings().iter().filter(is_new).cloned().collect()

@@ -13,6 +13,16 @@ use crate::shared::lock;
 const SAVE_LIMIT: Duration = Duration::from_secs(3);
 const SUMS_PER_BATCH: usize = 1 << 16;
 
+#[derive(Debug, thiserror::Error)]
+enum Unclean {
+    #[error("writes were sent to other replicas, and not stored here")]
+    LostDots,
+    #[error("saving the sums of the hash trees takes too long")]
+    NoTime,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 impl Store {
     /// Refuses new changes, and waits until all writers have ended. A driven store needs this before [`Store::close`],
     /// while its writers are still driven.
@@ -21,34 +31,43 @@ impl Store {
         self.running.closed().await;
     }
 
-    /// Refuses new changes, applies those that are queued, and marks the stop as clean. Blocks until then. The stop of
-    /// a driven store is clean only after [`Store::drain`].
+    /// Refuses new changes, applies those that are queued, and marks the stop as clean if no dot was lost. Blocks until
+    /// then. The stop of a driven store is clean only after [`Store::drain`].
     pub fn close(&self) {
         self.stop_threads();
         if !self.running.is_closed() || self.check_health().is_err() || self.is_read_only() {
             return;
         }
-        let run = OwnRun { stopped_cleanly: true, ..self.shared.run };
-        // If this fails, the next start is like one after a crash, which is safe.
-        drop(self.write_meta(|batch| meta::write_run(batch, &run)).and_then(|()| self.save_sums()));
+        if let Err(reason) = self.stop_cleanly() {
+            tracing::warn!(%reason, "the next start is like one after a crash; do not downgrade before a further clean stop");
+        }
     }
 
-    fn save_sums(&self) -> Result<(), StoreError> {
+    fn stop_cleanly(&self) -> Result<(), Unclean> {
+        let is_batch_abandoned = self.shared.batches.iter().any(|batch| batch.borrow().is_some());
+        if is_batch_abandoned || !self.shared.ended_histories.is_empty() {
+            return Err(Unclean::LostDots);
+        }
+        let saved = self.save_sums();
+        self.write_meta(|batch| meta::write_run(batch, &OwnRun { stopped_cleanly: true, ..self.shared.run }))?;
+        saved
+    }
+
+    fn save_sums(&self) -> Result<(), Unclean> {
         // Without a layout no record has changed since the sums were first saved.
         let (sums, layout) = (&self.shared.sums, self.layout());
         let (began, mut batch) = (Instant::now(), Batch::default());
         for partition in layout.iter().flat_map(|layout| layout.partitions().all()) {
             if began.elapsed() > SAVE_LIMIT {
-                tracing::info!("no time to save the sums of the hash trees; the next start computes them");
-                return Ok(());
+                return Err(Unclean::NoTime);
             }
-            sums.save(&*self.shared.engine, partition, &mut batch)?;
+            sums.save(&*self.shared.engine, partition, &mut batch).map_err(StoreError::from)?;
             if batch.changes().len() >= SUMS_PER_BATCH {
                 self.shared.commit(std::mem::take(&mut batch))?;
             }
         }
         meta::write_has_trees(&mut batch);
-        self.shared.commit(batch)
+        Ok(self.shared.commit(batch)?)
     }
 
     fn stop_threads(&self) {

@@ -19,7 +19,7 @@ use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::shared::{PeerRuns, Shared, lock};
 use crate::trees::SumCache;
-use crate::writer::Writer;
+use crate::writer::{EndedHistories, Writer};
 
 /// Why a store could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -113,6 +113,7 @@ impl Store {
         let writers = limits.writers.max(1);
         let shared = Arc::new(Shared {
             trusted: Mutex::new(TrustedCounters::OfThisRun),
+            ended_histories: EndedHistories::default(),
             health: watch::Sender::new(retired.map_or(Health::Serving, |reason| Health::Retired { reason })),
             meta_change: Mutex::new(()),
             gc: ArcSwap::from_pointee(GcState::read(&*engine, ring.as_ref().map(Ring::epoch))?),

@@ -34,7 +34,22 @@ impl Store {
         write: Write,
         deadline: Option<Instant>,
     ) -> Result<Minted, StoreError> {
-        self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, reply }).await
+        self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: None, reply }).await
+    }
+
+    /// Like [`Store::coordinate`]. If the result may be sent to other replicas before the sync, `early` gets it at that time.
+    ///
+    /// # Errors
+    /// As for [`Store::coordinate`], also after `early` has got the result.
+    pub async fn coordinate_early(
+        &self,
+        epoch: Epoch,
+        key: ObjectKey,
+        write: Write,
+        deadline: Option<Instant>,
+        early: oneshot::Sender<Minted>,
+    ) -> Result<Minted, StoreError> {
+        self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: Some(early), reply }).await
     }
 
     /// Merges an object that another replica has sent, or that was read elsewhere. `over` is the number of rounds of

@@ -15,9 +15,10 @@ use starling_core::token::Partition;
 use starling_core::tree::{Branch, ReplicationClass, Sum};
 
 use super::{
-    CACHED_LEVEL, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves, saved_sums, write_sum,
+    CACHED_LEVEL, SUM, SumKey, TreeChanges, add, entries_start, first_position, leaves, saved_sums, sum_value,
 };
-use crate::engine::{Batch, Engine, EngineError};
+use crate::engine::{Batch, Engine, EngineError, Space};
+use crate::key_range::KeyRange;
 use crate::meta;
 use crate::shared::lock;
 
@@ -56,11 +57,12 @@ impl SumCache {
     /// The engine cannot be read. Damaged sums are no error, because the leaves can replace them.
     pub fn open(engine: &dyn Engine) -> Result<SumCache, EngineError> {
         let unknown = SumCache { is_complete: false, partitions: Mutex::default() };
-        if !meta::read_sums_saved(engine)? {
+        // The note that the sums are outdated may be among the lost changes.
+        if !meta::read_sums_saved(engine)? || engine.lost().is_some() {
             return Ok(unknown);
         }
         let cache = SumCache { is_complete: true, partitions: Mutex::default() };
-        for saved in saved_sums(engine, vec![SUM]) {
+        for saved in saved_sums(engine) {
             match saved {
                 Ok((key, sum)) => cache.with(key.partition, |sums| sums.add(key, sum)),
                 Err(error) if error.is_damage() => return Ok(unknown),
@@ -84,7 +86,7 @@ impl SumCache {
         committed
     }
 
-    /// The branches of a partition whose cached sums are not those of their leaves. Skips branches that change meanwhile.
+    /// Finds and corrects the cached sums of a partition that are not those of their leaves. Skips branches that change meanwhile.
     ///
     /// # Errors
     /// The leaves cannot be read.
@@ -98,13 +100,16 @@ impl SumCache {
     /// # Errors
     /// The saved sums or the leaves cannot be read.
     pub fn save(&self, engine: &dyn Engine, partition: Partition, batch: &mut Batch) -> Result<(), EngineError> {
-        let mut saved = saved_sums(engine, entries_start(SUM, partition)).collect::<Result<BTreeMap<_, _>, _>>()?;
+        // They are not decoded, so that damaged ones are replaced too.
+        let saved = KeyRange::with_prefix(entries_start(SUM, partition)).entries(engine, Space::Trees);
+        let mut saved = saved.collect::<Result<BTreeMap<_, _>, _>>()?;
         for (key, sum) in self.get(engine, partition, ALL_BRANCHES)? {
-            if saved.remove(&key) != Some(sum) {
-                write_sum(batch, key, sum);
+            let (key, sum) = (key.encode(), sum_value(sum));
+            if saved.remove(key.as_slice()).as_ref() != Some(&sum) {
+                batch.put(Space::Trees, key, sum);
             }
         }
-        saved.into_keys().for_each(|emptied| write_sum(batch, emptied, Sum::default()));
+        saved.into_keys().for_each(|emptied| batch.delete(Space::Trees, emptied));
         Ok(())
     }
 
@@ -125,7 +130,7 @@ impl SumCache {
         Ok(found)
     }
 
-    /// Adds up the leaves of these branches, and caches the sums that were unknown.
+    /// Adds up the leaves of these branches, and caches the result.
     fn scan(
         &self,
         engine: &dyn Engine,
@@ -142,12 +147,11 @@ impl SumCache {
                 }
                 let key = |class| SumKey { partition, branch: number, class };
                 let scanned = scan.sums.range(key(ReplicationClass::ANY)..=key(ReplicationClass::ALL));
-                if !state.is_known {
-                    scanned.for_each(|(key, sum)| sums.add(*key, *sum));
-                    sums.state(number).is_known = true;
-                } else if scanned.ne(&sums.of(partition, number).collect::<BTreeMap<_, _>>()) {
+                if state.is_known && scanned.clone().ne(&sums.of(partition, number).collect::<BTreeMap<_, _>>()) {
                     scan.wrong.push(number);
                 }
+                sums.reset(number);
+                scanned.for_each(|(key, sum)| sums.add(*key, *sum));
             }
         });
         Ok(scan)
@@ -179,6 +183,12 @@ impl PartitionSums {
         let all =
             all.map(move |(class, sums)| (SumKey { partition, branch, class: *class }, sums[usize::from(branch)]));
         all.filter(|(_, sum)| *sum != Sum::default())
+    }
+
+    /// The branch is known to be empty.
+    fn reset(&mut self, branch: u8) {
+        self.state(branch).is_known = true;
+        self.classes.iter_mut().for_each(|(_, sums)| sums[usize::from(branch)] = Sum::default());
     }
 
     fn add(&mut self, key: SumKey, change: Sum) {

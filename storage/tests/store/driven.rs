@@ -17,13 +17,13 @@ use crate::support::{
     EPOCH, Queued, block_on, foreign_keys, identity, layout, our_keys, poll, primaries, put, queue, set, stored, values,
 };
 
-fn open(machine: &MemoryMachine) -> (Store, Vec<Writer>) {
+pub fn open(machine: &MemoryMachine) -> (Store, Vec<Writer>) {
     let (store, writers) = Store::open_driven(machine.engine(), identity(), StoreLimits::default()).unwrap();
     store.adopt(layout()).unwrap();
     (store, writers)
 }
 
-fn prepare(writers: &mut [Writer]) -> Vec<(&Writer, Prepared)> {
+pub fn prepare(writers: &mut [Writer]) -> Vec<(&Writer, Prepared)> {
     let prepared = writers.iter_mut().filter_map(|writer| {
         let Poll::Ready(jobs) = poll(pin!(writer.next())) else { return None };
         let prepared = writer.prepare(jobs?);
@@ -32,7 +32,7 @@ fn prepare(writers: &mut [Writer]) -> Vec<(&Writer, Prepared)> {
     prepared.collect()
 }
 
-fn drive(writers: &mut [Writer]) {
+pub fn drive(writers: &mut [Writer]) {
     prepare(writers).into_iter().for_each(|(writer, prepared)| writer.commit(prepared));
 }
 

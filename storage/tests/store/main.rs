@@ -8,6 +8,7 @@ mod batches;
 #[cfg(feature = "rocksdb")]
 mod directories;
 mod driven;
+mod early_sends;
 mod failures;
 mod first_layout;
 mod hints;

@@ -228,3 +228,21 @@ fn sums_that_are_computed_during_writes_are_exact() {
         assert_eq!(store.tree(ReplicationClass::ANY).unwrap().sum(Branch::root(partition)), Ok(sum));
     }
 }
+
+#[test]
+fn a_saved_sum_that_is_wrong_or_unreadable_is_replaced() {
+    for damaged in [vec![1; 25], vec![9]] {
+        let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::open(MemoryDisk::default()));
+        let (store, [key]) = (open(engine.clone()), our_keys());
+        write(&store, &key, put(1, "a"));
+        store.close();
+        let mut damage = Batch::default();
+        damage.put(Space::Trees, engine.scan(Space::Trees, b"", None, 1).unwrap().remove(0).0, damaged);
+        engine.commit(damage).unwrap();
+        let store = open(engine.clone());
+        store.verify(layout().partition_of(&key)).unwrap();
+        store.close();
+        assert_eq!(engine.get(Space::Meta, b"trees").unwrap().unwrap(), [1].as_slice());
+        assert_trees_agree(&*engine, &layout());
+    }
+}

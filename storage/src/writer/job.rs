@@ -1,0 +1,155 @@
+//! The changes that a writer carries out, and their answers.
+
+use std::time::Instant;
+
+use starling_core::clock::Clock;
+use starling_core::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused};
+use starling_core::ids::NodeId;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
+use starling_core::replica::{Confirmed, GcStep, Minted};
+use starling_core::report::{Refusal, Role};
+use starling_core::ring::Epoch;
+use starling_core::tombstone_gc::GcFence;
+use tokio::sync::oneshot;
+
+use super::early_sends::EarlySends;
+use crate::error::StoreError;
+use crate::keys::RecordKey;
+use crate::record_batch::RecordBatch;
+
+type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
+
+/// A change of one record, requested in an epoch.
+pub(crate) struct Job {
+    pub epoch: Epoch,
+    pub key: ObjectKey,
+    pub change: Change,
+}
+
+pub(crate) enum Change {
+    Coordinate { write: Write, deadline: Option<Instant>, early: Option<oneshot::Sender<Minted>>, reply: Reply<Minted> },
+    Merge { gc_fence: GcFence, object: Object, role: Role, reply: Reply<()> },
+    Confirm { by: NodeId, clock: Clock, reply: Reply<Confirmed> },
+    RetargetHints { reply: Reply<bool> },
+    Copy { object: Object, reply: Reply<()> },
+    Collect { step: GcStep, reply: Reply<bool> },
+}
+
+impl Job {
+    pub(super) fn is_abandoned(&self) -> bool {
+        match &self.change {
+            Change::Coordinate { reply, .. } => reply.is_closed(),
+            Change::Merge { reply, .. } => reply.is_closed(),
+            Change::Confirm { reply, .. } => reply.is_closed(),
+            Change::RetargetHints { reply } => reply.is_closed(),
+            Change::Copy { reply, .. } => reply.is_closed(),
+            Change::Collect { reply, .. } => reply.is_closed(),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        match &self.change {
+            Change::Coordinate { write, .. } => write.value.size(),
+            Change::Merge { object, .. } | Change::Copy { object, .. } => object.value_bytes(),
+            Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } => 0,
+        }
+    }
+
+    /// Past its deadline the caller has given up, and must not find the write applied later.
+    pub(super) fn is_late(&self, now: Instant) -> bool {
+        matches!(&self.change, Change::Coordinate { deadline: Some(deadline), .. } if *deadline <= now)
+    }
+
+    pub(super) fn refuse(self, refusal: Refusal) {
+        let error = StoreError::Refused(refusal);
+        match self.change {
+            Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
+            Change::Merge { reply, .. } => drop(reply.send(Err(error))),
+            Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
+            Change::RetargetHints { reply } => drop(reply.send(Err(error))),
+            Change::Copy { reply, .. } => drop(reply.send(Err(error))),
+            Change::Collect { reply, .. } => drop(reply.send(Err(error))),
+        }
+    }
+
+    /// Applies the job to its record.
+    pub(super) fn apply(
+        self,
+        at: &RecordKey,
+        records: &mut RecordBatch,
+        early_sends: &mut EarlySends,
+        limits: impl Fn(&BucketName) -> ObjectLimits,
+    ) -> Outcome {
+        match self.change {
+            Change::Coordinate { write, early, reply, .. } => {
+                let limits = limits(self.key.bucket());
+                let minted = records.apply(at, |replica, batch| {
+                    let early = early.filter(|_| replica.may_send_before_sync(&write));
+                    let minted = replica.coordinate(batch, write, &limits)?;
+                    let early = early.filter(|_| minted.how == Coordinated::Minted);
+                    if let Some((caller, own)) = early.zip(replica.own_counter()) {
+                        early_sends.push(caller, minted.clone(), own.birth);
+                    }
+                    Ok(minted)
+                });
+                Outcome::Minted(minted, reply)
+            }
+            Change::Merge { gc_fence, object, role, reply } => Outcome::Merged(
+                records.apply(at, |replica, batch| replica.merge(batch, gc_fence, &object, role)),
+                reply,
+            ),
+            Change::Confirm { by, clock, reply } => {
+                Outcome::Confirmed(records.apply(at, |replica, batch| Ok(replica.confirm(batch, by, &clock))), reply)
+            }
+            Change::RetargetHints { reply } => {
+                Outcome::Done(records.apply(at, |replica, batch| Ok(replica.retarget_hints(batch))), reply)
+            }
+            Change::Copy { object, reply } => {
+                Outcome::Merged(records.apply(at, |replica, batch| replica.copy(batch, &object)), reply)
+            }
+            Change::Collect { step, reply } => {
+                Outcome::Done(records.apply(at, |replica, _batch| Ok(replica.collect(&step))), reply)
+            }
+        }
+    }
+}
+
+/// The answer to a job, which is sent when the batch is durable.
+pub(super) enum Outcome {
+    Minted(Result<Minted, StoreError>, Reply<Minted>),
+    Merged(Result<(), StoreError>, Reply<()>),
+    Confirmed(Result<Confirmed, StoreError>, Reply<Confirmed>),
+    Done(Result<bool, StoreError>, Reply<bool>),
+}
+
+impl Outcome {
+    /// The job has shown that another process uses a copy of this directory.
+    pub(super) fn directory_copied(&self) -> Option<&WriteRefused> {
+        let error = match self {
+            Outcome::Minted(result, _) => result.as_ref().err(),
+            Outcome::Merged(result, _) => result.as_ref().err(),
+            Outcome::Confirmed(result, _) => result.as_ref().err(),
+            Outcome::Done(result, _) => result.as_ref().err(),
+        };
+        match error {
+            Some(StoreError::Write(refused @ WriteRefused::DirectoryCopied(_))) => Some(refused),
+            _ => None,
+        }
+    }
+
+    /// Answers the caller, with `batch_error` if the whole batch has failed.
+    pub(super) fn send(self, batch_error: Option<&StoreError>) {
+        fn send<T>(result: Result<T, StoreError>, reply: Reply<T>, batch_error: Option<&StoreError>) {
+            let result = result.and_then(|done| batch_error.map_or(Ok(done), |error| Err(error.clone())));
+            // The caller may have stopped waiting.
+            drop(reply.send(result));
+        }
+        match self {
+            Outcome::Minted(result, reply) => send(result, reply, batch_error),
+            Outcome::Merged(result, reply) => send(result, reply, batch_error),
+            Outcome::Confirmed(result, reply) => send(result, reply, batch_error),
+            Outcome::Done(result, reply) => send(result, reply, batch_error),
+        }
+    }
+}
