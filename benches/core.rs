@@ -222,29 +222,8 @@ mod next_layout {
 mod put {
     use super::*;
     use starling_core::ids::NodeId;
-    use starling_core::preference::LayoutQuorum;
-    use starling_core::put::{Action, Candidate, Event, Plan, Put};
-    use starling_core::quorum::{Level, Quorum, ReplicaCount};
+    use starling_core::put::{Action, Event, Put};
     use starling_core::report::Role;
-
-    fn plan() -> Plan {
-        let slow_after = Duration::from_millis(20);
-        let candidate = |node| Candidate { node, believed_down: false, slow_after };
-        let list = starling_benches::layout(5).preference_list(&starling_benches::key(1));
-        let (primaries, fallbacks) = list.candidates(candidate);
-        Plan {
-            coordinator: list.primaries()[0],
-            primaries,
-            fallbacks,
-            quorums: vec![LayoutQuorum {
-                primaries: list.primaries().to_vec(),
-                quorum: Quorum::of_write(Level::Default, Level::Default, ReplicaCount::DEFAULT)
-                    .expect("the default levels are possible"),
-            }],
-            deadline: Duration::from_secs(1),
-            give_up_after: Duration::from_secs(5),
-        }
-    }
 
     fn store_requests(actions: &[Action]) -> impl Iterator<Item = NodeId> {
         actions.iter().filter_map(|action| match action {
@@ -255,7 +234,7 @@ mod put {
 
     #[divan::bench]
     fn whole_write(bencher: Bencher) {
-        let plan = plan();
+        let plan = starling_benches::put_plan();
         let at = Duration::from_millis;
         bencher.bench_local(|| {
             let (mut put, _) = Put::start(black_box(&plan).clone());
@@ -270,7 +249,7 @@ mod put {
 
     #[divan::bench]
     fn whole_write_lower_bound(bencher: Bencher) {
-        let plan = plan();
+        let plan = starling_benches::put_plan();
         bencher.bench_local(|| black_box(&plan).clone());
     }
 }

@@ -7,6 +7,7 @@
 //! Left out on purpose: the network and whole requests, which `starling bench` measures on a cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use starling_core::coordinate::{ObjectLimits, Write, coordinate};
@@ -16,7 +17,9 @@ use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
 use starling_core::layout::{FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Object, SiblingMode, Value};
-use starling_core::quorum::ReplicaCount;
+use starling_core::preference::LayoutQuorum;
+use starling_core::put::{Candidate, Plan};
+use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::token::PartitionCount;
 
 pub const LIMITS: ObjectLimits = ObjectLimits { siblings: 100, bytes: 4 << 20 };
@@ -98,4 +101,24 @@ pub fn object(directories: impl IntoIterator<Item = u64>, size: usize) -> Object
         object.merge(&written(directory, bytes(size)).0);
     }
     object
+}
+
+/// A write to three healthy primaries of five members.
+pub fn put_plan() -> Plan {
+    let slow_after = Duration::from_millis(20);
+    let candidate = |node| Candidate { node, believed_down: false, slow_after };
+    let list = layout(5).preference_list(&key(1));
+    let (primaries, fallbacks) = list.candidates(candidate);
+    Plan {
+        coordinator: list.primaries()[0],
+        primaries,
+        fallbacks,
+        quorums: vec![LayoutQuorum {
+            primaries: list.primaries().to_vec(),
+            quorum: Quorum::of_write(Level::Default, Level::Default, ReplicaCount::DEFAULT)
+                .expect("the default levels are possible"),
+        }],
+        deadline: Duration::from_secs(1),
+        give_up_after: Duration::from_secs(5),
+    }
 }

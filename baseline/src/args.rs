@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use starling_load::{Operation, Values};
 
+use crate::instructions::Step;
 use crate::scenarios::Scenario;
 
 /// Measure Starling beside its lower bounds
@@ -27,6 +28,10 @@ pub enum Command {
     },
     /// Start all systems, measure them in turn, and stop them
     Compare(CompareArgs),
+    /// Count the instructions of single steps of the core, with valgrind
+    Instructions,
+    /// Repeat one of these steps, for a profiler
+    Repeat { step: Step, times: u32 },
 }
 
 #[derive(Debug, Args)]
@@ -65,7 +70,7 @@ pub struct CompareArgs {
     /// Operations to measure
     #[arg(long, value_name = "OPERATION", value_delimiter = ',', default_value = "get,put", value_parser = operation)]
     pub only: Vec<Operation>,
-    /// Measure latencies at half of Starling's highest rate too
+    /// Measure latencies at half of the highest rate too
     #[arg(long)]
     pub open: bool,
     /// Further measurements, separated by commas

@@ -9,6 +9,7 @@ use serde::Serialize;
 use starling_load::Operation;
 
 use crate::args::CompareArgs;
+use crate::instructions;
 use crate::local_store::CACHE_BYTES;
 use crate::machine::Machine;
 use crate::measure::{Case, Run, filled, measure};
@@ -65,7 +66,7 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
         scenarios.extend(samples);
     }
     if let Some(page) = &args.write {
-        page::write(page, &text)?;
+        page::write(page, &format!("{text}\n{}", instructions::table()?.unwrap_or_default()))?;
     }
     if let Some(output) = &args.output {
         let results = Results {
@@ -137,14 +138,16 @@ impl Systems {
         Ok(runs)
     }
 
-    /// Repeats the run with the most clients, at half of Starling's highest rate.
+    /// Repeats the run with the most clients, at half of the highest rate that both clusters reach.
     async fn measure_open(&self, closed: &[Run], args: &CompareArgs) -> anyhow::Result<Vec<Run>> {
         let clients = args.clients.iter().copied().max().unwrap_or(1).into();
         let mut runs = Vec::new();
         for round in 1..=args.rounds() {
             eprintln!("open loop, round {round} of {}", args.rounds());
             for operation in args.only.iter().copied() {
-                let rate = (highest_rate(closed, operation) / 2.0).round().max(1.0);
+                let [starling, bare] =
+                    [StarlingCluster::NAME, BareCluster::NAME].map(|name| highest_rate(closed, name, operation));
+                let rate = (starling.min(bare) / 2.0).round().max(1.0);
                 runs.extend(self.take_turns(Case { operation, clients, rate: Some(rate) }, args).await?);
             }
         }
@@ -175,10 +178,10 @@ async fn run<S: System>(system: &S, case: Case, args: &CompareArgs) -> anyhow::R
     Ok(run)
 }
 
-/// Starling's median rate, at the number of clients where it is highest.
-fn highest_rate(runs: &[Run], operation: Operation) -> f64 {
-    let of_starling = |run: &&Run| run.system == Name::Starling && run.case.operation == operation;
-    let runs: Vec<&Run> = runs.iter().filter(of_starling).collect();
+/// The median rate of a system, at the number of clients where it is highest.
+fn highest_rate(runs: &[Run], system: Name, operation: Operation) -> f64 {
+    let of_system = |run: &&Run| run.system == system && run.case.operation == operation;
+    let runs: Vec<&Run> = runs.iter().filter(of_system).collect();
     let median_of = |case: Case| median(runs.iter().filter(|run| run.case == case).map(|run| run.per_second));
     runs.iter().filter_map(|run| median_of(run.case)).fold(0.0, f64::max)
 }

@@ -10,12 +10,13 @@
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!
-//! Left out on purpose: the load itself (`starling-load`), and single functions, which `benches` measures.
+//! Left out on purpose: the load itself (`starling-load`), and the times of single functions, which `benches` measures.
 
 mod args;
 mod bare;
 mod compare;
 mod echo;
+mod instructions;
 mod local_store;
 mod machine;
 mod measure;
@@ -28,7 +29,7 @@ mod scenarios;
 mod systems;
 mod usage;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -54,5 +55,10 @@ async fn run_command(command: Command) -> anyhow::Result<()> {
         Command::Bare(args) => bare::serve(args).await,
         Command::Echo { listen } => echo::serve(listen).await,
         Command::Compare(args) => compare::compare(args).await,
+        Command::Instructions => {
+            println!("{}", instructions::table()?.context("valgrind is missing: install it, then run this again")?);
+            Ok(())
+        }
+        Command::Repeat { step, times } => instructions::repeat(step, times),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, ensure};
 use serde::{Serialize, Serializer};
 use starling_load::{Distribution, Load, Operation, Pace, Store, Workload};
 use tokio::task::JoinSet;
@@ -13,6 +13,9 @@ use crate::usage::Usage;
 pub const WARM_UP: Duration = Duration::from_secs(1);
 /// Clients that write the keys before the first run.
 const FILLING_CLIENTS: usize = 256;
+/// A store that is filled for a long time refuses writes while its compactions catch up.
+const FILLING_ATTEMPTS: u32 = 30;
+const FILLING_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the clients do in a run. Runs of the same case are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -58,7 +61,12 @@ pub async fn filled<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
 
 async fn write_each<C: Store<ErrorKind = ()>>(mut client: C, keys: impl Iterator<Item = u64>) -> anyhow::Result<()> {
     for key in keys {
-        client.put(key).await.map_err(|error| anyhow!(error.message))?;
+        let mut attempts = 1;
+        while let Err(error) = client.put(key).await {
+            ensure!(attempts < FILLING_ATTEMPTS, error.message);
+            attempts += 1;
+            tokio::time::sleep(FILLING_PAUSE).await;
+        }
     }
     Ok(())
 }

@@ -14,13 +14,18 @@ use crate::report::{self, markdown, median, number};
 use crate::systems::{Fault, GroupCommit, Setup, StarlingCluster, System};
 
 const CLIENTS: usize = 64;
-const CLUSTER_SIZES: [usize; 4] = [3, 5, 9, 15];
+/// For 15 nodes: the same number for each node as in a cluster of three.
+const MORE_CLIENTS: usize = 5 * CLIENTS;
+/// Nodes and clients.
+const CLUSTER_SIZES: [(usize, usize); 5] =
+    [(3, CLIENTS), (5, CLIENTS), (9, CLIENTS), (15, CLIENTS), (15, MORE_CLIENTS)];
 /// A scenario has this many times more keys than `--keys`, or fewer.
 const KEY_FACTOR: u64 = 10;
 /// Requests a second beside a faulty node: few enough that none waits for the processor.
 const FAULT_RATE: f64 = 500.0;
 /// Nodes and clients notice a fault, or its end, within this time.
 const DETECTION: Duration = Duration::from_secs(4);
+const IDLE_RATE: f64 = 100.0;
 const SMALL_CACHE: usize = 64 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -31,6 +36,8 @@ pub enum Scenario {
     Faults,
     /// Ten times the keys, and a cache of 64 MiB
     Large,
+    /// A hundred times the keys, and a cache of 64 MiB
+    Huge,
 }
 
 /// One run of a scenario.
@@ -56,15 +63,16 @@ impl Scenario {
     /// `data` exists, and is removed by the caller.
     pub async fn measure(self, args: &CompareArgs, data: &Path) -> anyhow::Result<Vec<Sample>> {
         let keys = match self {
-            Scenario::Growth | Scenario::Faults => (args.keys / KEY_FACTOR).max(CLIENTS as u64),
+            Scenario::Growth | Scenario::Faults => (args.keys / KEY_FACTOR).max(MORE_CLIENTS as u64),
             Scenario::Large => args.keys * KEY_FACTOR,
+            Scenario::Huge => args.keys * KEY_FACTOR * KEY_FACTOR,
         };
         let rate = (self == Scenario::Faults).then_some(FAULT_RATE);
-        let mut sampler = Sampler { args, keys, rate, samples: Vec::new() };
+        let mut sampler = Sampler { args, keys, clients: CLIENTS, rate, samples: Vec::new() };
         match self {
             Scenario::Growth => sampler.growth().await?,
             Scenario::Faults => sampler.faults().await?,
-            Scenario::Large => sampler.large(data).await?,
+            Scenario::Large | Scenario::Huge => sampler.large(data).await?,
         }
         Ok(sampler.samples)
     }
@@ -74,7 +82,8 @@ impl Scenario {
         let (title, [compared, second, third]) = match self {
             Scenario::Growth => ("More nodes on the same machine", [CPU, SWITCHES, RATE]),
             Scenario::Faults => ("One faulty node of three", [P99, P50, SLOWEST]),
-            Scenario::Large => ("More data than cache", [RATE, CPU, MEMORY]),
+            Scenario::Large => ("Ten times the keys", [RATE, CPU, MEMORY]),
+            Scenario::Huge => ("A hundred times the keys", [RATE, CPU, MEMORY]),
         };
         let mut rows = vec![["", "", compared.0, "ratio", second.0, third.0, "errors"].map(str::to_owned).to_vec()];
         for operation in [Operation::Get, Operation::Put] {
@@ -107,6 +116,7 @@ fn by_condition(samples: &[Sample], operation: Operation) -> Vec<Vec<&Sample>> {
 struct Sampler<'a> {
     args: &'a CompareArgs,
     keys: u64,
+    clients: usize,
     rate: Option<f64>,
     samples: Vec<Sample>,
 }
@@ -114,10 +124,11 @@ struct Sampler<'a> {
 impl Sampler<'_> {
     /// The clusters do not take turns, because the idle ones would gossip on the same processors.
     async fn growth(&mut self) -> anyhow::Result<()> {
-        for nodes in CLUSTER_SIZES {
+        for (nodes, clients) in CLUSTER_SIZES {
+            self.clients = clients;
             let cluster = self.start(Setup { nodes, ..Setup::default() }).await?;
             for _ in 0..self.args.rounds() {
-                self.each_operation(&cluster, &format!("{nodes} nodes")).await?;
+                self.each_operation(&cluster, &format!("{nodes} nodes, {clients} clients")).await?;
             }
         }
         Ok(())
@@ -159,10 +170,15 @@ impl Sampler<'_> {
     async fn large(&mut self, data: &Path) -> anyhow::Result<()> {
         let cluster = self.start(Setup { cache_bytes: SMALL_CACHE, ..Setup::default() }).await?;
         let rocksdb =
-            filled(GroupCommit::open(&data.join("large"), SMALL_CACHE, self.args.values())?, self.keys).await?;
+            filled(GroupCommit::open(&data.join(self.keys.to_string()), SMALL_CACHE, self.args.values())?, self.keys)
+                .await?;
         for _ in 0..self.args.rounds() {
             self.each_operation(&rocksdb, "one RocksDB, in the process of the clients").await?;
             self.each_operation(&cluster, "Starling").await?;
+        }
+        self.rate = Some(IDLE_RATE);
+        for _ in 0..self.args.rounds() {
+            self.run(&cluster, "Starling, nearly idle afterwards", Operation::Get, self.args.duration()).await?;
         }
         Ok(())
     }
@@ -186,7 +202,8 @@ impl Sampler<'_> {
         operation: Operation,
         duration: Duration,
     ) -> anyhow::Result<()> {
-        let run = measure(system, Case { operation, clients: CLIENTS, rate: self.rate }, self.keys, duration).await?;
+        let run =
+            measure(system, Case { operation, clients: self.clients, rate: self.rate }, self.keys, duration).await?;
         eprintln!("{}  ({condition})", report::line(&run));
         self.samples.push(Sample { condition: condition.to_owned(), processes: system.pids().len(), run });
         Ok(())
