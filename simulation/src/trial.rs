@@ -10,19 +10,18 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Faults that only show in coincidences too rare for the simulator, with the tests that find them.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 7] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
     (Fault::PullTooEarly, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetBindingAnswer, "core/tests/deliberate_faults.rs"),
     (Fault::MergeWithoutValues, "core/tests/deliberate_faults.rs"),
-    (Fault::LostDotMeansCopy, "core/tests/deliberate_faults.rs"),
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
 ];
 
 /// Faults that often take dozens of seeds. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 8] = [
+const SLOW_TO_FIND: [Fault; 10] = [
     Fault::NoOwnMark,
     Fault::TrustMarksAfterCrash,
     Fault::NeverDeliver,
@@ -31,6 +30,8 @@ const SLOW_TO_FIND: [Fault; 8] = [
     Fault::ExpireByOneClock,
     Fault::KeepSilentConnection,
     Fault::SettingsByArrival,
+    Fault::LostDotMeansCopy,
+    Fault::ContinueAfterRefusal,
 ];
 
 /// The distance between the first seeds of two searches.
