@@ -1,5 +1,7 @@
 //! The node's own store, as async code uses it: reads and changes that block run where blocking is allowed.
 
+mod read_batches;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,6 +20,7 @@ use starling_storage::{Store, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use self::read_batches::ReadBatches;
 use crate::environment::Environment;
 use crate::transfer_pace::TransferPace;
 
@@ -30,6 +33,7 @@ pub struct LocalStore {
     store: Arc<Store>,
     environment: Environment,
     disk_reads: Arc<Semaphore>,
+    batches: Arc<ReadBatches>,
     pub pace: Arc<TransferPace>,
 }
 
@@ -47,7 +51,8 @@ impl LocalStore {
             store.answer_on(runtime);
         }
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
-        LocalStore { store, environment, disk_reads, pace: Arc::new(TransferPace::new(bytes_a_second)) }
+        let (batches, pace) = (Arc::new(ReadBatches::new()), Arc::new(TransferPace::new(bytes_a_second)));
+        LocalStore { store, environment, disk_reads, batches, pace }
     }
 
     /// This node's id.
@@ -114,8 +119,8 @@ impl LocalStore {
         let object = match self.store.get_in_memory(&key)? {
             Some(object) => object,
             None => {
-                let (began, key) = (Instant::now(), key.clone());
-                let object = Box::pin(self.read(move |store| store.get(&key))).await?;
+                let began = Instant::now();
+                let object = Box::pin(self.batches.get(self, &key)).await?;
                 self.pace.note_request(LocalWork::Read, began);
                 object
             }

@@ -41,6 +41,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use self::log_padding::LogPadding;
+use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
 use self::options::{database, families};
 use self::record_cache::RecordCache;
@@ -52,6 +53,7 @@ use crate::trees;
 use crate::wal_check::{self, WalDamage};
 
 mod log_padding;
+mod miss_streak;
 mod options;
 mod record_cache;
 mod synced_mark;
@@ -82,6 +84,7 @@ pub struct RocksEngine {
     synced: WriteOptions,
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
+    misses: MissStreak,
     mark: SyncedMark,
     stall: WriteStall,
     cache: RecordCache,
@@ -135,6 +138,7 @@ impl RocksEngine {
             directory,
             synced,
             in_memory,
+            misses: MissStreak::default(),
             mark,
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
@@ -302,6 +306,12 @@ fn missing_file(path: &Path) -> Option<String> {
     is_missing.then_some(manifest)
 }
 
+/// Why a search in memory has no result.
+enum NotInMemory {
+    Unknown,
+    Failed(rocksdb::Error),
+}
+
 impl Engine for RocksEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.cache
@@ -310,11 +320,14 @@ impl Engine for RocksEngine {
     }
 
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
-        let read = || self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory).map(copied);
-        match self.cache.get_or_read(space, key, read) {
+        let search = || match self.db.get_pinned_cf_opt(self.family(space), key, &self.in_memory) {
+            Err(error) if error.kind() == ErrorKind::Incomplete => None,
+            found => Some(found.map(copied).map_err(NotInMemory::Failed)),
+        };
+        match self.cache.get_or_read(space, key, || self.misses.attempt(search).ok_or(NotInMemory::Unknown)?) {
             Ok(found) => Ok(found.map_or(InMemory::Absent, InMemory::Present)),
-            Err(error) if error.kind() == ErrorKind::Incomplete => Ok(InMemory::Unknown),
-            Err(error) => Err(failed(error)),
+            Err(NotInMemory::Unknown) => Ok(InMemory::Unknown),
+            Err(NotInMemory::Failed(error)) => Err(failed(error)),
         }
     }
 

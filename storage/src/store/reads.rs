@@ -69,7 +69,7 @@ impl Store {
         found.map(|bytes| Ok(record::read(&bytes)?.object)).transpose()
     }
 
-    /// Like [`Store::get`], but never reads the disk. None if that would be necessary.
+    /// Like [`Store::get`], but never reads the disk. None if that may be necessary.
     ///
     /// # Errors
     /// As for [`Store::get`].
