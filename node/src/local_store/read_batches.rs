@@ -93,3 +93,18 @@ async fn read_all(store: LocalStore, keys: Keys) -> Result<Arc<[Found]>, StoreEr
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_grow_while_reads_are_fast_and_shrink_at_once_when_they_are_slow() {
+        let batches = ReadBatches::new();
+        let sizes = [10, 10, 10, 10, 10, 10, 100, 5_000, 10].map(|micros| {
+            batches.resize(2, 2 * Duration::from_micros(micros));
+            batches.max_keys.load(Ordering::Relaxed)
+        });
+        assert_eq!(sizes, [2, 4, 8, 16, 32, 32, 5, 1, 2]);
+    }
+}

@@ -12,6 +12,7 @@ mod test_node;
 
 mod conditions;
 mod diagnostics;
+mod disk_reads;
 mod expiry;
 mod forwarding;
 mod listings;

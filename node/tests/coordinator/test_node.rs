@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -89,7 +90,8 @@ impl TestNode {
         let clock = PausedClock::install();
         let flags = [("name", "n1")].iter().chain(settings).map(|(key, value)| (key.to_string(), value.to_string()));
         let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags)).unwrap();
-        let machine = Arc::new(Machine { started: Instant::now(), disk_delay: Mutex::default() });
+        let machine =
+            Arc::new(Machine { started: Instant::now(), disk_delay: Mutex::default(), blocking_calls: 0.into() });
         let (network, wall, blocking) = (machine.clone(), machine.clone(), machine.clone());
         let environment = Environment { network, wall, blocking, ..Environment::production() };
         let disk = MemoryDisk::default();
@@ -195,6 +197,11 @@ impl TestNode {
     /// Each read and each sync takes this long.
     pub fn slow_down_disk(&self, delay: Duration) {
         *self.machine.disk_delay.lock().unwrap() = delay;
+    }
+
+    /// How often the node has asked for a thread that may block.
+    pub fn blocking_calls(&self) -> usize {
+        self.machine.blocking_calls.load(Ordering::Relaxed)
     }
 
     pub fn gossip(&self, about: &MockPeer, change: impl FnOnce(&mut Peer)) {
@@ -324,6 +331,7 @@ fn all_alive(own: &Announcement) -> View {
 struct Machine {
     started: Instant,
     disk_delay: Mutex<Duration>,
+    blocking_calls: AtomicUsize,
 }
 
 impl Machine {
@@ -348,6 +356,7 @@ impl WallClock for Machine {
 
 impl Blocking for Machine {
     fn run(&self, work: Work) -> BoxFuture<'_, Result<(), Unfinished>> {
+        self.blocking_calls.fetch_add(1, Ordering::Relaxed);
         self.disk().map(|()| work()).map(Ok).boxed()
     }
 }
