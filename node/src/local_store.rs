@@ -120,7 +120,7 @@ impl LocalStore {
             Some(object) => object,
             None => {
                 let began = Instant::now();
-                let object = Box::pin(self.batches.get(self, &key)).await?;
+                let object = Box::pin(self.batches.get(self, key.clone())).await?;
                 self.pace.note_request(LocalWork::Read, began);
                 object
             }

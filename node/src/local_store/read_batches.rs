@@ -1,41 +1,42 @@
 //! Reads of records that are not cached go to a blocking thread together.
 //!
-//! The way to a thread and back costs several times more than a read from the kernel's page cache. Answers that are ready
-//! together also share one message. Reads of a slow disk have to run in parallel instead, so the size of a batch follows
-//! the time that reads take.
+//! A round trip to a thread costs several times more than a read from the kernel's page cache, and answers that are
+//! ready together share one message. Reads of a slow disk have to run in parallel instead, so the size of a batch
+//! follows the time that reads take.
 //!
-//! A batch takes no key after its reads have begun, so each caller sees all commits from before its call. No task owns
-//! a batch: any of its callers drives it, and it ends when all have gone.
+//! A batch takes no key after its reads have begun, so each caller sees all commits from before its call. Its first
+//! caller owns its task. If that caller gives up, or the batch takes too long, the others read by themselves.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared, WeakShared};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_storage::StoreError;
+use starling_storage::{Store, StoreError};
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::LocalStore;
 
 /// The reads of a batch should take this long together.
 const BATCH_TIME: Duration = Duration::from_micros(500);
+/// After this time a batch begins no further read.
+const MAX_BATCH_TIME: Duration = Duration::from_millis(2);
 const MAX_BATCH_KEYS: usize = 32;
 
 type Found = Result<Option<Object>, StoreError>;
-type Reads = BoxFuture<'static, Result<Arc<[Found]>, StoreError>>;
-/// None once the reads have begun.
-type Keys = Arc<Mutex<Option<Vec<ObjectKey>>>>;
+/// None once its reads have begun.
+type Batch = Mutex<Option<Vec<Read>>>;
 
 pub(super) struct ReadBatches {
-    latest: Mutex<Option<Batch>>,
+    latest: Mutex<Weak<Batch>>,
     max_keys: AtomicUsize,
 }
 
-struct Batch {
-    keys: Keys,
-    reads: WeakShared<Reads>,
+struct Read {
+    key: ObjectKey,
+    reply: oneshot::Sender<Found>,
 }
 
 impl ReadBatches {
@@ -43,22 +44,41 @@ impl ReadBatches {
         ReadBatches { latest: Mutex::default(), max_keys: AtomicUsize::new(1) }
     }
 
-    pub async fn get(&self, store: &LocalStore, key: &ObjectKey) -> Found {
-        let (reads, position) = self.join_or_begin(store, key);
-        // Requests that have arrived with this one join meanwhile.
-        tokio::task::yield_now().await;
-        reads.await?[position].clone()
+    pub async fn get(&self, store: &LocalStore, key: ObjectKey) -> Found {
+        let (reply, found) = oneshot::channel();
+        let begun = self.join_or_begin(Read { key: key.clone(), reply });
+        let _task = begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), batch))));
+        match found.await {
+            Ok(found) => found,
+            Err(_left_out) => store.read(move |store| store.get(&key)).await,
+        }
     }
 
-    fn join_or_begin(&self, store: &LocalStore, key: &ObjectKey) -> (Shared<Reads>, usize) {
+    /// Returns the batch if it is a new one.
+    fn join_or_begin(&self, read: Read) -> Option<Arc<Batch>> {
         let (mut latest, max_keys) = (lock(&self.latest), self.max_keys.load(Ordering::Relaxed));
-        if let Some(joined) = latest.as_ref().and_then(|batch| batch.join(key, max_keys)) {
-            return joined;
+        if let Some(batch) = latest.upgrade()
+            && let Some(reads) = lock(&batch).as_mut().filter(|reads| reads.len() < max_keys)
+        {
+            reads.push(read);
+            return None;
         }
-        let keys = Arc::new(Mutex::new(Some(vec![key.clone()])));
-        let reads = read_all(store.clone(), Arc::clone(&keys)).boxed().shared();
-        *latest = reads.downgrade().map(|reads| Batch { keys, reads });
-        (reads, 0)
+        let batch = Arc::new(Mutex::new(Some(vec![read])));
+        *latest = Arc::downgrade(&batch);
+        Some(batch)
+    }
+
+    /// Blocks on the disk. Drops the reads for which there is no time, or no caller.
+    fn read_some(&self, reads: Vec<Read>, get: impl Fn(&ObjectKey) -> Found) -> Vec<(oneshot::Sender<Found>, Found)> {
+        let (mut done, began) = (Vec::with_capacity(reads.len()), Instant::now());
+        for Read { key, reply } in reads.into_iter().filter(|read| !read.reply.is_closed()) {
+            done.push((reply, get(&key)));
+            if began.elapsed() >= MAX_BATCH_TIME {
+                break;
+            }
+        }
+        self.resize(done.len(), began.elapsed());
+        done
     }
 
     /// The size at most doubles, because one fast read says little about the next ones.
@@ -69,25 +89,18 @@ impl ReadBatches {
     }
 }
 
-impl Batch {
-    /// The reads, and the position of the key's result. None if the batch is full, has begun, or was given up.
-    fn join(&self, key: &ObjectKey, max_keys: usize) -> Option<(Shared<Reads>, usize)> {
-        let (reads, mut keys) = (self.reads.upgrade()?, lock(&self.keys));
-        let keys = keys.as_mut().filter(|keys| keys.len() < max_keys)?;
-        keys.push(key.clone());
-        Some((reads, keys.len() - 1))
-    }
-}
-
-async fn read_all(store: LocalStore, keys: Keys) -> Result<Arc<[Found]>, StoreError> {
+async fn answer(store: LocalStore, batch: Arc<Batch>) {
+    // Requests that have arrived with the first one join meanwhile.
+    tokio::task::yield_now().await;
     let batches = Arc::clone(&store.batches);
-    let reads = store.read(move |store| {
-        let (keys, began) = (lock(&keys).take().unwrap_or_default(), Instant::now());
-        let found = keys.iter().map(|key| store.get(key)).collect();
-        batches.resize(keys.len(), began.elapsed());
-        Ok(found)
-    });
-    reads.await
+    let read = move |store: &Store| {
+        let reads = lock(&batch).take().unwrap_or_default();
+        Ok(batches.read_some(reads, |key| store.get(key)))
+    };
+    for (reply, found) in store.read(read).await.unwrap_or_default() {
+        // The caller may have gone.
+        drop(reply.send(found));
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -98,6 +111,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
+    fn reads(count: usize) -> (Vec<Read>, Vec<oneshot::Receiver<Found>>) {
+        let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
+        (0..count).map(|_| oneshot::channel()).map(|(reply, found)| (Read { key: key.clone(), reply }, found)).unzip()
+    }
+
     #[test]
     fn batches_grow_while_reads_are_fast_and_shrink_at_once_when_they_are_slow() {
         let batches = ReadBatches::new();
@@ -106,5 +124,22 @@ mod tests {
             batches.max_keys.load(Ordering::Relaxed)
         });
         assert_eq!(sizes, [2, 4, 8, 16, 32, 32, 5, 1, 2]);
+    }
+
+    #[test]
+    fn a_batch_ends_after_a_slow_read() {
+        let (batches, (reads, _callers)) = (ReadBatches::new(), reads(3));
+        let done = batches.read_some(reads, |_| {
+            std::thread::sleep(MAX_BATCH_TIME);
+            Ok(None)
+        });
+        assert_eq!((done.len(), batches.max_keys.into_inner()), (1, 1));
+    }
+
+    #[test]
+    fn nothing_is_read_for_callers_that_have_gone() {
+        let (reads, callers) = reads(3);
+        drop(callers);
+        assert!(ReadBatches::new().read_some(reads, |_| Ok(None)).is_empty());
     }
 }

@@ -51,8 +51,8 @@ async fn a_read_is_answered_although_the_first_caller_of_its_batch_has_gone() {
 async fn a_read_does_not_join_a_batch_that_has_read_before_a_write() {
     let (node, key, old) = (with_large_batches().await, uncached(1), object("old"));
     node.hold(&key, &old).await;
-    let mut keeps_batch_alive = Box::pin(read(&node, &key));
-    assert!(poll!(&mut keeps_batch_alive).is_pending());
+    let mut first_caller = Box::pin(read(&node, &key));
+    assert!(poll!(&mut first_caller).is_pending());
     assert_eq!(read(&node, &key).await.as_ref(), Some(&old));
     let new = overwritten(&old, live("new"));
     node.hold(&key, &new).await;
@@ -62,8 +62,11 @@ async fn a_read_does_not_join_a_batch_that_has_read_before_a_write() {
 #[tokio::test(start_paused = true)]
 async fn reads_that_all_callers_have_given_up_never_reach_the_disk() {
     let (node, key) = (with_large_batches().await, uncached(1));
+    node.slow_down_disk(ms(100));
     let before = node.blocking_calls();
-    assert!(poll!(Box::pin(read(&node, &key))).is_pending());
+    let takes_all_threads = join_all((0..32).map(|_| node.node.cluster.store.read(|_| Ok(()))));
+    let (_, queued) = tokio::join!(takes_all_threads, timeout(ms(10), read(&node, &key)));
+    assert!(queued.is_err());
     settle().await;
-    assert_eq!(node.blocking_calls(), before);
+    assert_eq!(node.blocking_calls() - before, 32);
 }
