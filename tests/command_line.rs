@@ -337,6 +337,19 @@ async fn a_benchmark_measures_reads_and_writes() {
     assert!(!refused.stderr.contains("preparing"), "the file is created first: {}", refused.stderr);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_benchmark_counts_reads_of_keys_that_have_disappeared() {
+    let cluster = Cluster::start(3).await;
+    let starling = Starling::of(&cluster);
+    let options = ["bench", "--workload", "get", "--duration", "1s", "--warm-up", "0s", "--keys", "20"];
+    assert_eq!(starling.json(0, &options)["not_found"], 0);
+    let marker: Value = serde_json::from_str(values(&starling.json(0, &["get", "bench", "filled"]))[0]).unwrap();
+    for number in 1..20 {
+        starling.json(0, &["delete", "bench", &format!("{}-{number:08}", text(&marker["prefix"]))]);
+    }
+    assert!(starling.json(0, &options)["not_found"].as_u64().unwrap() > 0);
+}
+
 /// The values of a `get`, sorted.
 fn values(get: &Value) -> Vec<&str> {
     let mut values: Vec<&str> = list(&get["siblings"]).iter().map(|sibling| text(&sibling["value"]["utf8"])).collect();

@@ -10,6 +10,9 @@ use crate::output::units::{count, latency, plural, size};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
+/// An open loop has kept its rate if this share of the intended operations has ended.
+const KEPT_RATE: f64 = 0.9;
+
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct BenchReport {
     pub bucket: String,
@@ -19,6 +22,8 @@ pub struct BenchReport {
     pub keys: usize,
     /// Keys that could not be written before the measurement.
     pub left_out: usize,
+    /// Reads that found no value under a key that was filled, including those of the warm-up.
+    pub not_found: u64,
     pub value_size_bytes: u64,
     pub r: String,
     pub pr: String,
@@ -115,8 +120,13 @@ fn with_one_decimal(number: f64) -> f64 {
 }
 
 impl BenchReport {
+    pub fn chart_title(&self) -> String {
+        let rate = self.rate.map(|rate| format!(", {}/s", count(rate)));
+        self.subject() + &rate.unwrap_or_default()
+    }
+
     /// What was measured, in one line.
-    pub fn subject(&self) -> String {
+    fn subject(&self) -> String {
         format!(
             "{}: {}, {} of {}, {}, {}",
             self.workload,
@@ -146,19 +156,38 @@ impl BenchReport {
         )
     }
 
-    /// What else there is to know about the measurement.
-    fn remarks(&self) -> Vec<String> {
-        let cpu = |micros: f64| latency(Duration::from_secs_f64(micros / 1e6));
+    /// Why the numbers may mislead.
+    fn warnings(&self) -> impl Iterator<Item = String> {
         let left_out = (self.left_out > 0).then(|| {
             format!("{} could not be written beforehand, and had no part in this", plural(self.left_out, "key"))
         });
+        let not_found = (self.not_found > 0)
+            .then(|| format!("{} found no value under a key that had been written", plural(self.not_found, "read")));
+        let others = [
+            (self.interrupted, "the run was interrupted"),
+            (self.has_missed_rate(), "the rate was not reached: latencies include the wait for a free client"),
+            (!self.errors.is_empty(), "latencies leave out errors, and each error can hold a client until --timeout"),
+        ];
+        let others = others.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
+        left_out.into_iter().chain(not_found).chain(others)
+    }
+
+    fn has_missed_rate(&self) -> bool {
+        let ended: u64 = self.operations.iter().map(|operation| operation.count + operation.errors).sum();
+        let intended = f64::from(self.rate.unwrap_or(0)) * self.elapsed_ms as f64 / 1e3;
+        ended < (KEPT_RATE * intended) as u64
+    }
+
+    /// What else there is to know about the measurement.
+    fn remarks(&self) -> Vec<String> {
+        let cpu = |micros: f64| latency(Duration::from_secs_f64(micros / 1e6));
         let nodes = self.nodes.map(|nodes| {
             let NodesUsage { cpu_us_per_operation, context_switches_per_operation: switches, .. } = nodes;
             format!("nodes: {} of CPU and {switches} context switches per operation", cpu(cpu_us_per_operation))
         });
         let own = self.load_generator_cpu_us_per_operation;
         let own = own.map(|micros| format!("load generator: {} of CPU per operation", cpu(micros)));
-        left_out.into_iter().chain(nodes).chain(own).collect()
+        self.warnings().chain(nodes).chain(own).collect()
     }
 }
 
@@ -213,6 +242,7 @@ pub mod tests {
             clients: 16,
             keys: 1_000,
             left_out: 0,
+            not_found: 0,
             value_size_bytes: 100,
             r: "default".to_owned(),
             pr: "default".to_owned(),
@@ -239,10 +269,24 @@ put: 16 clients, 1,000 keys of 100 B, uniform, r=default, w=quorum, pw=1
 put    500  500 µs  900 µs  990 µs  999 µs  1.0 ms  1.0 ms
   2 × unreachable, for example: nobody
 
+latencies leave out errors, and each error can hold a client until --timeout
 nodes: 812 µs of CPU and 5.1 context switches per operation
 load generator: 34 µs of CPU per operation
 ";
         assert_eq!(report().text(), expected);
+    }
+
+    #[test]
+    fn a_missed_rate_missing_values_and_an_interruption_are_reported() {
+        let healthy = BenchReport { rate: Some(500), errors: Vec::new(), ..report() };
+        assert_eq!(healthy.warnings().count(), 0);
+        let troubled = BenchReport { rate: Some(600), not_found: 3, interrupted: true, ..healthy };
+        let expected = [
+            "3 reads found no value under a key that had been written",
+            "the run was interrupted",
+            "the rate was not reached: latencies include the wait for a free client",
+        ];
+        assert_eq!(Vec::from_iter(troubled.warnings()), expected);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One client of a benchmark.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use starling_client::{ClientError, Context};
 use starling_load::{Store, StoreError};
@@ -23,7 +24,7 @@ pub struct Client {
 
 impl Client {
     /// A client for each list of contexts.
-    pub fn all(requests: &Arc<Requests>, Filled { keys, contexts }: Filled) -> Vec<Client> {
+    pub fn all(requests: &Arc<Requests>, Filled { keys, contexts, .. }: Filled) -> Vec<Client> {
         let (keys, clients) = (Arc::new(keys), contexts.len() as u64);
         let client = |contexts| Client {
             requests: Arc::clone(requests),
@@ -60,8 +61,12 @@ impl Store for Client {
     type ErrorKind = Kind;
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<Kind>> {
-        let read = self.requests.get(self.keys.name(key)).await;
-        read.map(drop).map_err(|error| self.error(error, Intent::Read))
+        let read = self.requests.get(self.keys.name(key)).await.map_err(|error| self.error(error, Intent::Read))?;
+        // The insert of a later key may still be in flight.
+        if !read.is_found() && key < self.keys.count() {
+            self.requests.not_found.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<Kind>> {

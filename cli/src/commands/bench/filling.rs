@@ -33,6 +33,8 @@ pub struct Filled {
     pub keys: KeySet,
     /// For each client, the contexts of the keys that it writes: client `i` of `n` has the keys `i`, `i + n` and so on.
     pub contexts: Vec<Vec<Option<Context>>>,
+    /// Why the last key was left out.
+    pub last_failure: Option<Failure>,
 }
 
 /// # Errors
@@ -63,13 +65,12 @@ fn progress_text(done: u64, keys: u64) -> String {
 struct Filling {
     filled: Filled,
     failures_in_a_row: u32,
-    last_failure: Option<Failure>,
 }
 
 impl Filling {
     fn new(keys: KeySet, clients: usize) -> Filling {
-        let filled = Filled { keys, contexts: vec![Vec::new(); clients] };
-        Filling { filled, failures_in_a_row: 0, last_failure: None }
+        let filled = Filled { keys, contexts: vec![Vec::new(); clients], last_failure: None };
+        Filling { filled, failures_in_a_row: 0 }
     }
 
     fn tried(&self) -> u64 {
@@ -78,7 +79,7 @@ impl Filling {
 
     /// Takes the outcomes in the order of the keys.
     fn add(&mut self, outcome: Result<Option<Context>, Failure>) -> Result<(), Failure> {
-        let Filled { keys, contexts } = &mut self.filled;
+        let Filled { keys, contexts, last_failure } = &mut self.filled;
         match outcome {
             Ok(context) => {
                 let client = keys.count() as usize % contexts.len();
@@ -92,7 +93,7 @@ impl Filling {
                 if self.failures_in_a_row == MAX_FAILURES_IN_A_ROW {
                     return Err(cannot_fill(failure));
                 }
-                self.last_failure = Some(failure);
+                *last_failure = Some(failure);
             }
         }
         Ok(())
@@ -100,7 +101,7 @@ impl Filling {
 
     fn finish(self) -> Result<Filled, Failure> {
         let is_too_few = self.filled.keys.count() < self.filled.contexts.len() as u64;
-        match self.last_failure {
+        match self.filled.last_failure {
             Some(failure) if is_too_few => Err(cannot_fill(failure)),
             Some(_) | None => Ok(self.filled),
         }
@@ -174,7 +175,7 @@ mod tests {
             filling.add(outcome).unwrap();
         }
         assert_eq!(filling.tried(), 4);
-        let Filled { keys, contexts } = filling.finish().unwrap();
+        let Filled { keys, contexts, .. } = filling.finish().unwrap();
         assert_eq!((keys.count(), keys.left_out()), (3, 1));
         let contexts: Vec<Vec<u8>> =
             contexts.iter().map(|of_client| of_client.iter().flatten().map(|it| it.as_bytes()[0]).collect()).collect();

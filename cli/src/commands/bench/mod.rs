@@ -17,6 +17,7 @@ mod workload;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytesize::ByteSize;
@@ -52,10 +53,11 @@ Examples:
   starling bench -o json | jq '.operations[] | {operation, per_second}'
 
 Workloads: put and get do only that, and mixed does half of each. The others are those of YCSB: a is half gets and half \
-puts, b has 5% puts, c only gets, d 5% puts of new keys, and f is half gets and half read-modify-writes.
+puts, b has 5% puts, c only gets, d 5% puts of new keys, and f is half gets and half read-modify-writes. There is no e, \
+which scans ranges of values.
 
-A run that writes fills new keys in the bucket `bench` (or --bucket). They stay there for later runs that only read: \
-`starling delete-all bench` deletes them.";
+A run that writes fills new keys in the bucket `bench` (or --bucket). They stay there for later runs that only read, \
+which find them by the key `filled`. `starling delete-all bench` deletes them.";
 
 /// A larger value does not fit a request with its key.
 const MOST_VALUE_BYTES: u64 = (MAX_PAYLOAD_BYTES - MAX_KEY_BYTES) as u64;
@@ -66,7 +68,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(250);
 #[command(after_help = EXAMPLES)]
 pub struct BenchArgs {
     /// What the clients do, as described below
-    #[arg(long, value_enum, default_value_t, value_name = "WORKLOAD")]
+    #[arg(long, value_enum, default_value_t, ignore_case = true, value_name = "WORKLOAD")]
     workload: Workload,
     /// Which keys are popular: none, a few, or the newest [default: zipfian for a, b, c and f, latest for d, else uniform]
     #[arg(long, value_enum, value_name = "NAME")]
@@ -148,16 +150,16 @@ pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode
     if let Err(reason) = &measurement.nodes {
         out.note(format!("the CPU time of the nodes is not known: {reason}"));
     }
-    let report = report(&args, &measurement, left_out);
+    let report = report(&args, &measurement, left_out, requests.not_found.load(Ordering::Relaxed));
     out.print(&report)?;
-    files.write(&measurement.measured, measurement.started, &report.subject())?;
+    files.write(&measurement.measured, measurement.started, &report.chart_title())?;
     let has_failed = report.operations.iter().all(|operation| operation.count == 0);
     Ok(if has_failed { FAILED.into() } else { ExitCode::SUCCESS })
 }
 
 fn check(args: &BenchArgs) -> Result<(), Failure> {
     if args.duration.is_zero() {
-        return Err(Failure::usage("--duration is zero").hint("use a second at least: --duration 1s"));
+        return Err(Failure::usage("--duration is zero").hint("use a length such as --duration 10s"));
     }
     if u32::from(args.clients) > args.keys {
         let message = format!("{} clients need as many keys, and there are {}", args.clients, args.keys);
@@ -184,7 +186,7 @@ async fn prepare(args: &BenchArgs, requests: &Arc<Requests>, line: &ProgressBar,
         && let Some(found) = marker::find(requests, keys, value_size).await
     {
         out.note(format!("reading {} keys of an earlier run in the bucket {}", count(keys), args.bucket));
-        return Ok(Filled { keys: found, contexts: vec![Vec::new(); clients] });
+        return Ok(Filled { keys: found, contexts: vec![Vec::new(); clients], last_failure: None });
     }
     // Before the first progress is drawn.
     out.note(format!(
@@ -193,6 +195,9 @@ async fn prepare(args: &BenchArgs, requests: &Arc<Requests>, line: &ProgressBar,
         args.bucket
     ));
     let filled = fill(requests, keys, clients, line).await?;
+    if let Some(failure) = &filled.last_failure {
+        line.suspend(|| out.note(format!("keys that cannot be written are left out: {}", failure.message)));
+    }
     marker::leave(requests, &filled.keys, value_size).await;
     Ok(filled)
 }
@@ -200,13 +205,13 @@ async fn prepare(args: &BenchArgs, requests: &Arc<Requests>, line: &ProgressBar,
 fn live_line(out: &Out) -> ProgressBar {
     let target = if out.shows_progress() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let line = ProgressBar::with_draw_target(None, target);
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
+    if let Ok(style) = ProgressStyle::with_template("{spinner} {wide_msg}") {
         line.set_style(style);
     }
     line
 }
 
-fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize) -> BenchReport {
+fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_found: u64) -> BenchReport {
     let measured = &measurement.measured;
     let operations = measured.operations.iter().map(|(operation, measurement)| {
         OperationStats::new(operation.name(), &measurement.micros, measurement.errors, measured.elapsed)
@@ -223,6 +228,7 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize) -> Bench
         clients: args.clients.into(),
         keys: args.keys as usize,
         left_out,
+        not_found,
         value_size_bytes: args.value_size.as_u64(),
         r: args.r.to_string(),
         pr: args.pr.to_string(),
@@ -257,6 +263,7 @@ mod tests {
         let distribution = |flags: &[&str]| args(flags).distribution().name();
         assert_eq!(distribution(&[]), "uniform");
         assert_eq!(distribution(&["--workload", "a"]), "zipfian");
+        assert_eq!(distribution(&["--workload", "A"]), "zipfian");
         assert_eq!(distribution(&["--workload", "d"]), "latest");
         assert_eq!(distribution(&["--workload", "d", "--distribution", "uniform"]), "uniform");
     }

@@ -1,5 +1,6 @@
 //! The requests of a benchmark, with the options of the command.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,8 @@ pub struct Requests {
     pw: Level,
     timeout: Duration,
     values: Values,
+    /// Reads of filled keys that found no value.
+    pub not_found: AtomicU64,
 }
 
 impl Requests {
@@ -36,6 +39,7 @@ impl Requests {
             pw: args.pw,
             timeout: args.timeout,
             values: Values::new(usize::try_from(args.value_size.as_u64()).unwrap_or(usize::MAX)),
+            not_found: AtomicU64::new(0),
         })
     }
 
