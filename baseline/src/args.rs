@@ -1,9 +1,12 @@
+use std::env;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use clap::{Args, Parser, Subcommand};
 use starling_load::{Operation, Values};
+use tempfile::TempDir;
 
 use crate::instructions::Step;
 use crate::scenarios::Scenario;
@@ -28,6 +31,19 @@ pub enum Command {
     },
     /// Start all systems, measure them in turn, and stop them
     Compare(CompareArgs),
+    /// Measure one scenario, and nothing else
+    Scenario {
+        scenario: Scenario,
+        #[command(flatten)]
+        load: LoadArgs,
+    },
+    /// Measure builds of starling-node and the bare cluster in turn
+    Builds {
+        #[arg(value_name = "PROGRAM", required = true)]
+        programs: Vec<PathBuf>,
+        #[command(flatten)]
+        load: LoadArgs,
+    },
     /// Count the instructions of single steps of the core, with valgrind
     Instructions,
     /// Repeat one of these steps, for a profiler
@@ -49,12 +65,30 @@ pub struct BareArgs {
 
 #[derive(Debug, Args)]
 pub struct CompareArgs {
+    #[command(flatten)]
+    pub load: LoadArgs,
+    /// Measure latencies at half of the highest rate too
+    #[arg(long)]
+    pub open: bool,
+    /// Further measurements, separated by commas
+    #[arg(long, value_name = "SCENARIO", value_delimiter = ',')]
+    pub scenarios: Vec<Scenario>,
+    /// Write all runs to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    pub output: Option<PathBuf>,
+    /// Replace the table in this page
+    #[arg(long, value_name = "PAGE")]
+    pub write: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct LoadArgs {
     /// How often everything is measured. The table shows medians
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Length of one run, after a warm-up of a second
-    #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    seconds: u64,
+    /// Length of one run, such as 0.5, after a warm-up of half its length or a second
+    #[arg(long, value_name = "S", default_value = "5", value_parser = seconds)]
+    seconds: Duration,
     /// One round of short runs, for a look during development
     #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
     quick: bool,
@@ -70,12 +104,6 @@ pub struct CompareArgs {
     /// Operations to measure
     #[arg(long, value_name = "OPERATION", value_delimiter = ',', default_value = "get,put", value_parser = operation)]
     pub only: Vec<Operation>,
-    /// Measure latencies at half of the highest rate too
-    #[arg(long)]
-    pub open: bool,
-    /// Further measurements, separated by commas
-    #[arg(long, value_name = "SCENARIO", value_delimiter = ',')]
-    pub scenarios: Vec<Scenario>,
     /// The number of keys
     #[arg(long, value_name = "K", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(256..=10_000_000))]
     pub keys: u64,
@@ -84,16 +112,10 @@ pub struct CompareArgs {
     pub value_size: u32,
     /// Folder for temporary data, on the disk to measure [default: the folder of this program]
     #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// Write all runs to this file, as JSON
-    #[arg(long, value_name = "FILE")]
-    pub output: Option<PathBuf>,
-    /// Replace the table in this page
-    #[arg(long, value_name = "PAGE")]
-    pub write: Option<PathBuf>,
+    dir: Option<PathBuf>,
 }
 
-impl CompareArgs {
+impl LoadArgs {
     pub fn rounds(&self) -> u32 {
         if self.quick { 1 } else { self.rounds }
     }
@@ -103,8 +125,27 @@ impl CompareArgs {
     }
 
     pub fn duration(&self) -> Duration {
-        Duration::from_secs(if self.quick { 2 } else { self.seconds })
+        if self.quick { Duration::from_secs(2) } else { self.seconds }
     }
+
+    /// A new folder for data. The data of nodes goes to the same disk, because `/tmp` is often in memory, where a sync costs
+    /// nothing. Call this once.
+    pub fn data_folder(&self) -> anyhow::Result<TempDir> {
+        let folder = self.dir.clone().map_or_else(folder_of_this_program, Ok)?;
+        let is_set = |other: PathBuf| anyhow!("temporary files are already in {}", other.display());
+        tempfile::env::override_temp_dir(&folder).map_err(is_set)?;
+        Ok(tempfile::Builder::new().prefix("starling-baseline-").tempdir()?)
+    }
+}
+
+fn folder_of_this_program() -> anyhow::Result<PathBuf> {
+    let program = env::current_exe()?;
+    program.parent().map(Path::to_owned).context("this program is in no folder")
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().ok().filter(|seconds| (0.1..=3600.0).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or_else(|| "expected a number from 0.1 to 3600".to_owned())
 }
 
 fn operation(name: &str) -> Result<Operation, String> {
@@ -126,7 +167,7 @@ mod tests {
     #[test]
     fn a_quick_comparison_has_one_short_round() {
         let parsed = Cli::parse_from(["starling-baseline", "compare", "--quick", "--only", "put"]);
-        let Command::Compare(args) = parsed.command else { panic!("another command") };
+        let Command::Compare(CompareArgs { load: args, .. }) = parsed.command else { panic!("another command") };
         assert_eq!((args.rounds(), args.duration()), (1, Duration::from_secs(2)));
         assert_eq!((args.clients, args.only), (vec![1, 16, 64, 256], vec![Operation::Put]));
     }

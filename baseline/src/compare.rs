@@ -1,21 +1,20 @@
 //! Starts all systems, and measures them in turn.
 
-use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use serde::Serialize;
 use starling_load::Operation;
 
-use crate::args::CompareArgs;
+use crate::args::{CompareArgs, LoadArgs};
 use crate::instructions;
 use crate::local_store::CACHE_BYTES;
 use crate::machine::Machine;
 use crate::measure::{Case, Run, filled, measure};
 use crate::page;
 use crate::report::{self, median};
-use crate::scenarios::Sample;
+use crate::samples::Sample;
 use crate::systems::{BareCluster, EchoServer, GroupCommit, Name, Redis, Setup, StarlingCluster, System};
 
 /// Redis is measured with this number of clients only.
@@ -45,21 +44,20 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
         page::check(page)?;
     }
     let machine = Machine::this()?;
-    // `/tmp` is often in memory, where a sync costs nothing.
-    let folder = args.dir.clone().map_or_else(folder_of_this_program, Ok)?;
-    let is_set = |other: PathBuf| anyhow!("temporary files are already in {}", other.display());
-    tempfile::env::override_temp_dir(&folder).map_err(is_set)?;
-    let data = tempfile::Builder::new().prefix("starling-baseline-").tempdir()?;
+    let (load, data) = (&args.load, args.load.data_folder()?);
 
-    let systems = Systems::start(&args, data.path()).await?;
-    let runs = systems.measure(&args).await?;
-    let mut text = format!("{}\n\n{}", summary(&args, &machine, &systems), report::tables(&runs));
+    let systems = Systems::start(load, data.path()).await?;
+    let mut runs = systems.measure(load).await?;
+    if args.open {
+        runs.extend(systems.measure_open(&runs, load).await?);
+    }
+    let mut text = format!("{}\n\n{}", summary(load, &machine, &systems), report::tables(&runs));
     println!("{text}");
     let (starling, mut scenarios) = (&systems.starling.build.clone(), Vec::new());
     // Idle nodes use the processor too.
     drop(systems);
     for scenario in &args.scenarios {
-        let samples = scenario.measure(&args, data.path()).await?;
+        let samples = scenario.measure(load, data.path()).await?;
         let table = scenario.table(&samples);
         println!("{table}");
         text = format!("{text}\n{table}");
@@ -72,8 +70,8 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
         let results = Results {
             machine: &machine,
             starling,
-            keys: args.keys,
-            value_bytes: args.value_size,
+            keys: load.keys,
+            value_bytes: load.value_size,
             runs: &runs,
             scenarios: &scenarios,
         };
@@ -83,12 +81,7 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn folder_of_this_program() -> anyhow::Result<PathBuf> {
-    let program = env::current_exe()?;
-    program.parent().map(Path::to_owned).context("this program is in no folder")
-}
-
-fn summary(args: &CompareArgs, machine: &Machine, systems: &Systems) -> String {
+fn summary(args: &LoadArgs, machine: &Machine, systems: &Systems) -> String {
     let redis = match systems.redis.as_ref().and_then(|_| Redis::version()) {
         Some(version) => format!("Redis {version}."),
         None => "Redis was not installed, so it was not measured.".to_owned(),
@@ -99,13 +92,13 @@ fn summary(args: &CompareArgs, machine: &Machine, systems: &Systems) -> String {
         report::number(args.keys as f64),
         report::number(args.value_size.into()),
         args.rounds(),
-        args.duration().as_secs()
+        args.duration().as_secs_f64()
     )
 }
 
 impl Systems {
     /// Starts all systems, and gives all of them the same keys.
-    async fn start(args: &CompareArgs, data: &Path) -> anyhow::Result<Systems> {
+    async fn start(args: &LoadArgs, data: &Path) -> anyhow::Result<Systems> {
         let values = args.values();
         eprintln!("starting the systems and writing {} keys to each", args.keys);
         let starling =
@@ -120,7 +113,7 @@ impl Systems {
         Ok(Systems { starling, bare, echo, commit, redis })
     }
 
-    async fn measure(&self, args: &CompareArgs) -> anyhow::Result<Vec<Run>> {
+    async fn measure(&self, args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let mut runs = Vec::new();
         for round in 1..=args.rounds() {
             eprintln!("round {round} of {}", args.rounds());
@@ -131,15 +124,11 @@ impl Systems {
                 }
             }
         }
-        if args.open {
-            let open = self.measure_open(&runs, args).await?;
-            runs.extend(open);
-        }
         Ok(runs)
     }
 
     /// Repeats the run with the most clients, at half of the highest rate that both clusters reach.
-    async fn measure_open(&self, closed: &[Run], args: &CompareArgs) -> anyhow::Result<Vec<Run>> {
+    async fn measure_open(&self, closed: &[Run], args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let clients = args.clients.iter().copied().max().unwrap_or(1).into();
         let mut runs = Vec::new();
         for round in 1..=args.rounds() {
@@ -155,7 +144,7 @@ impl Systems {
     }
 
     /// Measures Starling, the bare cluster, and the step that no such operation can do without.
-    async fn take_turns(&self, case: Case, args: &CompareArgs) -> anyhow::Result<Vec<Run>> {
+    async fn take_turns(&self, case: Case, args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let mut runs = vec![run(&self.starling, case, args).await?, run(&self.bare, case, args).await?];
         if case.operation == Operation::Get {
             runs.push(run(&self.echo, case, args).await?);
@@ -172,7 +161,7 @@ impl Systems {
     }
 }
 
-async fn run<S: System>(system: &S, case: Case, args: &CompareArgs) -> anyhow::Result<Run> {
+async fn run<S: System>(system: &S, case: Case, args: &LoadArgs) -> anyhow::Result<Run> {
     let run = measure(system, case, args.keys, args.duration()).await?;
     eprintln!("{}", report::line(&run));
     Ok(run)

@@ -6,7 +6,8 @@
 //! - *RocksDB group commit* (`local_store.rs`): synced batches without a network.
 //!
 //! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all alike.
-//! `scenarios.rs` measures larger clusters, faulty nodes and more data. `docs/performance.md` explains the result.
+//! `scenarios.rs` measures larger clusters, faulty nodes and more data, and `builds.rs` the effect of a change.
+//! `docs/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!
@@ -14,6 +15,7 @@
 
 mod args;
 mod bare;
+mod builds;
 mod compare;
 mod echo;
 mod instructions;
@@ -25,6 +27,7 @@ mod process;
 mod report;
 // Public because the services contain more generated code than is used here.
 pub mod rpc;
+mod samples;
 mod scenarios;
 mod systems;
 mod usage;
@@ -55,6 +58,14 @@ async fn run_command(command: Command) -> anyhow::Result<()> {
         Command::Bare(args) => bare::serve(args).await,
         Command::Echo { listen } => echo::serve(listen).await,
         Command::Compare(args) => compare::compare(args).await,
+        Command::Scenario { scenario, load } => {
+            println!("{}", scenario.table(&scenario.measure(&load, load.data_folder()?.path()).await?));
+            Ok(())
+        }
+        Command::Builds { programs, load } => {
+            println!("{}", builds::compare(&programs, &load, load.data_folder()?.path()).await?);
+            Ok(())
+        }
         Command::Instructions => {
             println!("{}", instructions::table()?.context("valgrind is missing: install it, then run this again")?);
             Ok(())

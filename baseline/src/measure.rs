@@ -75,7 +75,8 @@ pub async fn measure<S: System>(system: &S, case: Case, keys: u64, duration: Dur
     let (pids, own) = (system.pids(), [std::process::id()]);
     let workload = if case.operation == Operation::Get { Workload::GET } else { Workload::PUT };
     let pace = case.rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second });
-    let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up: WARM_UP, duration };
+    let warm_up = WARM_UP.min(duration / 2);
+    let load = Load { workload, distribution: Distribution::Uniform, keys, pace, warm_up, duration };
     let running = load.start(system.clients(case.clients).await?);
     running.warmed_up().await;
     let before = (Usage::of(&pids)?, Usage::of(&own)?);

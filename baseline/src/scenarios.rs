@@ -4,13 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use serde::Serialize;
 use starling_load::Operation;
 use tokio::time::sleep;
 
-use crate::args::CompareArgs;
-use crate::measure::{Case, Run, WARM_UP, filled, measure};
-use crate::report::{self, markdown, median, number};
+use crate::args::LoadArgs;
+use crate::measure::{Case, WARM_UP, filled};
+use crate::samples::{self, CPU, MEMORY, P50, P99, RATE, SLOWEST, SWITCHES, Sample};
 use crate::systems::{Fault, GroupCommit, Setup, StarlingCluster, System};
 
 const CLIENTS: usize = 64;
@@ -40,28 +39,9 @@ pub enum Scenario {
     Huge,
 }
 
-/// One run of a scenario.
-#[derive(Debug, Serialize)]
-pub struct Sample {
-    condition: String,
-    processes: usize,
-    #[serde(flatten)]
-    run: Run,
-}
-
-type Column = (&'static str, fn(&Sample) -> f64);
-
-const RATE: Column = ("per second", |sample| sample.run.per_second);
-const P50: Column = ("p50, µs", |sample| sample.run.p50_micros);
-const P99: Column = ("p99, µs", |sample| sample.run.p99_micros);
-const SLOWEST: Column = ("slowest, µs", |sample| sample.run.max_micros);
-const CPU: Column = ("CPU, µs", |sample| sample.run.cpu_micros);
-const SWITCHES: Column = ("context switches", |sample| sample.run.context_switches);
-const MEMORY: Column = ("MiB per process", |sample| (sample.run.resident_bytes >> 20) as f64 / sample.processes as f64);
-
 impl Scenario {
     /// `data` exists, and is removed by the caller.
-    pub async fn measure(self, args: &CompareArgs, data: &Path) -> anyhow::Result<Vec<Sample>> {
+    pub async fn measure(self, args: &LoadArgs, data: &Path) -> anyhow::Result<Vec<Sample>> {
         let keys = match self {
             Scenario::Growth | Scenario::Faults => (args.keys / KEY_FACTOR).max(MORE_CLIENTS as u64),
             Scenario::Large => args.keys * KEY_FACTOR,
@@ -77,44 +57,19 @@ impl Scenario {
         Ok(sampler.samples)
     }
 
-    /// The medians for each operation and condition. The ratio compares the first column with the first condition.
     pub fn table(self, samples: &[Sample]) -> String {
-        let (title, [compared, second, third]) = match self {
+        let (title, columns) = match self {
             Scenario::Growth => ("More nodes on the same machine", [CPU, SWITCHES, RATE]),
             Scenario::Faults => ("One faulty node of three", [P99, P50, SLOWEST]),
             Scenario::Large => ("Ten times the keys", [RATE, CPU, MEMORY]),
             Scenario::Huge => ("A hundred times the keys", [RATE, CPU, MEMORY]),
         };
-        let mut rows = vec![["", "", compared.0, "ratio", second.0, third.0, "errors"].map(str::to_owned).to_vec()];
-        for operation in [Operation::Get, Operation::Put] {
-            let groups = by_condition(samples, operation);
-            let value = |group: &[&Sample], (_, of): Column| median(group.iter().copied().map(of)).unwrap_or(0.0);
-            for group in &groups {
-                let ratio = value(group, compared) / value(&groups[0], compared);
-                let numbers = [value(group, compared), ratio, value(group, second), value(group, third)].map(number);
-                let errors: u64 = group.iter().map(|sample| sample.run.errors).sum();
-                let names = [operation.name().to_owned(), group[0].condition.clone()];
-                rows.push(names.into_iter().chain(numbers).chain([errors.to_string()]).collect());
-            }
-        }
-        format!("**{title}**\n\n{}", markdown(&rows))
+        samples::table(title, columns, samples)
     }
-}
-
-/// In the order of their first runs.
-fn by_condition(samples: &[Sample], operation: Operation) -> Vec<Vec<&Sample>> {
-    let mut groups: Vec<Vec<&Sample>> = Vec::new();
-    for sample in samples.iter().filter(|sample| sample.run.case.operation == operation) {
-        match groups.iter_mut().find(|group| group[0].condition == sample.condition) {
-            Some(group) => group.push(sample),
-            None => groups.push(vec![sample]),
-        }
-    }
-    groups
 }
 
 struct Sampler<'a> {
-    args: &'a CompareArgs,
+    args: &'a LoadArgs,
     keys: u64,
     clients: usize,
     rate: Option<f64>,
@@ -183,7 +138,7 @@ impl Sampler<'_> {
         Ok(())
     }
 
-    async fn start(&self, setup: Setup) -> anyhow::Result<StarlingCluster> {
+    async fn start(&self, setup: Setup<'_>) -> anyhow::Result<StarlingCluster> {
         eprintln!("starting {} nodes and writing {} keys", setup.nodes, self.keys);
         filled(StarlingCluster::start(setup, self.keys, self.args.values()).await?, self.keys).await
     }
@@ -202,29 +157,8 @@ impl Sampler<'_> {
         operation: Operation,
         duration: Duration,
     ) -> anyhow::Result<()> {
-        let run =
-            measure(system, Case { operation, clients: self.clients, rate: self.rate }, self.keys, duration).await?;
-        eprintln!("{}  ({condition})", report::line(&run));
-        self.samples.push(Sample { condition: condition.to_owned(), processes: system.pids().len(), run });
+        let case = Case { operation, clients: self.clients, rate: self.rate };
+        self.samples.push(Sample::take(system, condition, case, self.keys, duration).await?);
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::report::tests::run;
-    use crate::systems::Name;
-
-    #[test]
-    fn each_condition_is_compared_with_the_first_one() {
-        let sample = |(condition, rate): (&str, f64)| Sample {
-            condition: condition.to_owned(),
-            processes: 2,
-            run: run(Name::Starling, rate),
-        };
-        let table = Scenario::Large.table(&[("b", 400.0), ("a", 100.0), ("b", 400.0), ("a", 300.0)].map(sample));
-        let last: Vec<&str> = table.lines().last().unwrap().split('|').map(str::trim).collect();
-        assert_eq!(last, ["", "put", "a", "200", "0.50", "80.0", "32.0", "0", ""]);
     }
 }

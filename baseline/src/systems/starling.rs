@@ -1,6 +1,7 @@
 //! Nodes of `starling-node`, with default quorums: two of three replicas.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,15 +25,17 @@ const SLOW_SYNC: Duration = Duration::from_millis(25);
 
 /// All other settings are the defaults.
 #[derive(Clone, Copy)]
-pub struct Setup {
+pub struct Setup<'a> {
+    /// None for the `starling-node` beside this program.
+    pub program: Option<&'a Path>,
     pub nodes: usize,
     pub cache_bytes: usize,
     pub takes_faults: bool,
 }
 
-impl Default for Setup {
-    fn default() -> Setup {
-        Setup { nodes: NODES, cache_bytes: CACHE_BYTES, takes_faults: false }
+impl Default for Setup<'_> {
+    fn default() -> Self {
+        Setup { program: None, nodes: NODES, cache_bytes: CACHE_BYTES, takes_faults: false }
     }
 }
 
@@ -75,13 +78,13 @@ enum LastWrite {
 }
 
 impl StarlingCluster {
-    pub async fn start(setup: Setup, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
+    pub async fn start(setup: Setup<'_>, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
         let args = vec![format!("--block-cache={}B", setup.cache_bytes), format!("--chaos={}", setup.takes_faults)];
         let shape = Shape {
             nodes: setup.nodes,
             zones: setup.nodes,
             ports: Ports::Free,
-            launch: Launch { args, ..Launch::default() },
+            launch: Launch { binary: setup.program.map(Path::to_owned), args, ..Launch::default() },
         };
         let mut nodes = EphemeralCluster::create(shape)?;
         nodes.start_all()?;

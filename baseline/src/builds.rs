@@ -1,0 +1,33 @@
+//! Compares builds of `starling-node`, such as those before and after a change. They take turns, because the speed of a
+//! machine varies by more than most changes gain.
+
+use std::path::{Path, PathBuf};
+
+use crate::args::LoadArgs;
+use crate::measure::{Case, filled};
+use crate::samples::{self, CPU, RATE, SWITCHES, Sample};
+use crate::systems::{BareCluster, Name, Setup, StarlingCluster};
+
+/// Returns a table for each number of clients. `data` exists, and is removed by the caller.
+pub async fn compare(programs: &[PathBuf], args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
+    let bare = filled(BareCluster::start(data, args.values()).await?, args.keys).await?;
+    let mut builds = Vec::new();
+    for program in programs {
+        let setup = Setup { program: Some(program), ..Setup::default() };
+        let cluster = filled(StarlingCluster::start(setup, args.keys, args.values()).await?, args.keys).await?;
+        builds.push((program.display().to_string(), cluster));
+    }
+    let mut tables = Vec::new();
+    for clients in args.clients.iter().copied().map(usize::from) {
+        let mut samples = Vec::new();
+        for operation in (0..args.rounds()).flat_map(|_| args.only.iter().copied()) {
+            let case = Case { operation, clients, rate: None };
+            samples.push(Sample::take(&bare, Name::BareCluster.text(), case, args.keys, args.duration()).await?);
+            for (name, cluster) in &builds {
+                samples.push(Sample::take(cluster, name, case, args.keys, args.duration()).await?);
+            }
+        }
+        tables.push(samples::table(&format!("{clients} clients"), [CPU, SWITCHES, RATE], &samples));
+    }
+    Ok(tables.join("\n"))
+}
