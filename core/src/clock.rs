@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::ids::{Birth, DirectoryId};
 
@@ -29,11 +30,14 @@ impl fmt::Display for Dot {
 
 /// A version vector: for each history, the number of its writes that are covered.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "Vec<(History, u64)>")]
+#[serde(try_from = "Counters")]
 pub struct Clock(
-    /// Ascending by history. Most clocks have one to three entries, for which a tree costs more than it saves.
-    Vec<(History, u64)>,
+    /// Ascending by history.
+    Counters,
 );
+
+/// Most keys have had one or two coordinators. Their clocks need no allocation.
+type Counters = SmallVec<[(History, u64); 2]>;
 
 /// A clock with a counter of 0. Without such entries, equal sets of dots are equal clocks.
 #[derive(Debug, thiserror::Error)]
@@ -44,14 +48,14 @@ impl TryFrom<BTreeMap<History, u64>> for Clock {
     type Error = InvalidClock;
 
     fn try_from(counters: BTreeMap<History, u64>) -> Result<Self, InvalidClock> {
-        Vec::from_iter(counters).try_into()
+        Counters::from_iter(counters).try_into()
     }
 }
 
-impl TryFrom<Vec<(History, u64)>> for Clock {
+impl TryFrom<Counters> for Clock {
     type Error = InvalidClock;
 
-    fn try_from(counters: Vec<(History, u64)>) -> Result<Self, InvalidClock> {
+    fn try_from(counters: Counters) -> Result<Self, InvalidClock> {
         if !counters.is_sorted_by(|one, next| one.0 < next.0) {
             return BTreeMap::from_iter(counters).try_into();
         }
@@ -172,7 +176,7 @@ mod tests {
     fn a_decoded_clock_has_each_history_once_and_in_order() {
         let (a, b) = (history(1, 1), history(2, 1));
         for entries in [vec![(b, 2), (a, 1)], vec![(a, 1), (b, 2), (b, 2)]] {
-            assert_eq!(Clock::try_from(entries).unwrap().0, [(a, 1), (b, 2)]);
+            assert_eq!(Clock::try_from(Counters::from(entries)).unwrap().0[..], [(a, 1), (b, 2)]);
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use bincode::Options;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// Bytes that do not encode the expected type.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,13 @@ impl DecodeError {
 /// Encodes a value of one of Starling's types, none of which fails to serialise.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     options().serialize(value).expect("our types serialise without errors")
+}
+
+/// Like [`encode`], without an allocation for a short result.
+pub(crate) fn encode_short<T: Serialize>(value: &T) -> SmallVec<[u8; 128]> {
+    let mut bytes = SmallVec::new();
+    options().serialize_into(&mut bytes, value).expect("our types serialise without errors");
+    bytes
 }
 
 /// Decodes at most `limit` bytes. `what` names the value in the error.

@@ -307,6 +307,10 @@ impl Layout {
         self.primaries(self.partition_of(key), self.replicas_of(key.bucket())).collect()
     }
 
+    pub fn is_primary_of(&self, key: &ObjectKey, node: NodeId) -> bool {
+        self.primaries(self.partition_of(key), self.replicas_of(key.bucket())).any(|primary| primary == node)
+    }
+
     /// The primaries of a key, then all other members in ring order.
     pub fn preference_list(&self, key: &ObjectKey) -> PreferenceList {
         let (partition, primaries) = (self.partition_of(key), self.primaries_of(key));

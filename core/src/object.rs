@@ -15,8 +15,11 @@
 
 mod borrowed;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use smallvec::SmallVec;
 
 pub use self::borrowed::BorrowedObject;
 use crate::clock::{Clock, Dot};
@@ -149,22 +152,26 @@ impl CausalContext {
 }
 
 /// The state of one key on one replica. Replicas send each other whole objects.
+///
+/// Clones share their memory until one of them changes, because a write hands the same object to its store and to each replica.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(try_from = "ObjectParts")]
+pub struct Object(Arc<ObjectParts>);
+
+/// An object as it is encoded. A merge relies on sorted siblings and on a clock that covers them; without these it
+/// would lose writes or bring them back.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "UncheckedObject")]
-pub struct Object {
+struct ObjectParts {
     clock: Clock,
-    /// Ascending by dot.
-    siblings: Vec<Sibling>,
+    /// Ascending by dot. Most objects have one.
+    siblings: SmallVec<[Sibling; 1]>,
     requests: RequestRing,
 }
 
-/// An object as it is decoded. A merge relies on sorted siblings and on a clock that covers them; without these it
-/// would lose writes or bring them back.
-#[derive(Deserialize)]
-struct UncheckedObject {
-    clock: Clock,
-    siblings: Vec<Sibling>,
-    requests: RequestRing,
+impl Serialize for Object {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
 }
 
 /// An object that no writes and merges can produce.
@@ -176,48 +183,44 @@ pub enum InvalidObject {
     Uncovered(Dot),
 }
 
-impl TryFrom<UncheckedObject> for Object {
+impl TryFrom<ObjectParts> for Object {
     type Error = InvalidObject;
 
-    fn try_from(UncheckedObject { clock, siblings, requests }: UncheckedObject) -> Result<Self, InvalidObject> {
-        if !siblings.is_sorted_by(|one, next| one.dot < next.dot) {
+    fn try_from(parts: ObjectParts) -> Result<Self, InvalidObject> {
+        if !parts.siblings.is_sorted_by(|one, next| one.dot < next.dot) {
             return Err(InvalidObject::Order);
         }
-        let uncovered = |sibling: &&Sibling| sibling.dot.counter == 0 || !clock.covers(&sibling.dot);
-        match siblings.iter().find(uncovered) {
+        let uncovered = |sibling: &&Sibling| sibling.dot.counter == 0 || !parts.clock.covers(&sibling.dot);
+        match parts.siblings.iter().find(uncovered) {
             Some(sibling) => Err(InvalidObject::Uncovered(sibling.dot)),
-            None => Ok(Object { clock, siblings, requests }),
+            None => Ok(Object(Arc::new(parts))),
         }
     }
 }
 
 impl Object {
     pub fn clock(&self) -> &Clock {
-        &self.clock
-    }
-
-    pub fn into_clock(self) -> Clock {
-        self.clock
+        &self.0.clock
     }
 
     /// All siblings by dot, including tombstones and those that readers do not see.
     pub fn siblings(&self) -> &[Sibling] {
-        &self.siblings
+        &self.0.siblings
     }
 
     /// Whether the key was never written.
     pub fn is_unwritten(&self) -> bool {
-        self.clock.is_empty()
+        self.0.clock.is_empty()
     }
 
     /// Bytes of user data in all siblings.
     pub fn value_bytes(&self) -> usize {
-        self.siblings.iter().map(|sibling| sibling.value.size()).sum()
+        self.siblings().iter().map(|sibling| sibling.value.size()).sum()
     }
 
     pub fn greatest_stamp(&self) -> Option<Hlc> {
-        let of_siblings = self.siblings.iter().map(|sibling| sibling.stamp).max();
-        of_siblings.max(self.requests.greatest_stamp())
+        let of_siblings = self.siblings().iter().map(|sibling| sibling.stamp).max();
+        of_siblings.max(self.0.requests.greatest_stamp())
     }
 
     /// Adds everything that `other` knows. Commutative, associative and idempotent; it never fails (R14).
@@ -226,31 +229,31 @@ impl Object {
             other.clone_into(self);
             return;
         }
-        self.siblings.retain(|s| other.has(&s.dot) || !other.clock.covers(&s.dot));
-        let added = other.siblings.iter().filter(|s| !self.clock.covers(&s.dot));
-        self.siblings.extend(added.cloned());
-        self.siblings.sort_by_key(|sibling| sibling.dot);
-        self.clock.merge(&other.clock);
+        let ObjectParts { clock, siblings, requests } = self.parts_mut();
+        siblings.retain(|s| other.has(&s.dot) || !other.clock().covers(&s.dot));
+        siblings.extend(other.siblings().iter().filter(|s| !clock.covers(&s.dot)).cloned());
+        siblings.sort_by_key(|sibling| sibling.dot);
+        clock.merge(other.clock());
         // The requests of siblings that are gone are in the ring of the object that had superseded them.
-        self.requests.merge(&other.requests);
+        requests.merge(&other.0.requests);
     }
 
     /// What a reader of the whole object has seen.
     pub fn seen(&self) -> CausalContext {
-        self.seen_up_to(self.clock.clone())
+        self.seen_up_to(self.0.clock.clone())
     }
 
     /// What a reader has seen at that time: everything, except values that only a wrong clock may hide. Later siblings
     /// of the same history are left out with them, since a clock has no gaps.
     pub fn seen_at(&self, time: &ExpiryTime) -> CausalContext {
-        let mut clock = self.clock.clone();
-        self.siblings.iter().filter(|sibling| time.doubts(sibling)).for_each(|hidden| clock.remove_from(&hidden.dot));
+        let mut clock = self.0.clock.clone();
+        self.siblings().iter().filter(|sibling| time.doubts(sibling)).for_each(|hidden| clock.remove_from(&hidden.dot));
         self.seen_up_to(clock)
     }
 
     fn seen_up_to(&self, clock: Clock) -> CausalContext {
-        let mut requests = self.requests.clone();
-        for sibling in self.siblings.iter().filter(|sibling| clock.covers(&sibling.dot)) {
+        let mut requests = self.0.requests.clone();
+        for sibling in self.siblings().iter().filter(|sibling| clock.covers(&sibling.dot)) {
             requests.add(sibling.trace());
         }
         CausalContext { clock, requests }
@@ -258,20 +261,20 @@ impl Object {
 
     /// Replaces the siblings that `seen` covers by a new one. The caller has minted its dot for this object.
     pub(crate) fn supersede(&mut self, seen: &CausalContext, sibling: Sibling) {
-        for old in self.siblings.extract_if(.., |old| seen.clock.covers(&old.dot)) {
-            self.requests.add(old.trace());
-        }
-        self.requests.merge(&seen.requests);
-        self.clock.merge(&seen.clock);
-        self.clock.advance(sibling.dot.history, sibling.dot.counter);
-        self.siblings.push(sibling);
-        self.siblings.sort_by_key(|sibling| sibling.dot);
+        let ObjectParts { clock, siblings, requests } = self.parts_mut();
+        siblings.iter().filter(|old| seen.clock.covers(&old.dot)).for_each(|old| requests.add(old.trace()));
+        siblings.retain(|old| !seen.clock.covers(&old.dot));
+        requests.merge(&seen.requests);
+        clock.merge(&seen.clock);
+        clock.advance(sibling.dot.history, sibling.dot.counter);
+        siblings.push(sibling);
+        siblings.sort_by_key(|sibling| sibling.dot);
     }
 
     /// What the object remembers of a request. There are several traces if several replicas coordinated it.
     pub fn traces_of(&self, request: RequestId) -> impl Iterator<Item = RequestTrace> {
-        let live = self.siblings.iter().filter(move |sibling| sibling.request == request).map(Sibling::trace);
-        let all = live.chain(self.requests.traces_of(request).copied());
+        let live = self.siblings().iter().filter(move |sibling| sibling.request == request).map(Sibling::trace);
+        let all = live.chain(self.0.requests.traces_of(request).copied());
         all.filter(|_| !fault::is_on(Fault::ForgetRequests))
     }
 
@@ -297,10 +300,10 @@ impl Object {
 
     /// Why the object can be deleted for good; none if it has a value that does not expire, or was never written.
     pub fn gc_reason(&self) -> Option<GcReason> {
-        if self.siblings.iter().any(|sibling| matches!(sibling.value, Value::Live(_))) {
+        if self.siblings().iter().any(|sibling| matches!(sibling.value, Value::Live(_))) {
             return None;
         }
-        match self.siblings.iter().filter_map(|sibling| sibling.value.until()).max() {
+        match self.siblings().iter().filter_map(|sibling| sibling.value.until()).max() {
             Some(at) => Some(GcReason::Expires { at }),
             None => self.greatest_stamp().map(|since| GcReason::Deleted { since }),
         }
@@ -309,7 +312,7 @@ impl Object {
     /// The object without its values: enough to compare replicas and to list keys.
     pub fn outline(&self) -> Object {
         let mut outline = self.clone();
-        for sibling in &mut outline.siblings {
+        for sibling in &mut outline.parts_mut().siblings {
             match &mut sibling.value {
                 Value::Live(bytes) | Value::Expiring { bytes, .. } => *bytes = Bytes::new(),
                 Value::Tombstone => {}
@@ -320,12 +323,12 @@ impl Object {
 
     /// Whether any sibling has a value at time `now`. If all objects of a key have none, neither has their merge.
     pub fn may_be_present(&self, now: WallTime) -> bool {
-        self.siblings.iter().any(|sibling| sibling.is_live(now))
+        self.siblings().iter().any(|sibling| sibling.is_live(now))
     }
 
     /// Live siblings without duplicates of retried writes.
     fn distinct_live(&self, now: WallTime) -> impl Iterator<Item = &Sibling> {
-        let live = self.siblings.iter().filter(move |sibling| sibling.is_live(now));
+        let live = self.siblings().iter().filter(move |sibling| sibling.is_live(now));
         live.filter(move |sibling| fault::is_on(Fault::ForgetRequests) || !self.is_duplicate(sibling))
     }
 
@@ -335,7 +338,7 @@ impl Object {
     /// Only the same value counts as the same write, because a client that uses a request id twice must not hide the
     /// other write.
     fn is_duplicate(&self, sibling: &Sibling) -> bool {
-        let mut superseded = self.requests.traces_of(sibling.request);
+        let mut superseded = self.0.requests.traces_of(sibling.request);
         superseded.any(|trace| trace.value_hash == sibling.value_hash)
             || self.longest_lived_attempt(sibling).dot != sibling.dot
     }
@@ -344,13 +347,13 @@ impl Object {
     fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
         let is_attempt = |s: &&Sibling| (s.request, s.value_hash) == (of.request, of.value_hash);
         let lifetime = |s: &Sibling| (s.value.until().is_none(), s.value.until());
-        self.siblings.iter().filter(is_attempt).max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
+        self.siblings().iter().filter(is_attempt).max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
     }
 
     /// The sibling that wins in last-write-wins mode. A retried write counts with its first timestamp, even if only the
     /// retry is still a sibling. Otherwise a late retry would win over a write that had superseded the first attempt.
     fn winner(&self) -> Option<&Sibling> {
-        self.siblings.iter().max_by_key(|sibling| (self.first_stamp(sibling), sibling.dot))
+        self.siblings().iter().max_by_key(|sibling| (self.first_stamp(sibling), sibling.dot))
     }
 
     fn live_winner(&self, now: WallTime) -> Option<&Sibling> {
@@ -366,19 +369,23 @@ impl Object {
     /// The object as it is sent to another replica: a copy of it.
     pub fn as_sent(&self) -> Object {
         let mut sent = self.clone();
-        if fault::is_on(Fault::ClockAheadOfSiblings) && sent.siblings.len() > 1 {
-            sent.siblings.remove(0);
+        if fault::is_on(Fault::ClockAheadOfSiblings) && sent.siblings().len() > 1 {
+            sent.parts_mut().siblings.remove(0);
         }
         sent
     }
 
     /// The mistake of [`Fault::ExpireByWriting`]: deletes what has expired by the coordinator's clock.
     pub(crate) fn forget_expired(&mut self, now: WallTime) {
-        self.siblings.retain(|sibling| sibling.is_live(now) || sibling.is_tombstone());
+        self.parts_mut().siblings.retain(|sibling| sibling.is_live(now) || sibling.is_tombstone());
+    }
+
+    fn parts_mut(&mut self) -> &mut ObjectParts {
+        Arc::make_mut(&mut self.0)
     }
 
     fn has(&self, dot: &Dot) -> bool {
-        self.siblings.binary_search_by_key(dot, |sibling| sibling.dot).is_ok()
+        self.0.siblings.binary_search_by_key(dot, |sibling| sibling.dot).is_ok()
     }
 }
 

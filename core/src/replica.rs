@@ -18,6 +18,7 @@
 //! for its counterparts in the others ([`crate::preference::Primaries::confirmers_of`]), so that its copy counts in each layout.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,7 @@ use crate::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused, coordina
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
+use crate::layout::Layout;
 use crate::name::ObjectKey;
 use crate::object::{GcReason, Object, SiblingMode};
 use crate::report::{Refusal, Role};
@@ -76,23 +78,22 @@ pub struct Ownership {
     pub partition: Partition,
     pub class: ReplicationClass,
     /// In any layout in effect.
-    pub primaries: BTreeSet<NodeId>,
-    /// Whether this node is one of them.
     pub is_primary: bool,
-    /// Who has to confirm this node's copy before it may be deleted.
+    /// The nodes that have to confirm this node's copy: all primaries, unless it is one of them.
     pub confirmers: BTreeSet<NodeId>,
 }
 
 impl Ownership {
     pub fn of(ring: &Ring, key: &ObjectKey, node: NodeId) -> Ownership {
-        let primaries = ring.primaries(key);
+        let is_primary_in = |layout: &Arc<Layout>| layout.is_primary_of(key, node);
+        // This is the usual case, and needs no list of the primaries.
+        let is_primary_in_all = ring.written().all(is_primary_in);
         Ownership {
             epoch: ring.epoch(),
             partition: ring.read().partition_of(key),
             class: ReplicationClass::of(key.bucket(), ring.read()),
-            is_primary: primaries.contains(node),
-            confirmers: primaries.confirmers_of(node),
-            primaries: primaries.written().iter().flatten().copied().collect(),
+            is_primary: is_primary_in_all || ring.written().any(is_primary_in),
+            confirmers: if is_primary_in_all { BTreeSet::new() } else { ring.primaries(key).confirmers_of(node) },
         }
     }
 }
@@ -354,7 +355,7 @@ impl Replica {
         self.record.confirmed_by.insert(by);
         batch.hints.remove(by);
         let all_confirmed =
-            self.owners.primaries.is_subset(&self.record.confirmed_by) || fault::is_on(Fault::ConfirmByOldRing);
+            self.owners.confirmers.is_subset(&self.record.confirmed_by) || fault::is_on(Fault::ConfirmByOldRing);
         if self.owners.is_primary || !self.record.hints_for.is_empty() || !all_confirmed {
             return Confirmed::HintRemoved;
         }
@@ -416,7 +417,7 @@ impl Replica {
         let has_leaf = !self.record.object.is_unwritten() && self.record.marked_by.is_none();
         self.record.class = has_leaf.then_some(self.owners.class);
         let after = self.record.index_entries();
-        let record = Some(self.record).filter(|record| *record != Record::default());
+        let record = Some(self.record).filter(|record| !record.object.is_unwritten() || *record != Record::default());
         Some(Finished { record, before: self.before, after, moved_to: self.moved_to })
     }
 

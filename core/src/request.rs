@@ -85,11 +85,13 @@ impl TryFrom<Vec<RequestTrace>> for RequestRing {
 
 impl RequestRing {
     pub fn add(&mut self, trace: RequestTrace) {
-        if let Err(at) = self.0.binary_search(&trace) {
+        let Err(at) = self.0.binary_search(&trace) else { return };
+        if self.0.len() < RING_SIZE {
             self.0.insert(at, trace);
-        }
-        if self.0.len() > RING_SIZE {
-            self.0.remove(0);
+        } else if at > 0 {
+            // It replaces the oldest in place, so that a full ring needs no larger allocation.
+            self.0[0] = trace;
+            self.0[..at].rotate_left(1);
         }
     }
 

@@ -119,7 +119,7 @@ pub struct Fingerprint(pub u64);
 
 impl Fingerprint {
     pub fn of(clock: &Clock) -> Fingerprint {
-        Fingerprint(xxh3_64(&codec::encode(clock)))
+        Fingerprint(xxh3_64(&codec::encode_short(clock)))
     }
 }
 

@@ -27,8 +27,12 @@ fn reply(node: u64, state: ReplicaState, object: Option<Object>) -> Reply {
 
 /// The first replica provides the values.
 fn agreement_of(replies: Vec<Reply>, quorum: Quorum) -> Option<Answer> {
-    let short =
-        |Reply { node, state, object }| PrimaryReply { node, state, clock: object.map(Object::into_clock), took: TOOK };
+    let short = |Reply { node, state, object }| PrimaryReply {
+        node,
+        state,
+        clock: object.map(|object| object.clock().clone()),
+        took: TOOK,
+    };
     agreed(replies[0].object.clone(), replies.into_iter().map(short).collect(), quorum, NOW)
 }
 

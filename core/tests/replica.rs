@@ -29,7 +29,7 @@ fn batch_with_small_quota(fences: &GcFences) -> BatchContext<'_> {
 
 /// Sends this node a new key in place of the primary with the smallest id.
 fn stand_in(batch: &mut BatchContext, owners: Ownership) -> Result<Replica, Rejected> {
-    let role = Role::Fallback { stands_in_for: *owners.primaries.first().unwrap() };
+    let role = Role::Fallback { stands_in_for: *owners.confirmers.first().unwrap() };
     let mut replica = Replica::missing(owners, None);
     replica.merge(batch, GcFence(0), &version(1), role)?;
     Ok(replica)

@@ -110,10 +110,10 @@ impl LocalStore {
     /// # Errors
     /// As for [`LocalStore::read_in`].
     pub async fn read_copy(&self, epoch: Epoch, key: ObjectKey) -> Result<(ReplicaState, Option<Object>), StoreError> {
+        let is_read_from =
+            |ring: &Ring| ring.read().is_primary_of(&key, self.id()) || ring.primaries(&key).is_read_from(self.id());
         let standing = match self.store.ring() {
-            Some(ring) if ring.primaries(&key).is_read_from(self.id()) && !self.may_lack_writes(&ring, &key) => {
-                ReplicaState::Complete
-            }
+            Some(ring) if is_read_from(&ring) && !self.may_lack_writes(&ring, &key) => ReplicaState::Complete,
             Some(_) | None => ReplicaState::Filling,
         };
         let object = match self.store.get_in_memory(&key)? {

@@ -94,7 +94,7 @@ pub struct Digest {
 
 impl Digest {
     pub fn of((state, object): (ReplicaState, Option<Object>)) -> Digest {
-        Digest { state, clock: object.map(Object::into_clock) }
+        Digest { state, clock: object.map(|object| object.clock().clone()) }
     }
 }
 

@@ -72,7 +72,7 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
 fn serve_here(stream: DuplexStream, server: &Server) -> AbortOnDropHandle<()> {
     let service = server.clone().serve();
     spawn(async move {
-        let handle = |context, request| service.clone().serve(context, request);
+        let handle = |context, request| Box::pin(service.clone().serve(context, request));
         serve(stream, Class::Data, &ReceiveBudget::new(1 << 30), handle).await;
     })
 }

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use serde::Deserialize;
+use smallvec::SmallVec;
 
-use super::{InvalidObject, Object, Sibling, UncheckedObject, Value};
+use super::{InvalidObject, Object, ObjectParts, Sibling, Value};
 use crate::clock::{Clock, Dot};
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
@@ -15,7 +16,7 @@ use crate::wall::WallTime;
 pub struct BorrowedObject<'a> {
     clock: Clock,
     #[serde(borrow)]
-    siblings: Vec<BorrowedSibling<'a>>,
+    siblings: SmallVec<[BorrowedSibling<'a>; 1]>,
     requests: RequestRing,
 }
 
@@ -51,6 +52,6 @@ impl BorrowedObject<'_> {
             };
             Sibling { dot, stamp, request, value_hash, value }
         });
-        UncheckedObject { clock, siblings: siblings.collect(), requests }.try_into()
+        ObjectParts { clock, siblings: siblings.collect(), requests }.try_into()
     }
 }

@@ -93,7 +93,7 @@ impl MockPeer {
         let (caller, calls) = calls::client::open(near, class);
         tokio::spawn(calls);
         tokio::spawn(async move {
-            let handle = |context, request| peer.clone().answer(context, request);
+            let handle = |context, request| Box::pin(peer.clone().answer(context, request));
             calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
         });
         link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Sleep), RUN, features);

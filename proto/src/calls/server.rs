@@ -35,7 +35,7 @@ pub async fn serve<Req, Resp, F>(
 ) where
     Req: DeserializeOwned,
     Resp: Serialize,
-    F: Future<Output = Result<Resp, ServerError>>,
+    F: Future<Output = Result<Resp, ServerError>> + Unpin,
 {
     let mut server = Server {
         frames: Frames::new(stream, MessageLimits::of_server(class), Some(budget.clone())),
@@ -69,7 +69,7 @@ struct Handler<F> {
     id: u64,
     deadline: Instant,
     /// None once nobody waits for the answer.
-    work: Option<Pin<Box<CatchUnwind<AssertUnwindSafe<F>>>>>,
+    work: Option<CatchUnwind<AssertUnwindSafe<F>>>,
     waker: Option<Waker>,
 }
 
@@ -82,14 +82,14 @@ impl<F> Handler<F> {
     }
 }
 
-impl<F: Future> Future for Handler<F> {
+impl<F: Future + Unpin> Future for Handler<F> {
     /// The id of the call, and its answer if there is one.
     type Output = (u64, Option<Result<F::Output, Box<dyn Any + Send>>>);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let id = self.id;
         let Some(work) = &mut self.work else { return Poll::Ready((id, None)) };
-        let answer = work.as_mut().poll(cx);
+        let answer = work.poll_unpin(cx);
         if answer.is_pending() && !self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             self.waker = Some(cx.waker().clone());
         }
@@ -101,7 +101,7 @@ impl<S, H, F, Req, Resp> Server<S, H, F, Req>
 where
     S: ByteStream,
     H: FnMut(CallContext, Req) -> F,
-    F: Future<Output = Result<Resp, ServerError>>,
+    F: Future<Output = Result<Resp, ServerError>> + Unpin,
     Req: DeserializeOwned,
     Resp: Serialize,
 {
@@ -161,7 +161,7 @@ where
             ClientMessage::Request(Request { context, id, message }) => {
                 let work = AssertUnwindSafe((self.handle)(context, message)).catch_unwind();
                 let deadline = context.deadline;
-                self.running.push(Handler { id, deadline, work: Some(Box::pin(work)), waker: None });
+                self.running.push(Handler { id, deadline, work: Some(work), waker: None });
                 self.next_deadline = Some(self.next_deadline.map_or(deadline, |next| next.min(deadline)));
             }
             ClientMessage::Cancel { request_id, .. } => {
