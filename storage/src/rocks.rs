@@ -44,6 +44,7 @@ use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
 use self::options::{database, families};
+use self::parallel_reads::ParallelReads;
 use self::record_cache::RecordCache;
 use self::synced_mark::SyncedMark;
 use self::write_stall::WriteStall;
@@ -55,6 +56,7 @@ use crate::wal_check::{self, WalDamage};
 mod log_padding;
 mod miss_streak;
 mod options;
+mod parallel_reads;
 mod record_cache;
 mod synced_mark;
 mod write_stall;
@@ -85,6 +87,7 @@ pub struct RocksEngine {
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
     misses: MissStreak,
+    batch_reads: ParallelReads,
     mark: SyncedMark,
     stall: WriteStall,
     cache: RecordCache,
@@ -139,6 +142,7 @@ impl RocksEngine {
             synced,
             in_memory,
             misses: MissStreak::default(),
+            batch_reads: ParallelReads::default(),
             mark,
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
@@ -335,11 +339,12 @@ impl Engine for RocksEngine {
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let mut values: Vec<Option<Bytes>> = keys.iter().map(|key| self.cache.get(space, key)).collect();
         let missed: Vec<usize> = (0..keys.len()).filter(|at| values[*at].is_none()).collect();
-        if !missed.is_empty() {
-            let found = self.db.batched_multi_get_cf(self.family(space), missed.iter().map(|at| keys[*at]), false);
-            for (at, value) in missed.iter().zip(found) {
-                values[*at] = copied(value.map_err(failed)?);
-            }
+        let read = |part: &[usize]| {
+            let found = self.db.batched_multi_get_cf(self.family(space), part.iter().map(|at| keys[*at]), false);
+            found.into_iter().map(|value| value.map(copied)).collect()
+        };
+        for (at, value) in missed.iter().zip(self.batch_reads.read(&missed, read)) {
+            values[*at] = value.map_err(failed)?;
         }
         Ok(values)
     }
