@@ -131,6 +131,13 @@ mod tests {
     }
 
     #[test]
+    fn a_trace_between_others_replaces_the_oldest_of_a_full_ring() {
+        let mut ring = RequestRing::try_from([1, 3, 5, 7, 9, 11, 13, 15].map(trace).to_vec()).unwrap();
+        [8, 4, 8, 2].into_iter().for_each(|stamp| ring.add(trace(stamp)));
+        assert_eq!(ring.0, [4, 5, 7, 8, 9, 11, 13, 15].map(trace));
+    }
+
+    #[test]
     fn a_ring_with_too_many_traces_is_not_decoded() {
         let traces = |count| (0..count).map(trace).collect::<BTreeSet<_>>();
         assert!(RequestRing::try_from(traces(RING_SIZE as u64)).is_ok());
