@@ -22,7 +22,8 @@ const SAMPLE: usize = 300;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_nodes_killed_one_after_another() {
-    let mut cluster = Cluster::start(5).await;
+    // On a small machine, the default is one thread for requests, which would hide races.
+    let mut cluster = Cluster::start_with_flags(5, &["--threads", "3"]).await;
     let recorder = Recorder::default();
     let run = Arc::new(Run::new(short_or_soak(20_000, 80_000), short_or_soak(5, 20)));
     let mut writers = JoinSet::new();

@@ -54,6 +54,8 @@ mod run;
 mod server;
 mod stats;
 mod tasks;
+#[cfg(feature = "rocksdb")]
+mod threads;
 mod tombstone_gc;
 mod transfer_pace;
 mod tree_sync;

@@ -1,9 +1,23 @@
 //! `starling-node`: one node of a Starling cluster.
 
+use std::ffi::{c_int, c_long};
+
 /// RocksDB uses it too. It is faster than that of glibc, and returns the memory of large values.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
+const PURGE_DELAY: c_int = 15;
+/// On a busy node, the next write buffer then takes the memory of the last one. With mimalloc's own delay of a second, each
+/// page of it would be a page fault, and huge pages would be split.
+const PURGE_DELAY_MILLIS: c_long = 5_000;
+
+unsafe extern "C" {
+    // SAFETY: mimalloc is linked, and this function ignores unknown options. `main` calls it before other threads exist.
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
 fn main() -> std::process::ExitCode {
+    mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS);
     starling_node::program::main()
 }

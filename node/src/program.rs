@@ -16,6 +16,7 @@ use starling_proto::names::MAX_LOOKUPS;
 
 use crate::config::{Config, KEYS, Key, Settings};
 use crate::lifecycle::Ended;
+use crate::threads::Threads;
 use crate::{logging, run};
 
 /// Threads for blocking work: the disk, and name lookups. They start when needed, and end when idle.
@@ -148,6 +149,7 @@ fn serve(matches: &ArgMatches) -> anyhow::Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .worker_threads(config.threads.unwrap_or_else(|| Threads::of_this_machine().requests))
         .max_blocking_threads(MAX_BLOCKING_THREADS)
         .build()
         .context("cannot start the runtime")?;

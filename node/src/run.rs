@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -19,6 +18,7 @@ use crate::config::Config;
 use crate::disk_recovery::RestartAs;
 use crate::environment::Environment;
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
+use crate::threads::Threads;
 use crate::{descriptors, disk_reserve};
 
 /// How long the process waits for RocksDB's own threads, which may wait for the disk.
@@ -37,7 +37,7 @@ pub fn run(config: Config) -> impl Future<Output = anyhow::Result<Ended>> + Send
 async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     descriptors::provide(&mut config)?;
     disk_reserve::provide(&mut config);
-    config.store.writers = writers_for(available_parallelism().map_or(1, usize::from));
+    config.store.writers = Threads::of_this_machine().writers;
     let mut stop = pin!(Stop::listen()?.asked());
     let path = config.data_dir.clone();
     let parts = tokio::select! {
@@ -115,11 +115,6 @@ async fn open_store(config: &Config, environment: &Environment) -> anyhow::Resul
     let open = move || Store::open_directory_through(&path, &name, rocks, limits, through);
     let store = environment.block(open).await??;
     Ok(Arc::new(store))
-}
-
-/// The network needs two processors before a second writer has one for itself.
-fn writers_for(processors: usize) -> usize {
-    if processors > 2 { 2 } else { 1 }
 }
 
 async fn start_gossip(config: &Config, environment: &Environment, store: &Store) -> anyhow::Result<Gossip> {

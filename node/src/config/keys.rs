@@ -78,5 +78,6 @@ pub const KEYS: &[Key] = &[
         "auto",
         "Memory for recently used records and blocks; `auto` is 1/16 of the memory, but at least 64MiB",
     ),
+    key("threads", "auto", "Threads that serve requests; `auto` leaves one processor to the store"),
     key("write_buffer", "32MiB", "One of RocksDB's write buffers"),
 ];

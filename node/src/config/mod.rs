@@ -34,6 +34,7 @@ const MAX_VALUE_BYTES: usize = 16 << 20;
 pub const MIN_RESERVE: u64 = 256 << 20;
 /// The upper limit of numbers for which memory is reserved in advance.
 const MAX_RESERVED: usize = 1_000_000;
+const MAX_THREADS: usize = 1024;
 
 /// A checked configuration. Nothing else of the node sees [`Settings`].
 #[derive(Debug, Clone)]
@@ -77,6 +78,8 @@ pub struct Config {
     pub has_automatic_reserve: bool,
     /// Whether faults can be injected.
     pub chaos: bool,
+    /// Threads that serve requests; none if the node chooses by the number of processors.
+    pub threads: Option<usize>,
     #[cfg(feature = "rocksdb")]
     pub rocks: RocksOptions,
 }
@@ -182,6 +185,7 @@ impl Config {
             },
             has_automatic_reserve,
             chaos: read.one_of("chaos", &["false", "true"]) == Some(1),
+            threads: (!is_automatic("threads")).then(|| read.bounded("threads", MAX_THREADS)),
             #[cfg(feature = "rocksdb")]
             rocks: RocksOptions {
                 block_cache: usize_of(if is_automatic("block_cache") {
@@ -270,6 +274,13 @@ mod tests {
         assert_eq!(reserve("auto"), Ok((true, MIN_RESERVE)));
         assert_eq!(reserve("10MiB"), Ok((false, 10 << 20)));
         assert!(reserve("automatic").is_err());
+    }
+
+    #[test]
+    fn the_threads_are_a_number_or_left_to_the_node() {
+        let threads =
+            |value| Config::from_settings(&settings(&[("name", "n1"), ("threads", value)])).map(|c| c.threads).ok();
+        assert_eq!(["auto", "3", "0", "1025", "many"].map(threads), [Some(None), Some(Some(3)), None, None, None]);
     }
 
     #[test]
