@@ -109,7 +109,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 
 bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/performance.md
 	cargo build --release --package starling-node --package starling-baseline
-	target/release/starling-baseline compare --seconds 2 --open --scenarios growth,faults,large \
+	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open --scenarios growth,faults,large \
 		--write docs/performance.md --output docs/performance.json
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound

@@ -23,6 +23,7 @@ mod local_store;
 mod machine;
 mod measure;
 mod page;
+mod page_cache;
 mod process;
 mod report;
 // Public because the services contain more generated code than is used here.

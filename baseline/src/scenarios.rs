@@ -1,14 +1,18 @@
 //! Starling under other conditions than three healthy nodes with all data in their caches.
 
 use std::path::Path;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use starling_load::Operation;
+use tokio::runtime::Builder;
+use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use crate::args::LoadArgs;
 use crate::measure::{Case, WARM_UP, filled};
+use crate::page_cache::evict_tables;
 use crate::samples::{self, CPU, MEMORY, P50, P99, RATE, SLOWEST, SWITCHES, Sample};
 use crate::systems::{Fault, GroupCommit, Setup, StarlingCluster, System};
 
@@ -33,9 +37,9 @@ pub enum Scenario {
     Growth,
     /// One of three nodes is paused, or has a slow disk
     Faults,
-    /// Ten times the keys, and a cache of 64 MiB
+    /// Ten times the keys, read from the disk
     Large,
-    /// A hundred times the keys, and a cache of 64 MiB
+    /// A hundred times the keys, read from the disk
     Huge,
 }
 
@@ -124,18 +128,26 @@ impl Sampler<'_> {
 
     async fn large(&mut self, data: &Path) -> anyhow::Result<()> {
         let cluster = self.start(Setup { cache_bytes: SMALL_CACHE, ..Setup::default() }).await?;
-        let rocksdb =
-            filled(GroupCommit::open(&data.join(self.keys.to_string()), SMALL_CACHE, self.args.values())?, self.keys)
-                .await?;
-        for _ in 0..self.args.rounds() {
-            self.each_operation(&rocksdb, "one RocksDB, in the process of the clients").await?;
-            self.each_operation(&cluster, "Starling").await?;
+        let folder = data.join(self.keys.to_string());
+        let rocksdb = filled(GroupCommit::open(&folder, SMALL_CACHE, self.args.values())?, self.keys).await?;
+        for operation in (0..self.args.rounds()).flat_map(|_| self.args.only.iter().copied()) {
+            evict_tables(&folder)?;
+            self.run_rocksdb(&rocksdb, operation)?;
+            evict_tables(&cluster.folder())?;
+            self.run(&cluster, "Starling", operation, self.args.duration()).await?;
         }
         self.rate = Some(IDLE_RATE);
         for _ in 0..self.args.rounds() {
             self.run(&cluster, "Starling, nearly idle afterwards", Operation::Get, self.args.duration()).await?;
         }
         Ok(())
+    }
+
+    /// A get blocks its thread on the disk, so each client needs one.
+    fn run_rocksdb(&mut self, rocksdb: &GroupCommit, operation: Operation) -> anyhow::Result<()> {
+        let threads = if operation == Operation::Get { self.clients } else { available_parallelism()?.get() };
+        let run = self.run(rocksdb, "one RocksDB, in the process of the clients", operation, self.args.duration());
+        block_in_place(|| Builder::new_multi_thread().worker_threads(threads).enable_all().build()?.block_on(run))
     }
 
     async fn start(&self, setup: Setup<'_>) -> anyhow::Result<StarlingCluster> {

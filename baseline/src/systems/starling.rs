@@ -1,7 +1,7 @@
 //! Nodes of `starling-node`, with default quorums: two of three replicas.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -95,6 +95,11 @@ impl StarlingCluster {
         let bucket = starling_client::Client::connect(addresses.clone()).await?.bucket("compare")?;
         let contexts = Arc::new(Contexts((0..keys).map(|_| Mutex::default()).collect()));
         Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, build, bucket, contexts, values })
+    }
+
+    /// Contains the data directories of all nodes.
+    pub fn folder(&self) -> PathBuf {
+        self.nodes().view().dir().to_owned()
     }
 
     pub async fn inject(&self, fault: Fault) -> anyhow::Result<()> {

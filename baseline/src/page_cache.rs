@@ -1,0 +1,22 @@
+//! Makes data come from the disk although the machine has memory for it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use rustix::fs::{Advice, fadvise};
+
+/// Removes the tables of all stores below a folder from the kernel's page cache.
+pub fn evict_tables(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            evict_tables(&path)?;
+        } else if path.extension().is_some_and(|extension| extension == "sst") {
+            // A compaction may have deleted it.
+            let Ok(table) = File::open(&path) else { continue };
+            fadvise(table, 0, None, Advice::DontNeed)?;
+        }
+    }
+    Ok(())
+}
