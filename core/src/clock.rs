@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::codec;
 use crate::ids::{Birth, DirectoryId};
 
 /// The writes that one directory coordinated for one key without interruption.
@@ -30,7 +31,7 @@ impl fmt::Display for Dot {
 
 /// A version vector: for each history, the number of its writes that are covered.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "Counters")]
+#[serde(try_from = "UncheckedClock")]
 pub struct Clock(
     /// Ascending by history.
     Counters,
@@ -38,6 +39,9 @@ pub struct Clock(
 
 /// Most keys have had one or two coordinators. Their clocks need no allocation.
 type Counters = SmallVec<[(History, u64); 2]>;
+
+#[derive(Deserialize)]
+struct UncheckedClock(#[serde(deserialize_with = "codec::short_list")] Counters);
 
 /// A clock with a counter of 0. Without such entries, equal sets of dots are equal clocks.
 #[derive(Debug, thiserror::Error)]
@@ -48,14 +52,14 @@ impl TryFrom<BTreeMap<History, u64>> for Clock {
     type Error = InvalidClock;
 
     fn try_from(counters: BTreeMap<History, u64>) -> Result<Self, InvalidClock> {
-        Counters::from_iter(counters).try_into()
+        UncheckedClock(counters.into_iter().collect()).try_into()
     }
 }
 
-impl TryFrom<Counters> for Clock {
+impl TryFrom<UncheckedClock> for Clock {
     type Error = InvalidClock;
 
-    fn try_from(counters: Counters) -> Result<Self, InvalidClock> {
+    fn try_from(UncheckedClock(counters): UncheckedClock) -> Result<Self, InvalidClock> {
         if !counters.is_sorted_by(|one, next| one.0 < next.0) {
             return BTreeMap::from_iter(counters).try_into();
         }
@@ -176,7 +180,7 @@ mod tests {
     fn a_decoded_clock_has_each_history_once_and_in_order() {
         let (a, b) = (history(1, 1), history(2, 1));
         for entries in [vec![(b, 2), (a, 1)], vec![(a, 1), (b, 2), (b, 2)]] {
-            assert_eq!(Clock::try_from(Counters::from(entries)).unwrap().0[..], [(a, 1), (b, 2)]);
+            assert_eq!(Clock::try_from(UncheckedClock(entries.into())).unwrap().0[..], [(a, 1), (b, 2)]);
         }
     }
 }

@@ -2,9 +2,12 @@
 //! well: little-endian, with integers of variable length. Everything that is decoded has a size limit and no trailing
 //! bytes.
 
+use std::fmt;
+
 use bincode::Options;
-use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use smallvec::{Array, SmallVec};
 
 /// Bytes that do not encode the expected type.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,33 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], limit: usize, what: &'sta
     options().with_limit(limit as u64).deserialize(bytes).map_err(|source| DecodeError { what, source })
 }
 
+/// Decodes a list, and allocates only for the items that are there. `SmallVec`'s own decoder reserves memory for any length
+/// that the input announces.
+pub(crate) fn short_list<'de, D, A>(deserializer: D) -> Result<SmallVec<A>, D::Error>
+where
+    D: Deserializer<'de>,
+    A: Array<Item: Deserialize<'de>>,
+{
+    struct Items<A: Array>(SmallVec<A>);
+
+    impl<'de, A: Array<Item: Deserialize<'de>>> Visitor<'de> for Items<A> {
+        type Value = SmallVec<A>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list")
+        }
+
+        fn visit_seq<S: SeqAccess<'de>>(mut self, mut items: S) -> Result<SmallVec<A>, S::Error> {
+            while let Some(item) = items.next_element()? {
+                self.0.push(item);
+            }
+            Ok(self.0)
+        }
+    }
+
+    deserializer.deserialize_seq(Items(SmallVec::new()))
+}
+
 /// bincode's own limit does not count single bytes.
 fn check_length(bytes: &[u8], limit: usize, what: &'static str) -> Result<(), DecodeError> {
     if bytes.len() > limit { Err(DecodeError { what, source: bincode::ErrorKind::SizeLimit.into() }) } else { Ok(()) }
@@ -56,6 +86,8 @@ pub fn options() -> bincode::DefaultOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::Clock;
+    use crate::object::{BorrowedObject, Object};
 
     #[test]
     fn too_many_or_too_few_bytes_are_not_decoded() {
@@ -72,5 +104,19 @@ mod tests {
     fn a_forged_length_is_an_error_and_allocates_nothing() {
         let forged = [253, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
         assert!(decode::<Vec<u8>>(&forged, 1024, "a list").is_err());
+    }
+
+    #[test]
+    fn no_memory_is_reserved_for_the_announced_length_of_a_clock_or_of_siblings() {
+        // A reservation of this length would fail with another error.
+        let (clock, siblings) = (encode(&(u64::MAX / 2)), encode(&(Clock::default(), u64::MAX / 2)));
+        let errors = [
+            decode::<Clock>(&clock, 1024, "a clock").err(),
+            decode::<Object>(&siblings, 1024, "an object").err(),
+            decode::<BorrowedObject>(&siblings, 1024, "an object").err(),
+        ];
+        for error in errors.map(Option::unwrap) {
+            assert!(matches!(*error.source, bincode::ErrorKind::Io(_)), "the input should end too early: {error:?}");
+        }
     }
 }

@@ -158,12 +158,12 @@ impl CausalContext {
 #[serde(try_from = "ObjectParts")]
 pub struct Object(Arc<ObjectParts>);
 
-/// An object as it is encoded. A merge relies on sorted siblings and on a clock that covers them; without these it
-/// would lose writes or bring them back.
+/// The encoded fields of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct ObjectParts {
     clock: Clock,
     /// Ascending by dot. Most objects have one.
+    #[serde(deserialize_with = "crate::codec::short_list")]
     siblings: SmallVec<[Sibling; 1]>,
     requests: RequestRing,
 }
@@ -186,6 +186,7 @@ pub enum InvalidObject {
 impl TryFrom<ObjectParts> for Object {
     type Error = InvalidObject;
 
+    /// A merge relies on sorted siblings and on a clock that covers them. Otherwise it would lose writes or bring them back.
     fn try_from(parts: ObjectParts) -> Result<Self, InvalidObject> {
         if !parts.siblings.is_sorted_by(|one, next| one.dot < next.dot) {
             return Err(InvalidObject::Order);

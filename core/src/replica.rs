@@ -77,9 +77,10 @@ pub struct Ownership {
     pub epoch: Epoch,
     pub partition: Partition,
     pub class: ReplicationClass,
-    /// In any layout in effect.
+    /// Whether this node is a primary in any layout in effect.
     pub is_primary: bool,
-    /// The nodes that have to confirm this node's copy: all primaries, unless it is one of them.
+    /// The nodes that have to confirm this node's copy. If it is no primary, these are all primaries. Otherwise they are its
+    /// counterparts in the layouts in which it is none.
     pub confirmers: BTreeSet<NodeId>,
 }
 
@@ -248,7 +249,7 @@ impl Replica {
     /// does.
     pub fn missing(owners: Ownership, guard: Option<&Object>) -> Replica {
         let guard = guard.filter(|guard| is_guarded(guard, owners.is_primary));
-        let record = Record { object: guard.cloned().unwrap_or_default(), ..Record::default() };
+        let record = guard.map_or_else(Record::default, |guard| Record { object: guard.clone(), ..Record::default() });
         Replica { before: IndexEntries::default(), is_guard: guard.is_some(), ..Replica::stored(owners, record) }
     }
 
@@ -417,6 +418,7 @@ impl Replica {
         let has_leaf = !self.record.object.is_unwritten() && self.record.marked_by.is_none();
         self.record.class = has_leaf.then_some(self.owners.class);
         let after = self.record.index_entries();
+        // `Record::default` allocates, so the usual case is tested first.
         let record = Some(self.record).filter(|record| !record.object.is_unwritten() || *record != Record::default());
         Some(Finished { record, before: self.before, after, moved_to: self.moved_to })
     }

@@ -15,7 +15,7 @@ use crate::wall::WallTime;
 #[derive(Deserialize)]
 pub struct BorrowedObject<'a> {
     clock: Clock,
-    #[serde(borrow)]
+    #[serde(borrow, deserialize_with = "crate::codec::short_list")]
     siblings: SmallVec<[BorrowedSibling<'a>; 1]>,
     requests: RequestRing,
 }
