@@ -87,7 +87,7 @@ pub struct RocksEngine {
     /// For reads that must not wait for the disk.
     in_memory: ReadOptions,
     misses: MissStreak,
-    batch_reads: ParallelReads,
+    parallel_reads: ParallelReads,
     mark: SyncedMark,
     stall: WriteStall,
     cache: RecordCache,
@@ -142,7 +142,7 @@ impl RocksEngine {
             synced,
             in_memory,
             misses: MissStreak::default(),
-            batch_reads: ParallelReads::default(),
+            parallel_reads: ParallelReads::default(),
             mark,
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
@@ -343,7 +343,7 @@ impl Engine for RocksEngine {
             let found = self.db.batched_multi_get_cf(self.family(space), part.iter().map(|at| keys[*at]), false);
             found.into_iter().map(|value| value.map(copied)).collect()
         };
-        for (at, value) in missed.iter().zip(self.batch_reads.read(&missed, read)) {
+        for (at, value) in missed.iter().zip(self.parallel_reads.read(&missed, read)) {
             values[*at] = value.map_err(failed)?;
         }
         Ok(values)

@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub ended_histories: EndedHistories,
     pub health: watch::Sender<Health>,
     /// Held during each change that depends on what [`Space::Meta`](crate::Space::Meta) has: of the layout log, votes,
-    /// GC promises, the rebuild, settings, the last addresses and the owner of the directory.
+    /// GC promises, the rebuild, the copied layout, settings, the last addresses and the owner of the directory.
     pub meta_change: Mutex<()>,
     pub ring: ArcSwapOption<Ring>,
     /// The epoch of the batch that each writer is working on.
@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub rounds_over: watch::Sender<()>,
     pub settings: ArcSwap<CurrentSettings>,
     pub peer_runs: Mutex<PeerRuns>,
+    /// Held from the verdict on a run until it is durable. Handshakes do not wait for `meta_change`.
+    pub judging_run: Mutex<()>,
     /// Where the members were last reached.
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,

@@ -37,7 +37,7 @@ impl ParallelReads {
             let others: Vec<_> = parts.map(start).collect();
             let before = waits_of_this_thread();
             let mut values = read(own);
-            self.note(own.len(), waits_of_this_thread() - before);
+            self.record_waits(own.len(), waits_of_this_thread() - before);
             for (part, thread) in others {
                 values.extend(match thread {
                     Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
@@ -53,7 +53,7 @@ impl ParallelReads {
         keys.div_ceil(threads.clamp(1, MAX_THREADS)).max(1)
     }
 
-    fn note(&self, keys: usize, waits: libc::c_long) {
+    fn record_waits(&self, keys: usize, waits: libc::c_long) {
         let mut average = lock(&self.waits_per_key);
         *average += (waits as f64 / keys as f64 - *average) * SMOOTHING;
     }

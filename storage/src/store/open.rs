@@ -129,6 +129,7 @@ impl Store {
                 last: meta::read_peer_runs(&*engine)?,
                 forked: meta::read_forked(&*engine)?,
             }),
+            judging_run: Mutex::new(()),
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
             runtime: OnceLock::new(),

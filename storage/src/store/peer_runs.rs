@@ -17,19 +17,21 @@ impl Store {
     /// [`StoreError::Unknown`] if the run could not be stored, [`StoreError::Refused`] if the store does not serve.
     pub fn judge_run(&self, run: &Run) -> Result<RunVerdict, StoreError> {
         self.check_health()?;
-        let mut runs = lock(&self.shared.peer_runs);
-        let known = runs.last.get(&run.directory).copied();
-        if runs.forked.contains(&run.directory) && known.as_ref() != Some(run) {
+        let _one_at_a_time = lock(&self.shared.judging_run);
+        // The runs are not locked during the write, so `last_run_of` does not wait for the disk.
+        let runs = || lock(&self.shared.peer_runs);
+        let known = self.last_run_of(run.directory);
+        if runs().forked.contains(&run.directory) && known.as_ref() != Some(run) {
             return Ok(RunVerdict::OldCopy);
         }
         let verdict = run.judge(known.as_ref());
         let is_fork = verdict == RunVerdict::OldCopy && known.is_some_and(|known| run.has_forked_from(&known));
         if verdict == RunVerdict::Newer {
             self.write_meta(|batch| meta::write_peer_run(batch, run))?;
-            runs.last.insert(run.directory, *run);
+            runs().last.insert(run.directory, *run);
         } else if is_fork {
             self.write_meta(|batch| meta::write_forked(batch, run.directory))?;
-            runs.forked.insert(run.directory);
+            runs().forked.insert(run.directory);
         }
         Ok(verdict)
     }

@@ -61,14 +61,15 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
     pub fn note_copied(&self, version: LayoutVersion) -> Result<(), StoreError> {
+        let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
-        let mut copied = lock(&self.shared.copied);
-        if *copied < Some(version) {
+        // `copied` is not locked during the write, so `progress` does not wait for the disk.
+        if *lock(&self.shared.copied) < Some(version) {
             let mut batch = Batch::default();
             meta::write_copied(&mut batch, version);
             meta::delete_pulls(&*self.shared.engine, &mut batch)?;
             self.shared.commit(batch)?;
-            *copied = Some(version);
+            *lock(&self.shared.copied) = Some(version);
         }
         Ok(())
     }

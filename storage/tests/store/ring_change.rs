@@ -30,6 +30,7 @@ on_every_machine![
     after_agreeing_to_a_forced_change_a_node_adopts_nothing_else,
     a_forced_change_is_void_if_a_member_it_needs_has_adopted_another_entry,
     the_copied_layout_survives_a_restart,
+    the_progress_can_be_read_while_the_copied_layout_is_written,
     hints_are_retargeted_after_a_ring_change,
     moved_hints_do_not_count_towards_the_limit,
     a_node_that_has_left_accepts_nothing_and_hands_off_its_copies,
@@ -241,6 +242,15 @@ fn the_copied_layout_survives_a_restart(machine: &dyn Machine) {
     store.note_copied(LayoutVersion(2)).unwrap();
     drop(store);
     assert_eq!(reopened(machine).progress().unwrap().copied, Some(LayoutVersion(3)));
+}
+
+fn the_progress_can_be_read_while_the_copied_layout_is_written(machine: &dyn Machine) {
+    let gate = Gate::before(machine.engine());
+    let store = open(gate.clone());
+    let copied = || store.progress().unwrap().copied;
+    let before = copied();
+    assert_eq!(gate.during_commit(|| store.note_copied(LayoutVersion(3)).unwrap(), copied), Some(before));
+    assert_eq!(copied(), Some(LayoutVersion(3)));
 }
 
 /// A key of which this node is a primary now, but not in a layout of these nodes.

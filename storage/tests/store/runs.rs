@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::task::Poll;
-use std::thread;
-use std::time::Duration;
 
 use starling_core::ids::{Birth, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::name::ObjectKey;
 use starling_core::report::Refusal;
 use starling_storage::{Health, Identity, MemoryEngine, OpenError, Store, StoreError, StoreLimits};
 
-use crate::support::gate::{Gate, Point};
+use crate::support::gate::Gate;
 use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
 use crate::support::{
     EPOCH, OUR_DIRECTORY, block_on, identity, layout, open, our_keys, own_histories, poll, put, queue, set, stored,
@@ -28,6 +26,7 @@ on_every_machine![
     marks_can_become_trusted_in_the_middle_of_a_run,
     closing_applies_queued_changes_and_refuses_new_ones,
     known_runs_survive_a_restart,
+    known_runs_can_be_read_while_a_new_one_is_written,
     the_last_addresses_of_members_survive_a_restart,
     the_last_addresses_can_be_read_while_new_ones_are_written,
     neither_the_original_nor_the_copy_of_a_forked_directory_is_trusted,
@@ -189,17 +188,18 @@ fn the_last_addresses_can_be_read_while_new_ones_are_written(machine: &dyn Machi
     let gate = Gate::before(machine.engine());
     let store = open(gate.clone());
     let addresses = BTreeMap::from([(NodeId(2), ([10, 0, 0, 2], 7401).into())]);
-    let (answer, answered) = mpsc::channel();
-    gate.close(Point::Commit);
-    thread::scope(|threads| {
-        threads.spawn(|| store.set_last_addresses(addresses.clone()).unwrap());
-        gate.wait_for_a_writer();
-        threads.spawn(|| answer.send(store.last_addresses()).unwrap());
-        let during = answered.recv_timeout(Duration::from_secs(10));
-        gate.open();
-        assert_eq!(during, Ok(BTreeMap::new()));
-    });
+    let during = gate.during_commit(|| store.set_last_addresses(addresses.clone()).unwrap(), || store.last_addresses());
+    assert_eq!(during, Some(BTreeMap::new()));
     assert_eq!(store.last_addresses(), addresses);
+}
+
+fn known_runs_can_be_read_while_a_new_one_is_written(machine: &dyn Machine) {
+    let gate = Gate::before(machine.engine());
+    let store = open(gate.clone());
+    let run = Run { directory: DirectoryId(102), counter: 1, nonce: 1 };
+    let judge = || assert_eq!(store.judge_run(&run), Ok(RunVerdict::Newer));
+    assert_eq!(gate.during_commit(judge, || store.last_run_of(run.directory)), Some(None));
+    assert_eq!(store.last_run_of(run.directory), Some(run));
 }
 
 fn known_runs_survive_a_restart(machine: &dyn Machine) {

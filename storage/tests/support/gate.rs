@@ -1,7 +1,9 @@
 //! An engine between the store and the real one, at which a test can stop a writer, make a sync fail, or cause a panic.
 //! By stopping the writer a test decides which jobs share a batch, without sleeping.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use starling_core::clock::Clock;
@@ -72,6 +74,20 @@ impl Gate {
     pub fn wait_for_a_writer(&self) {
         let state = self.state();
         drop(self.changed.wait_while(state, |state| state.waiting == 0).unwrap());
+    }
+
+    /// Calls `read` while the commit of `write` is stopped. None if `read` waits for that commit.
+    pub fn during_commit<T: Send>(&self, write: impl FnOnce() + Send, read: impl FnOnce() -> T + Send) -> Option<T> {
+        let (answer, answered) = mpsc::channel();
+        self.close(Point::Commit);
+        thread::scope(|threads| {
+            threads.spawn(write);
+            self.wait_for_a_writer();
+            threads.spawn(|| answer.send(read()).is_ok());
+            let during = answered.recv_timeout(Duration::from_secs(10)).ok();
+            self.open();
+            during
+        })
     }
 
     pub fn commits(&self) -> usize {
