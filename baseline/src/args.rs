@@ -86,13 +86,13 @@ pub struct LoadArgs {
     /// How often everything is measured. The table shows medians
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Length of one run, such as 0.5, after a warm-up of half its length or a second
+    /// Length of one run, such as 0.5, after a warm-up of half its length, at most a second
     #[arg(long, value_name = "S", default_value = "5", value_parser = seconds)]
     seconds: Duration,
     /// One round of short runs, for a look during development
     #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
     quick: bool,
-    /// Numbers of clients, each with one operation at a time
+    /// Numbers of clients, each with one operation at a time. Scenarios have their own
     #[arg(
         long,
         value_name = "C",
@@ -170,5 +170,11 @@ mod tests {
         let Command::Compare(CompareArgs { load: args, .. }) = parsed.command else { panic!("another command") };
         assert_eq!((args.rounds(), args.duration()), (1, Duration::from_secs(2)));
         assert_eq!((args.clients, args.only), (vec![1, 16, 64, 256], vec![Operation::Put]));
+    }
+
+    #[test]
+    fn a_run_can_take_a_part_of_a_second() {
+        let parsed = ["0.5", "0", "NaN", "1e9", "soon"].map(|text| seconds(text).ok());
+        assert_eq!(parsed, [Some(Duration::from_millis(500)), None, None, None, None]);
     }
 }

@@ -8,14 +8,14 @@ use crate::measure::{Case, filled};
 use crate::samples::{self, CPU, RATE, SWITCHES, Sample};
 use crate::systems::{BareCluster, Name, Setup, StarlingCluster};
 
-/// Returns a table for each number of clients. `data` exists, and is removed by the caller.
+/// Returns a table for each number of clients, with ratios to the bare cluster. `data` exists, and is removed by the caller.
 pub async fn compare(programs: &[PathBuf], args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
     let bare = filled(BareCluster::start(data, args.values()).await?, args.keys).await?;
     let mut builds = Vec::new();
-    for program in programs {
+    for (number, program) in (1..).zip(programs) {
         let setup = Setup { program: Some(program), ..Setup::default() };
         let cluster = filled(StarlingCluster::start(setup, args.keys, args.values()).await?, args.keys).await?;
-        builds.push((program.display().to_string(), cluster));
+        builds.push((format!("{number}: {}", program.display()), cluster));
     }
     let mut tables = Vec::new();
     for clients in args.clients.iter().copied().map(usize::from) {

@@ -8,8 +8,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
 const PURGE_DELAY: c_int = 15;
-/// On a busy node, the next write buffer then takes the memory of the last one. With mimalloc's own delay of a second, each
-/// page of it would be a page fault, and huge pages would be split.
+/// Long enough for a write buffer of a busy node to reuse the memory of the previous one. With mimalloc's default of a
+/// second, each page of a buffer costs a page fault, and huge pages are split.
 const PURGE_DELAY_MILLIS: c_long = 5_000;
 
 unsafe extern "C" {

@@ -16,8 +16,7 @@ impl Threads {
 
     fn with_processors(processors: usize) -> Threads {
         Threads {
-            // Writers and compactions keep one processor busy. A thread without a processor is woken for nothing, and takes
-            // requests out of the batches of the others.
+            // Writers and compactions keep one processor busy. A further thread would add wake-ups, and make batches smaller.
             requests: (processors - 1).max(1),
             // On a small machine, a second writer would only halve the batches.
             writers: if processors > 2 { 2 } else { 1 },

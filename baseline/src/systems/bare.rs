@@ -46,7 +46,7 @@ fn command(dir: &Path, addresses: &[SocketAddr], node: usize) -> anyhow::Result<
     command.args(["bare", "--listen", &addresses[node].to_string()]);
     command.args(["--peers", &peers.collect::<Vec<_>>().join(",")]);
     command.arg("--data").arg(dir.join(format!("n{}", node + 1)));
-    // As in `node/src/main.rs`. It keeps a thread for each processor, because its reads block them.
+    // The same delay as in `node/src/main.rs`.
     command.env("MIMALLOC_PURGE_DELAY", "5000");
     Ok(command)
 }
