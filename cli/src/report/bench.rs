@@ -197,7 +197,10 @@ impl Report for BenchReport {
         page.line(self.totals());
         page.blank();
         let time = |of: fn(&Percentiles) -> u64| {
-            move |operation: &OperationStats| latency(Duration::from_micros(of(&operation.latency_us)))
+            move |operation: &OperationStats| match operation.count {
+                0 => "-".to_owned(),
+                _ => latency(Duration::from_micros(of(&operation.latency_us))),
+            }
         };
         Table::of(&self.operations)
             .left("", |operation| Tone::Strong.cell(operation.operation))
@@ -274,6 +277,13 @@ nodes: 812 µs of CPU and 5.1 context switches per operation
 load generator: 34 µs of CPU per operation
 ";
         assert_eq!(report().text(), expected);
+    }
+
+    #[test]
+    fn an_operation_that_never_succeeded_has_no_latencies() {
+        let operations = vec![OperationStats::new("get", &Histogram::new(3).unwrap(), 2, Duration::from_secs(2))];
+        let text = BenchReport { operations, ..report() }.text();
+        assert!(text.lines().any(|line| line.split_whitespace().eq("get 0 - - - - - -".split(' '))), "{text}");
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub struct BenchArgs {
     /// What the clients do, as described below
     #[arg(long, value_enum, default_value_t, ignore_case = true, value_name = "WORKLOAD")]
     workload: Workload,
-    /// Which keys are popular: none, a few, or the newest [default: zipfian for a, b, c and f, latest for d, else uniform]
+    /// Which keys are popular: none, a few, or the newest (only for d) [default: zipfian for a, b, c and f, latest for d, else uniform]
     #[arg(long, value_enum, value_name = "NAME")]
     distribution: Option<Distribution>,
     /// Clients, each with one operation at a time
@@ -79,7 +79,7 @@ pub struct BenchArgs {
     /// Operations a second; latencies then include the wait for a free client [default: as many as the clients can do]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Option<u32>,
-    /// The number of keys
+    /// The number of keys; at least one for each client
     #[arg(long, value_name = "K", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     keys: u32,
     /// Bytes of each value, such as 100 or 4KiB

@@ -27,8 +27,11 @@ impl OutputFiles {
         Ok(OutputFiles { histogram: create(histogram)?, chart: create(chart)? })
     }
 
-    /// `started` is when the measurement began.
+    /// `started` is when the measurement began. Without a single latency, the files keep the result of an earlier run.
     pub fn write(self, measured: &Measured<Kind>, started: SystemTime, title: &str) -> Result<(), Failure> {
+        if measured.operations.values().all(|operation| operation.micros.is_empty()) {
+            return Ok(());
+        }
         if let Some(histogram) = self.histogram {
             histogram.write(|file| write_histogram_log(measured, started, file))?;
         }
@@ -63,4 +66,22 @@ impl OutputFile {
 
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::io(format_args!("write {}", path.display()), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_run_without_latencies_leaves_an_earlier_chart_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let chart = folder.path().join("chart.svg");
+        std::fs::write(&chart, "earlier").unwrap();
+        let nothing = Measured { elapsed: Duration::ZERO, operations: BTreeMap::new(), errors: BTreeMap::new() };
+        OutputFiles::create(None, Some(&chart)).unwrap().write(&nothing, SystemTime::now(), "put").unwrap();
+        assert_eq!(std::fs::read_to_string(&chart).unwrap(), "earlier");
+    }
 }
