@@ -185,7 +185,7 @@ impl Config {
             },
             has_automatic_reserve,
             chaos: read.one_of("chaos", &["false", "true"]) == Some(1),
-            threads: (!is_automatic("threads")).then(|| read.bounded("threads", MAX_THREADS)),
+            threads: read.bounded_or_auto("threads", MAX_THREADS),
             #[cfg(feature = "rocksdb")]
             rocks: RocksOptions {
                 block_cache: usize_of(if is_automatic("block_cache") {

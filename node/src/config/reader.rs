@@ -53,6 +53,16 @@ impl Reader<'_> {
         count
     }
 
+    /// None for `auto`.
+    pub fn bounded_or_auto(&mut self, key: &'static str, most: usize) -> Option<usize> {
+        let (value, _) = self.settings.get(key).filter(|(value, _)| *value != "auto")?;
+        let count = value.parse().ok().filter(|count| (1..=most).contains(count));
+        if count.is_none() {
+            self.note(key, format!("`{value}` is neither `auto` nor a number from 1 to {most}"));
+        }
+        count
+    }
+
     pub fn rate(&mut self, key: &'static str) -> u64 {
         let rate = self.size(key);
         if rate == 0 && !self.is_noted(key) {
