@@ -11,8 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::output::bytes::Blob;
+use starling_admin::blob::Blob;
 
 pub const FORMAT: u32 = 1;
 /// Enough for a value of 16 MiB in base64 with its key.

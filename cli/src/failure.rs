@@ -5,12 +5,12 @@ use std::io;
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
+use starling_admin::names::Names;
 use starling_client::ClientError;
 use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
 
-use crate::names::Names;
 use crate::report::explain::ReplicaResult;
 
 /// Exit codes. The others follow from [`Kind::code`].
@@ -149,7 +149,7 @@ impl Failure {
                 .hint("nothing was done: wait a little; `starling cluster status` shows what is wrong"),
             ClientError::ReadQuorumNotMet { counted, replicas, .. } => Failure {
                 hint: Some(after_a_missed_read(counted.primaries, &replicas).to_owned()),
-                replicas: names.lines(&replicas),
+                replicas: ReplicaResult::all(&replicas, names),
                 ..Failure::new(
                     Kind::QuorumNotMet,
                     match intent {
@@ -160,7 +160,7 @@ impl Failure {
                 )
             },
             ClientError::WriteQuorumNotMet { replicas, .. } => {
-                Failure { replicas: names.lines(&replicas), ..Failure::unknown(message, intent) }
+                Failure { replicas: ReplicaResult::all(&replicas, names), ..Failure::unknown(message, intent) }
             }
             ClientError::DeadlinePassed { .. } => match intent {
                 Intent::Read => Failure::new(Kind::Unreachable, message).hint("try again, or with a longer --timeout"),

@@ -1,7 +1,8 @@
 //! `starling`, the command line.
 //!
 //! clap parses the arguments (`args.rs`). A command (`commands/`) asks the cluster, and returns a report (`report/`), which is
-//! printed as text or as JSON. `docs/json.md` documents the JSON.
+//! printed as text or as JSON. `docs/json.md` documents the JSON. The reports that HTTP serves too are made in
+//! `starling-admin`.
 //!
 //! Where to read next: `commands/get.rs` and `report/get.rs` for the simplest command; `session.rs` for connections to data,
 //! `admin.rs` for administration; `failure.rs` for the exit codes.
@@ -15,9 +16,7 @@ mod commands;
 mod export_file;
 mod failure;
 mod mistakes;
-mod names;
 mod output;
-mod probe;
 mod report;
 mod session;
 mod settings;

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use starling_admin::names::{Names, natural};
+use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_client::{Bucket, Client, ClientError, ClientOptions, ControlClient};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
@@ -15,8 +17,6 @@ use starling_proto::deadline_in;
 use crate::admin::members_seen;
 use crate::args::Global;
 use crate::failure::{Failure, Intent, Kind};
-use crate::names::{Names, natural};
-use crate::probe::{STATUS_LIMIT, ask_status};
 use crate::settings::{Seeds, Source};
 
 /// A client with one deadline for the whole command.

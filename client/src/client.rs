@@ -7,9 +7,10 @@ use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::data::Location;
+use starling_proto::deadline_in;
 use starling_proto::names::NamedNetwork;
 use starling_proto::network::Network;
-use starling_proto::{TraceId, deadline_in};
+use starling_proto::trace::Trace;
 
 use crate::bucket::Bucket;
 use crate::connection::Connection;
@@ -40,6 +41,8 @@ impl Default for ClientOptions {
 pub struct Client {
     pub(crate) router: Arc<Router>,
     pub(crate) options: ClientOptions,
+    /// None if each request has a trace of its own.
+    trace: Option<Trace>,
 }
 
 impl Client {
@@ -74,12 +77,24 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let seeds: Vec<String> = seeds.into_iter().map(Into::into).collect();
         let router = Router::connect(network, seeds, options.timeout).await?;
-        Ok(Client { router: Arc::new(router), options })
+        Ok(Client { router: Arc::new(router), options, trace: None })
     }
 
     /// The same client, with the same connections and another time limit for its requests.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
-        Client { router: Arc::clone(&self.router), options: ClientOptions { timeout, ..self.options } }
+        Client { options: ClientOptions { timeout, ..self.options }, ..self.clone() }
+    }
+
+    /// The same client, whose requests belong to this trace. If it is sampled, every node records its part of them.
+    ///
+    /// ```no_run
+    /// # async fn example(client: starling_client::Client, traceparent: &str) -> Result<(), Box<dyn std::error::Error>> {
+    /// client.with_trace(traceparent.parse()?).bucket("carts")?.get("alice").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn with_trace(&self, trace: Trace) -> Client {
+        Client { trace: Some(trace), ..self.clone() }
     }
 
     /// Opens a bucket. A bucket exists as soon as a key is written to it.
@@ -166,7 +181,7 @@ impl Client {
         };
         let request = self.read_request(Target::Node(node.to_owned()));
         let Reply { answer, via, .. } = self.router.call(&request, call).await?;
-        Ok(Fetched::new(answer, via))
+        Ok(Fetched::new(answer.into(), via))
     }
 
     /// The deadline of the request starts now.
@@ -176,7 +191,7 @@ impl Client {
             access,
             deadline: deadline_in(timeout),
             patience: self.options.patience,
-            trace: TraceId::random(&mut rand::rng()),
+            trace: self.trace.unwrap_or_else(Trace::random),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Administration of one node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use starling_core::change::Change;
@@ -12,13 +13,14 @@ use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::control::{
-    ClusterView, Committed, ControlError, ControlServiceClient, DrainStatus, ForceRemove, ForceRemoved, Init,
-    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
-    RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage,
+    BusiestKeys, ClusterView, Committed, ControlError, ControlServiceClient, DrainStatus, ForceRemove, ForceRemoved,
+    Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage,
+    RebuildProgress, RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
+    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Network, Tcp, dial};
+use starling_proto::trace::{Span, Trace};
 use starling_proto::{RpcError, call_within, deadline_in};
 
 use crate::connection::DIAL_TIMEOUT;
@@ -282,6 +284,33 @@ impl ControlClient {
     pub async fn displaced_nodes(&self, within: Duration) -> Result<Vec<PeerView>, ClientError> {
         self.require(Features::DISPLACED_NODES)?;
         self.answer(self.service.displaced_nodes(call_within(within)).await)
+    }
+
+    /// Where this node listens for HTTP; none if it does not.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the node is too old for this.
+    pub async fn http_address(&self, within: Duration) -> Result<Option<SocketAddr>, ClientError> {
+        self.require(Features::TELEMETRY)?;
+        self.answer(self.service.http_address(call_within(within)).await)
+    }
+
+    /// The keys that clients have recently asked this node for most often.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the node is too old for this.
+    pub async fn busiest_keys(&self, within: Duration) -> Result<BusiestKeys, ClientError> {
+        self.require(Features::TELEMETRY)?;
+        self.answer(self.service.busiest_keys(call_within(within)).await)
+    }
+
+    /// The spans of a recent sampled trace that have ended on this node.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the node is too old for this.
+    pub async fn spans(&self, trace: Trace, within: Duration) -> Result<Vec<Span>, ClientError> {
+        self.require(Features::TELEMETRY)?;
+        self.answer(self.service.spans(call_within(within), trace.id).await)
     }
 
     /// Replaces the faults that this node injects, if any are given, and returns the current ones.

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use starling_core::clock::Clock;
+use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::ReplicaReport;
 use starling_core::wall::WallTime;
-use starling_proto::data::{self, GetReply, GetReplyWithExpiry, LiveSibling};
+use starling_proto::data::{self, GetReply, GetReplyWithMetadata, LiveSibling};
+use starling_proto::hello::Features;
 
 use crate::bucket::Bucket;
 use crate::client::object_key;
@@ -27,12 +29,13 @@ use crate::router::{Reply, Target};
 pub struct Fetched {
     reply: GetReply,
     expiry_times: Vec<Option<WallTime>>,
+    metadata: Vec<Metadata>,
     via: String,
 }
 
 impl Fetched {
-    pub(crate) fn new(GetReplyWithExpiry { got, until }: GetReplyWithExpiry, via: String) -> Fetched {
-        Fetched { reply: got, expiry_times: until, via }
+    pub(crate) fn new(GetReplyWithMetadata { got, metadata }: GetReplyWithMetadata, via: String) -> Fetched {
+        Fetched { reply: got.got, expiry_times: got.until, metadata, via }
     }
 
     /// The values of all siblings. Empty if the key does not exist, was deleted or has expired; more than one if
@@ -48,6 +51,11 @@ impl Fetched {
     /// When a sibling expires, by its position in [`Fetched::siblings`]. None if it never does.
     pub fn expires(&self, sibling: usize) -> Option<WallTime> {
         self.expiry_times.get(sibling).copied().flatten()
+    }
+
+    /// The metadata of a sibling, by its position in [`Fetched::siblings`]. Empty if it has none.
+    pub fn metadata(&self, sibling: usize) -> Metadata {
+        self.metadata.get(sibling).cloned().unwrap_or_default()
     }
 
     /// The context for the next write of this key. None if the key was never written.
@@ -132,7 +140,13 @@ impl Get {
         let get = data::Get { key, r: self.r, pr: self.pr, wait_for_repair: self.wait_for_repair };
         let call = move |node: Connection, context| {
             let get = get.clone();
-            async move { node.get_lasting(context, get).await }
+            async move {
+                if node.features.include(Features::METADATA) {
+                    node.get_annotated(context, get).await
+                } else {
+                    Ok(Box::pin(node.get_lasting(context, get)).await?.map(GetReplyWithMetadata::from))
+                }
+            }
         };
         let Reply { answer, via, .. } = client.router.call(&context, call).await?;
         Ok(Fetched::new(answer, via))

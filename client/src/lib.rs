@@ -58,4 +58,6 @@ pub use many::{DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
 
 pub use starling_core as core;
+pub use starling_core::metadata::Metadata;
 pub use starling_proto as proto;
+pub use starling_proto::trace::Trace;

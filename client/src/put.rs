@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
+use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
 use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum, Tally};
@@ -139,7 +140,9 @@ impl Write {
         let call = move |node: Connection, context| {
             let write = write.clone();
             async move {
-                if node.features.include(Features::PUT_LASTING) {
+                if write.put.value.metadata().is_some() && !node.features.include(Features::METADATA) {
+                    Ok(Err(RequestError::NotServing("its build cannot store metadata; upgrade it".to_owned())))
+                } else if node.features.include(Features::PUT_LASTING) {
                     node.put_lasting(context, write).await
                 } else {
                     Box::pin(send_to_older_node(&node, context, write)).await
@@ -248,6 +251,21 @@ write_options!(Put);
 impl Put {
     pub(crate) fn new(bucket: Bucket, key: Bytes, value: Bytes) -> Put {
         Put(Write::new(bucket, key, Value::Live(value)))
+    }
+
+    /// Stores metadata with the value. HTTP clients see it as headers.
+    ///
+    /// ```no_run
+    /// # async fn example(carts: starling_client::Bucket) -> Result<(), Box<dyn std::error::Error>> {
+    /// use starling_client::Metadata;
+    /// let metadata = Metadata::new([("content-type", "application/json"), ("meta-device", "phone")])?;
+    /// carts.put("alice", r#"["figs"]"#).metadata(metadata).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn metadata(mut self, metadata: Metadata) -> Put {
+        self.0.value = Value::new(self.0.value.bytes().cloned().unwrap_or_default(), None, metadata);
+        self
     }
 
     /// Lets the value expire after this time, by the clock of the node that accepts the request. An expired value is no

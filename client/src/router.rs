@@ -25,7 +25,8 @@ use starling_core::name::ObjectKey;
 use starling_proto::data::RequestError;
 use starling_proto::hello::HelloError;
 use starling_proto::network::Network;
-use starling_proto::{CallContext, RpcError, TraceId, call_for, call_within, deadline_in};
+use starling_proto::trace::Trace;
+use starling_proto::{CallContext, RpcError, call_within, deadline_in};
 
 use crate::attempt::{AttemptError, PENALTY, classify, is_unreached_primary, overloaded, replicas_of};
 use crate::cluster_map::ClusterMap;
@@ -55,13 +56,13 @@ pub(crate) struct RequestContext {
     /// How long the first attempt waits for an answer before another node is tried.
     pub patience: Duration,
     /// All nodes log the request under this id.
-    pub trace: TraceId,
+    pub trace: Trace,
 }
 
 impl RequestContext {
     /// The context of a call that begins now.
     fn call(&self) -> CallContext {
-        call_for(self.trace, self.deadline.saturating_duration_since(Instant::now()))
+        self.trace.call_within(self.deadline.saturating_duration_since(Instant::now()))
     }
 }
 

@@ -37,6 +37,7 @@ pub mod get;
 pub mod hlc;
 pub mod ids;
 pub mod layout;
+pub mod metadata;
 pub mod name;
 pub mod object;
 pub mod pacing;

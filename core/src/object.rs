@@ -14,64 +14,23 @@
 //! object is deleted like a tombstone ([`crate::tombstone_gc`]).
 
 mod borrowed;
+mod value;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 pub use self::borrowed::BorrowedObject;
+pub use self::value::Value;
 use crate::clock::{Clock, Dot};
 use crate::expiry::ExpiryTime;
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
+use crate::metadata::InvalidMetadata;
 use crate::request::{RequestRing, RequestTrace, ValueHash};
 use crate::wall::WallTime;
-
-/// What a write stores.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Value {
-    Live(Bytes),
-    Tombstone,
-    /// A value that expires at `until`.
-    Expiring {
-        bytes: Bytes,
-        until: WallTime,
-    },
-}
-
-impl Value {
-    pub fn hash(&self) -> ValueHash {
-        match self {
-            // Without the expiry time: each node that a retry reaches computes another one.
-            Value::Live(bytes) | Value::Expiring { bytes, .. } => ValueHash::of_live(bytes),
-            Value::Tombstone => ValueHash::of_tombstone(),
-        }
-    }
-
-    /// The user data, expired or not; none for a tombstone.
-    pub fn bytes(&self) -> Option<&Bytes> {
-        match self {
-            Value::Live(bytes) | Value::Expiring { bytes, .. } => Some(bytes),
-            Value::Tombstone => None,
-        }
-    }
-
-    /// The expiry time, if there is one.
-    pub fn until(&self) -> Option<WallTime> {
-        match self {
-            Value::Expiring { until, .. } => Some(*until),
-            Value::Live(_) | Value::Tombstone => None,
-        }
-    }
-
-    /// Bytes of user data.
-    pub fn size(&self) -> usize {
-        self.bytes().map_or(0, Bytes::len)
-    }
-}
 
 /// One of the concurrent versions of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,11 +45,7 @@ pub struct Sibling {
 impl Sibling {
     /// Whether readers see a value at time `now`.
     pub fn is_live(&self, now: WallTime) -> bool {
-        match &self.value {
-            Value::Live(_) => true,
-            Value::Expiring { until, .. } => now < *until,
-            Value::Tombstone => false,
-        }
+        !self.is_tombstone() && self.value.until().is_none_or(|until| now < until)
     }
 
     pub fn is_tombstone(&self) -> bool {
@@ -181,6 +136,8 @@ pub enum InvalidObject {
     Order,
     #[error("an object's clock does not cover its sibling {0}")]
     Uncovered(Dot),
+    #[error(transparent)]
+    Metadata(#[from] InvalidMetadata),
 }
 
 impl TryFrom<ObjectParts> for Object {
@@ -217,6 +174,11 @@ impl Object {
     /// Bytes of user data in all siblings.
     pub fn value_bytes(&self) -> usize {
         self.siblings().iter().map(|sibling| sibling.value.size()).sum()
+    }
+
+    /// Whether any sibling has metadata. Earlier releases cannot decode such an object.
+    pub fn has_metadata(&self) -> bool {
+        self.siblings().iter().any(|sibling| sibling.value.metadata().is_some())
     }
 
     pub fn greatest_stamp(&self) -> Option<Hlc> {
@@ -301,7 +263,7 @@ impl Object {
 
     /// Why the object can be deleted for good; none if it has a value that does not expire, or was never written.
     pub fn gc_reason(&self) -> Option<GcReason> {
-        if self.siblings().iter().any(|sibling| matches!(sibling.value, Value::Live(_))) {
+        if self.siblings().iter().any(|sibling| sibling.value.is_permanent()) {
             return None;
         }
         match self.siblings().iter().filter_map(|sibling| sibling.value.until()).max() {
@@ -314,10 +276,7 @@ impl Object {
     pub fn outline(&self) -> Object {
         let mut outline = self.clone();
         for sibling in &mut outline.parts_mut().siblings {
-            match &mut sibling.value {
-                Value::Live(bytes) | Value::Expiring { bytes, .. } => *bytes = Bytes::new(),
-                Value::Tombstone => {}
-            }
+            sibling.value = sibling.value.outline();
         }
         outline
     }

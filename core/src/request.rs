@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
+use crate::metadata::Metadata;
 
 /// Number of superseded requests that an object remembers.
 pub const RING_SIZE: usize = 8;
@@ -28,17 +29,22 @@ pub struct ValueHash(u64);
 
 impl ValueHash {
     pub fn of_live(value: &[u8]) -> ValueHash {
-        Self::tagged(1, value)
+        Self::tagged(1, &[value])
+    }
+
+    pub fn of_annotated(value: &[u8], metadata: &Metadata) -> ValueHash {
+        // Metadata contains no zero byte.
+        Self::tagged(2, &[metadata.as_bytes(), &[0], value])
     }
 
     pub fn of_tombstone() -> ValueHash {
         Self::tagged(0, &[])
     }
 
-    fn tagged(tag: u8, value: &[u8]) -> ValueHash {
+    fn tagged(tag: u8, parts: &[&[u8]]) -> ValueHash {
         let mut hash = Xxh3Default::new();
         hash.update(&[tag]);
-        hash.update(value);
+        parts.iter().for_each(|part| hash.update(part));
         ValueHash(hash.digest())
     }
 }

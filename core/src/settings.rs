@@ -51,6 +51,20 @@ pub enum Setting {
     MaxSiblings,
     /// [`ObjectLimits::bytes`].
     MaxObjectSize,
+    /// Default number of primaries in a read quorum.
+    Pr,
+    /// Default number of primaries in a write quorum.
+    Pw,
+    /// [`HttpDefaults::dw`].
+    Dw,
+    /// [`HttpDefaults::rw`].
+    Rw,
+    /// [`HttpDefaults::node_confirms`].
+    NodeConfirms,
+    /// [`HttpDefaults::notfound_ok`].
+    NotfoundOk,
+    /// [`HttpDefaults::basic_quorum`].
+    BasicQuorum,
 }
 
 /// Why a change was rejected.
@@ -70,10 +84,23 @@ pub enum InvalidSetting {
     TooManyBuckets,
     #[error("{MAX_REMEMBERED} buckets have or had settings, which is the limit")]
     TooManyRemembered,
+    #[error("{}={text} is neither true nor false", setting.name())]
+    Switch { setting: Setting, text: String },
 }
 
 impl Setting {
+    /// The settings of the first release, which `starling bucket set` changes.
     pub const ALL: [Setting; 5] = [Setting::R, Setting::W, Setting::Ttl, Setting::MaxSiblings, Setting::MaxObjectSize];
+    /// Riak's further properties of a bucket, which are changed over HTTP.
+    pub const OF_RIAK: [Setting; 7] = [
+        Setting::Pr,
+        Setting::Pw,
+        Setting::Dw,
+        Setting::Rw,
+        Setting::NodeConfirms,
+        Setting::NotfoundOk,
+        Setting::BasicQuorum,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -82,10 +109,19 @@ impl Setting {
             Setting::Ttl => "ttl",
             Setting::MaxSiblings => "max_siblings",
             Setting::MaxObjectSize => "max_object_size",
+            Setting::Pr => "pr",
+            Setting::Pw => "pw",
+            Setting::Dw => "dw",
+            Setting::Rw => "rw",
+            Setting::NodeConfirms => "node_confirms",
+            Setting::NotfoundOk => "notfound_ok",
+            Setting::BasicQuorum => "basic_quorum",
         }
     }
 
-    fn check(self, text: &str) -> Result<(), InvalidSetting> {
+    /// # Errors
+    /// [`InvalidSetting`] if the setting cannot have this value.
+    pub fn check(self, text: &str) -> Result<(), InvalidSetting> {
         BucketSettings::default().read(self, text)
     }
 }
@@ -94,7 +130,7 @@ impl FromStr for Setting {
     type Err = InvalidSetting;
 
     fn from_str(name: &str) -> Result<Self, InvalidSetting> {
-        let named = Setting::ALL.into_iter().find(|setting| setting.name() == name);
+        let named = Setting::ALL.into_iter().chain(Setting::OF_RIAK).find(|setting| setting.name() == name);
         named.ok_or_else(|| InvalidSetting::Unknown(name.to_owned()))
     }
 }
@@ -107,6 +143,24 @@ pub struct BucketSettings {
     pub ttl: Option<Lifetime>,
     pub max_siblings: Option<usize>,
     pub max_object_size: Option<usize>,
+    pub pr: Option<Level>,
+    pub pw: Option<Level>,
+    pub http: HttpDefaults,
+}
+
+/// Defaults of the parameters that only HTTP requests have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HttpDefaults {
+    /// Replicas that have to sync a write. Every acknowledgement is synced, so it raises `w`.
+    pub dw: Option<Level>,
+    /// `r` and `w` of a delete.
+    pub rw: Option<Level>,
+    /// Different nodes that have to answer. Replicas are always on different nodes, so it raises `r` and `w`.
+    pub node_confirms: Option<Level>,
+    /// If false, a read that finds nothing asks further replicas.
+    pub notfound_ok: Option<bool>,
+    /// If true, it then asks only a majority.
+    pub basic_quorum: Option<bool>,
 }
 
 impl BucketSettings {
@@ -121,6 +175,13 @@ impl BucketSettings {
             }
             Setting::MaxSiblings => self.max_siblings = Some(read_limit(setting, text, MAX_SIBLINGS)?),
             Setting::MaxObjectSize => self.max_object_size = Some(read_limit(setting, text, MAX_OBJECT_BYTES)?),
+            Setting::Pr => self.pr = Some(read_level(setting, text)?),
+            Setting::Pw => self.pw = Some(read_level(setting, text)?),
+            Setting::Dw => self.http.dw = Some(read_level(setting, text)?),
+            Setting::Rw => self.http.rw = Some(read_level(setting, text)?),
+            Setting::NodeConfirms => self.http.node_confirms = Some(read_level(setting, text)?),
+            Setting::NotfoundOk => self.http.notfound_ok = Some(read_switch(setting, text)?),
+            Setting::BasicQuorum => self.http.basic_quorum = Some(read_switch(setting, text)?),
         }
         Ok(())
     }
@@ -134,6 +195,16 @@ impl BucketSettings {
     /// The write quorum, like [`BucketSettings::r_for`].
     pub fn w_for(&self, asked: Level, replicas: ReplicaCount) -> Level {
         asked_or(asked, self.w, replicas)
+    }
+
+    /// The primaries of a read quorum, like [`BucketSettings::r_for`].
+    pub fn pr_for(&self, asked: Level, replicas: ReplicaCount) -> Level {
+        asked_or(asked, self.pr, replicas)
+    }
+
+    /// The primaries of a write quorum, like [`BucketSettings::r_for`].
+    pub fn pw_for(&self, asked: Level, replicas: ReplicaCount) -> Level {
+        asked_or(asked, self.pw, replicas)
     }
 
     /// The bucket's limits, or those of `otherwise` where it has none.
@@ -158,6 +229,10 @@ fn read_level(setting: Setting, text: &str) -> Result<Level, InvalidSetting> {
         Ok(level @ Level::Count(1..=MAX_REPLICAS)) => Ok(level),
         Ok(Level::Count(_) | Level::Default) | Err(_) => Err(InvalidSetting::Level { setting, text: text.to_owned() }),
     }
+}
+
+fn read_switch(setting: Setting, text: &str) -> Result<bool, InvalidSetting> {
+    text.parse().map_err(|_| InvalidSetting::Switch { setting, text: text.to_owned() })
 }
 
 fn read_limit(setting: Setting, text: &str, most: usize) -> Result<usize, InvalidSetting> {

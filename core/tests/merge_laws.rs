@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::reachable::{minter, states, steps};
-use crate::support::{NOW, UNLIMITED, cases, includes};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use starling_core::clock::{Clock, Dot, History};
@@ -15,6 +13,9 @@ use starling_core::ids::{Birth, DirectoryId, RequestId};
 use starling_core::object::{CausalContext, GcReason, Object, Sibling, SiblingMode, Value};
 use starling_core::request::RING_SIZE;
 use starling_core::wall::WallTime;
+
+use crate::support::reachable::{minter, states, steps};
+use crate::support::{NOW, UNLIMITED, cases, includes};
 
 fn mode() -> impl Strategy<Value = SiblingMode> {
     prop_oneof![Just(SiblingMode::Keep), Just(SiblingMode::LastWriteWins)]
@@ -98,7 +99,9 @@ fn winner(object: &Object) -> Vec<String> {
 
 fn text(sibling: &Sibling) -> String {
     match &sibling.value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } => String::from_utf8_lossy(bytes).into_owned(),
+        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
+            String::from_utf8_lossy(bytes).into_owned()
+        }
         Value::Tombstone => "deleted".to_owned(),
     }
 }

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use crate::support::cases;
 use proptest::prelude::*;
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::ids::DirectoryId;
@@ -15,6 +14,8 @@ use starling_core::settings::{
     SettingsChecksum, Version,
 };
 use starling_core::wall::{Lifetime, WallTime};
+
+use crate::support::cases;
 
 fn bucket(name: &str) -> BucketName {
     name.parse().unwrap()
@@ -36,7 +37,10 @@ const BUCKETS: [&str; 2] = ["carts", "sessions"];
 
 fn text_of(setting: Setting) -> impl Strategy<Value = Option<&'static str>> {
     let texts: Vec<Option<&'static str>> = match setting {
-        Setting::R | Setting::W => vec![None, Some("one"), Some("quorum"), Some("all"), Some("2")],
+        Setting::NotfoundOk | Setting::BasicQuorum => vec![None, Some("true"), Some("false")],
+        Setting::R | Setting::W | Setting::Pr | Setting::Pw | Setting::Dw | Setting::Rw | Setting::NodeConfirms => {
+            vec![None, Some("one"), Some("quorum"), Some("all"), Some("2")]
+        }
         Setting::Ttl => vec![None, Some("1"), Some("86400000")],
         Setting::MaxSiblings | Setting::MaxObjectSize => vec![None, Some("1"), Some("5000")],
     };
@@ -44,11 +48,11 @@ fn text_of(setting: Setting) -> impl Strategy<Value = Option<&'static str>> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let change = (0..NODES, 0..BUCKETS.len(), prop::sample::select(Setting::ALL.to_vec()), 0..10_u64).prop_flat_map(
-        |(node, bucket, setting, clock)| {
-            text_of(setting).prop_map(move |text| Step::Change { node, bucket, setting, text, clock })
-        },
-    );
+    let change =
+        (0..NODES, 0..BUCKETS.len(), prop::sample::select([&Setting::ALL[..], &Setting::OF_RIAK].concat()), 0..10_u64)
+            .prop_flat_map(|(node, bucket, setting, clock)| {
+                text_of(setting).prop_map(move |text| Step::Change { node, bucket, setting, text, clock })
+            });
     let learn = (0..NODES, 0..NODES).prop_map(|(node, from)| Step::Learn { node, from });
     prop_oneof![change, learn]
 }

@@ -12,6 +12,7 @@ use rustix::process::{Signal, set_parent_process_death_signal, setsid};
 use serde::{Deserialize, Serialize};
 
 use crate::forker::on_forker;
+use crate::ports::http_address_for;
 use crate::state::Node;
 
 /// Binary, flags and environment for every node. Stored in `cluster.toml`, so that a restart uses them again; do not put
@@ -32,11 +33,12 @@ pub struct Launch {
 /// How long a node with a new directory waits before it replaces a member with its name.
 const REPLACE_DISK_AFTER: &str = "--replace-disk-after";
 
-/// Whether nodes of this build have [`REPLACE_DISK_AFTER`]. `STARLING_NODE_BIN` may name an earlier build, which does not
-/// start with an unknown flag.
-fn knows_flag(binary: &Path) -> bool {
+const HTTP_LISTEN: &str = "--http-listen";
+
+/// `STARLING_NODE_BIN` may name an earlier build, which does not start with an unknown flag. Its help shows which it knows.
+fn help_of(binary: &Path) -> String {
     let help = Command::new(binary).arg("--help").stderr(Stdio::null()).output();
-    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(REPLACE_DISK_AFTER))
+    help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default()
 }
 
 impl Launch {
@@ -85,9 +87,14 @@ impl Start<'_> {
         if !launch.args.iter().any(|arg| arg == "--seeds") {
             command.args(["--seeds", &self.seeds]);
         }
+        let help = help_of(self.binary);
+        let is_ours_to_set = |flag: &str| help.contains(flag) && !launch.args.iter().any(|arg| arg.starts_with(flag));
         // Nobody else starts a node here under the name of a wiped one.
-        if !launch.args.iter().any(|arg| arg.starts_with(REPLACE_DISK_AFTER)) && knows_flag(self.binary) {
+        if is_ours_to_set(REPLACE_DISK_AFTER) {
             command.args([REPLACE_DISK_AFTER, "0s"]);
+        }
+        if is_ours_to_set(HTTP_LISTEN) {
+            command.args([HTTP_LISTEN, &http_address_for(*address).to_string()]);
         }
         command.args(&launch.args);
         for (variable, _) in env::vars_os() {

@@ -51,6 +51,6 @@ pub use error::LocalError;
 pub use launch::Launch;
 pub use node_ref::NodeRef;
 pub use port_holder::PortHolder;
-pub use ports::{PortBusy, Protocol};
+pub use ports::{HTTP_PORT_OFFSET, PortBusy, Protocol};
 pub use shape::{DEFAULT_BASE_PORT, InvalidShape, MAX_NODES, Ports, Shape};
 pub use view::{ClusterView, NodeState, NodeStatus};

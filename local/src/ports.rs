@@ -17,6 +17,9 @@ const FREE_RANGE: Range<u16> = 20_000..32_000;
 /// reservation blocks none, and the kernel releases it when the process ends.
 const RESERVATIONS: Ipv4Addr = Ipv4Addr::new(127, 83, 84, 82);
 
+/// The HTTP port of a node is this much above its other port: 7480 for 7401. It is more than the nodes of a cluster.
+pub const HTTP_PORT_OFFSET: u16 = 79;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Tcp,
@@ -65,6 +68,13 @@ pub(crate) fn require_free(addresses: Vec<SocketAddr>) -> Result<(), LocalError>
     on_forker(move || addresses.into_iter().try_for_each(probe))
 }
 
+/// Where a node is to listen for HTTP. If its usual port is taken, the system chooses one, so that the node still starts.
+pub(crate) fn http_address_for(node: SocketAddr) -> SocketAddr {
+    let usual = node.port().checked_add(HTTP_PORT_OFFSET);
+    let port = on_forker(move || usual.filter(|port| TcpListener::bind((node.ip(), *port)).is_ok()));
+    SocketAddr::new(node.ip(), port.unwrap_or(0))
+}
+
 fn probe(address: SocketAddr) -> Result<(), LocalError> {
     let tcp = TcpListener::bind(address).map(drop).map_err(|error| (Protocol::Tcp, error));
     let both = tcp.and_then(|()| UdpSocket::bind(address).map(drop).map_err(|error| (Protocol::Udp, error)));
@@ -77,11 +87,11 @@ fn probe(address: SocketAddr) -> Result<(), LocalError> {
     }
 }
 
-/// While this value lives, [`reserve`] gives this port to no other cluster on the machine.
+/// While this value lives, [`reserve`] gives this port and its HTTP port to no other cluster on the machine.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pub port: u16,
-    _held: UdpSocket,
+    _held: [UdpSocket; 2],
 }
 
 /// # Errors
@@ -107,9 +117,11 @@ fn candidates(wanted: usize) -> impl Iterator<Item = u16> {
 }
 
 fn try_reserve(port: u16) -> Option<Reservation> {
-    let held = UdpSocket::bind((RESERVATIONS, port)).ok()?;
-    probe((Ipv4Addr::LOCALHOST, port).into()).ok()?;
-    Some(Reservation { port, _held: held })
+    let hold = |port| {
+        let held = UdpSocket::bind((RESERVATIONS, port)).ok()?;
+        probe((Ipv4Addr::LOCALHOST, port).into()).ok().map(|()| held)
+    };
+    Some(Reservation { port, _held: [hold(port)?, hold(port + HTTP_PORT_OFFSET)?] })
 }
 
 #[cfg(test)]

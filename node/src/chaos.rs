@@ -19,7 +19,7 @@ use starling_core::wall::WallTime;
 use starling_gossip::transport::{ChitchatEnvelope, RecvOutcome, SendOutcome, Socket, Transport};
 use starling_proto::control::{InjectedFaults, LinkFault, SilencedConnections};
 use starling_proto::network::Network;
-use starling_storage::engine::{Batch, Engine, EngineError, Entry, InMemory, Space};
+use starling_storage::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 use tokio::sync::{Notify, watch};
 
 use crate::chaos::connections::FaultyNetwork;
@@ -217,6 +217,10 @@ impl Engine for FaultyEngine {
 
     fn used_bytes(&self) -> u64 {
         self.engine.used_bytes()
+    }
+
+    fn stats(&self) -> EngineStats {
+        self.engine.stats()
     }
 }
 

@@ -1,5 +1,5 @@
 //! Counters since the start of the node. They are atomic, so reading them never waits. Their names are part of the
-//! status in JSON.
+//! status in JSON and of the metrics, which also show their descriptions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,16 +8,21 @@ use starling_core::report::Refusal;
 use starling_proto::data::RequestError;
 
 macro_rules! counters {
-    ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
+    ($(#[doc = $doc:literal] $name:ident),* $(,)?) => {
         #[derive(Debug, Default)]
         pub struct Counters {
-            $($(#[$doc])* pub $name: Counter,)*
+            $(#[doc = $doc] pub $name: Counter,)*
         }
 
         impl Counters {
             /// All counters by name.
             pub fn snapshot(&self) -> BTreeMap<String, u64> {
-                [$((stringify!($name).to_owned(), self.$name.get())),*].into_iter().collect()
+                self.described().into_iter().map(|(name, _, count)| (name.to_owned(), count)).collect()
+            }
+
+            /// The name, the description and the value of each counter.
+            pub fn described(&self) -> Vec<(&'static str, &'static str, u64)> {
+                vec![$((stringify!($name), $doc.trim(), self.$name.get())),*]
             }
         }
     };
@@ -68,7 +73,7 @@ counters! {
     hints_not_taken,
     /// Objects copied because of a ring change.
     objects_copied,
-    /// Their bytes.
+    /// Bytes copied because of a ring change.
     bytes_copied,
     /// Partitions that this node has compared completely with another primary.
     partitions_compared,

@@ -8,7 +8,7 @@ use crate::server::{MAX_CONTROL_CONNECTIONS, MAX_HANDSHAKES};
 
 /// The store keeps up to 512 tables open, besides its logs, locks and directories.
 const OF_STORE: usize = 640;
-/// Connections with the peers of a medium-sized cluster, and the runtime's own descriptors.
+/// Connections with the peers of a medium-sized cluster, the runtime's own descriptors, and the fewest HTTP clients.
 const OF_PEERS: usize = 256;
 /// A node that accepts fewer clients is not useful.
 const MIN_CONNECTIONS: usize = 16;
@@ -29,7 +29,8 @@ pub struct TooFew {
 /// [`TooFew`] if not even the minimum is possible.
 pub fn provide(config: &mut Config) -> Result<(), TooFew> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = besides_clients() + config.max_connections;
+    let for_http = config.http.as_ref().map_or(0, |http| http.max_connections);
+    let wanted = besides_clients() + config.max_connections + for_http;
     let soft = current.map_or(usize::MAX, |current| usize::try_from(current).unwrap_or(usize::MAX));
     let hard = maximum.map_or(usize::MAX, |maximum| usize::try_from(maximum).unwrap_or(usize::MAX));
     let raised = Rlimit { current: Some(wanted.min(hard) as u64), maximum };
@@ -38,6 +39,11 @@ pub fn provide(config: &mut Config) -> Result<(), TooFew> {
     if connections < config.max_connections {
         tracing::warn!(limit, wanted, connections, "the limit of open files is low: fewer clients are accepted");
         config.accepted_connections = connections;
+    }
+    let connections = (limit - besides_clients() - connections).max(MIN_CONNECTIONS);
+    if let Some(http) = config.http.as_mut().filter(|http| connections < http.max_connections) {
+        tracing::warn!(limit, wanted, connections, "the limit of open files is low: fewer HTTP clients are accepted");
+        http.max_connections = connections;
     }
     Ok(())
 }

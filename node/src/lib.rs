@@ -9,13 +9,14 @@
 //! 1. [`environment`], [`config`], `tasks`: clock, network, settings.
 //! 2. [`local_store`]: reads and changes of this node's store, with the pace of background transfers (`transfer_pace`).
 //! 3. [`cluster`]: the ring, connections, who is alive, whether this node may serve.
-//! 4. `tree_sync` (comparing and fetching data) and `proposer` (entries of the layout log), which several services use.
+//! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log) and [`telemetry`] (metrics and
+//!    traces), which several services use.
 //! 5. The services, side by side: [`coordinator`], [`replica`], `hinted_handoff`, `anti_entropy`, `disk_check`,
 //!    `tombstone_gc`, [`ring_change`], [`disk_recovery`], `bucket_settings`, `stats`.
-//! 6. [`node`] puts them together, `server` makes them available to clients, peers and operators, [`lifecycle`] starts
-//!    and stops them, `run` makes a process of it, and `program` is its command line.
+//! 6. [`node`] puts them together, `server` and `http` make them available to clients, peers and operators,
+//!    [`lifecycle`] starts and stops them, `run` makes a process of it, and `program` is its command line.
 //!
-//! Left out on purpose: decisions (`core`), durability (`storage`), failure detection (`gossip`). Missing: HTTP, TLS.
+//! Left out on purpose: decisions (`core`), durability (`storage`), failure detection (`gossip`). Missing: TLS.
 
 mod admission;
 mod anti_entropy;
@@ -25,6 +26,7 @@ mod cache_size;
 pub mod chaos;
 pub mod cluster;
 pub mod config;
+mod connection_limit;
 pub mod coordinator;
 pub mod counters;
 #[cfg(feature = "rocksdb")]
@@ -36,11 +38,14 @@ mod disk_reserve;
 pub mod environment;
 mod failing_peers;
 mod hinted_handoff;
+#[cfg(feature = "http")]
+pub mod http;
 mod joining;
 mod latency;
 pub mod lifecycle;
 mod local_listing;
 pub mod local_store;
+mod log_throttle;
 pub mod logging;
 pub mod node;
 mod own_address;
@@ -54,6 +59,7 @@ mod run;
 mod server;
 mod stats;
 mod tasks;
+pub mod telemetry;
 #[cfg(feature = "rocksdb")]
 mod threads;
 mod tombstone_gc;

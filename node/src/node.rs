@@ -2,7 +2,8 @@
 //!
 //! Each service holds the few parts that it uses. All of them build on [`Cluster`], and that on [`LocalStore`].
 
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use starling_gossip::{Gossip, View};
@@ -36,6 +37,7 @@ use crate::ring_change::init::{ClusterInit, Reservation};
 use crate::ring_change::phases::Phases;
 use crate::ring_change::streaming::Streaming;
 use crate::stats::Stats;
+use crate::telemetry::Telemetry;
 use crate::tombstone_gc::TombstoneGc;
 use crate::tree_sync::TreeSync;
 
@@ -62,6 +64,9 @@ pub struct Node {
     pub rebuild: Arc<Rebuild>,
     pub settings: Arc<SettingsSync>,
     pub stats: Stats,
+    pub telemetry: Arc<Telemetry>,
+    /// Set once the node serves HTTP.
+    pub http_address: OnceLock<SocketAddr>,
     /// Injects faults, if the node was started for that.
     pub chaos: Option<Arc<Chaos>>,
     reservation: Arc<Reservation>,
@@ -85,7 +90,8 @@ impl Node {
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
-        let coordinator = Coordinator::new(cluster.clone(), admission.clone(), counters.clone());
+        let telemetry = Telemetry::new(cluster.clone());
+        let coordinator = Coordinator::new(cluster.clone(), admission.clone(), counters.clone(), telemetry.clone());
         let handoff = HintedHandoff::new(cluster.clone(), counters.clone());
         let tree_sync = TreeSync::new(cluster.clone(), counters.clone());
         let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), admission.clone(), counters.clone());
@@ -127,6 +133,8 @@ impl Node {
             phases,
             streaming,
             stats,
+            telemetry,
+            http_address: OnceLock::new(),
             chaos,
             reservation,
         })

@@ -14,10 +14,10 @@ use starling_core::ring::{Decree, Entry, Epoch, Ring};
 use starling_proto::control::ControlError;
 use starling_proto::hello::Class;
 use starling_proto::peer::{Accept, PeerClient, Prepare, VoteRefused};
+use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, NoVote, Store};
 
 use crate::cluster::Cluster;
-use crate::cluster::link::new_trace;
 
 /// How long a caller waits for a decree to be chosen.
 pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -235,7 +235,7 @@ impl LayoutProposer {
     {
         let unavailable = |failure: Failure| VoteRefused::Unavailable(format!("the node {failure}"));
         let link = self.cluster.links.get(to, Class::Peer).ok_or_else(|| unavailable(Failure::Unreachable))?;
-        link.call(new_trace(), CALL_TIMEOUT, call).await.map_err(unavailable)?
+        link.call(Trace::random(), CALL_TIMEOUT, call).await.map_err(unavailable)?
     }
 
     /// This node's own vote.

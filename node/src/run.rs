@@ -11,13 +11,17 @@ use starling_gossip::Gossip;
 use starling_gossip::transport::UdpTransport;
 use starling_proto::network::Tcp;
 use starling_storage::{DataDirectory, DirectoryError, Inheritance, Store};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::chaos::Chaos;
 use crate::config::Config;
 use crate::disk_recovery::RestartAs;
 use crate::environment::Environment;
+use crate::http::HttpListener;
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
+use crate::node::Node;
+use crate::telemetry::otlp;
 use crate::threads::Threads;
 use crate::{descriptors, disk_reserve};
 
@@ -40,13 +44,20 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     config.store.writers = Threads::of_this_machine().writers;
     let mut stop = pin!(Stop::listen()?.asked());
     let path = config.data_dir.clone();
+    // Before the store: each time it is opened, a new run begins, which a taken port would waste.
+    let listener = Tcp::listen(config.listen).with_context(|| format!("cannot listen on {} (TCP)", config.listen))?;
+    let mut http = HttpListener::bind(config.http.as_ref())?;
     let parts = tokio::select! {
-        parts = start(config) => parts?,
+        parts = start(config, listener) => parts?,
+        never = http.answer_probes() => match never {},
         // A disk or a name server that does not answer can delay the start without a limit.
         () = &mut stop => return Ok(Ended::Stopped),
     };
     let held = Arc::clone(&parts.store);
-    let ended = match Running::start(parts).run_until(stop.as_mut()).await {
+    let running = Running::start(parts);
+    http.serve(running.node());
+    export_traces(running.node());
+    let ended = match running.run_until(stop.as_mut()).await {
         Ok(Ended::MustRestart(restart)) => prepare_restart(path, restart, stop.as_mut()).await,
         ended => ended,
     };
@@ -62,13 +73,17 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     }
 }
 
-async fn start(config: Config) -> anyhow::Result<Parts> {
-    // Before the store: each time it is opened, a new run begins, which a taken port would waste.
-    let listener = Tcp::listen(config.listen).with_context(|| format!("cannot listen on {} (TCP)", config.listen))?;
+async fn start(config: Config, listener: TcpListener) -> anyhow::Result<Parts> {
     let environment = environment(&config);
     let store = open_store(&config, &environment).await?;
     let gossip = start_gossip(&config, &environment, &store).await?;
     Ok(Parts { config, environment, store, gossip, listener: Box::new(listener) })
+}
+
+fn export_traces(node: &Node) {
+    if let Some(collector) = node.cluster.config.tracing.collector.clone() {
+        node.cluster.tasks.spawn_until_stopped(otlp::export(Arc::clone(&node.telemetry), collector));
+    }
 }
 
 /// Prepares the data directory for a restart. If its disk does not answer, only a signal ends this.

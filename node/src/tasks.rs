@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::name::NodeName;
 use starling_proto::CallContext;
+use starling_proto::trace::Trace;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::JoinHandle;
@@ -97,7 +98,7 @@ impl Tasks {
 
     /// The log span of a call that the node serves. Only debug logs have it, because it costs as much as a part of the call.
     pub fn call_span(&self, what: &'static str, context: &CallContext) -> Span {
-        tracing::debug_span!(parent: &self.span, "call", what, trace = %context.trace_id())
+        tracing::debug_span!(parent: &self.span, "call", what, trace = %Trace::of_call(context))
     }
 }
 

@@ -15,12 +15,14 @@ use starling_core::tombstone_gc::GcFence;
 use starling_core::tree::{Answer, Branch, Comparison, Difference, ReplicationClass, Tree, answer};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::peer::{BranchSum, Compare, Fetch, Fetched, MAX_BRANCHES, PeerClient, PeerError};
+use starling_proto::trace::Trace;
 use starling_storage::{Store, StoreError};
 use tokio::sync::Semaphore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Cluster;
-use crate::cluster::link::{Link, fits, new_trace, peer_failure};
+use crate::cluster::capacity::Capacity;
+use crate::cluster::link::{Link, peer_failure};
 use crate::counters::Counters;
 use crate::local_store::store_failure;
 
@@ -75,7 +77,7 @@ impl TreeSync {
         let branches = branches.map_err(|error| SyncError::Local(store_failure(error)))?;
         let request = Compare { epoch, branches: branches.clone() };
         let call = |client: Arc<PeerClient>, context| async move { client.compare(context, request).await };
-        let answers = link.call(new_trace(), CALL_TIMEOUT, call).await;
+        let answers = link.call(Trace::random(), CALL_TIMEOUT, call).await;
         let answers = answers.and_then(|answers| answers.map_err(peer_failure)).map_err(SyncError::Remote)?;
         if answers.len() != branches.len() {
             tracing::error!(
@@ -135,7 +137,7 @@ impl TreeSync {
         let asked = keys.len();
         let request = Fetch { epoch, keys, bytes: PAGE_BYTES };
         let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request).await };
-        let fetched = link.call(new_trace(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        let fetched = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         self.cluster.store.pace.wait_for(fetched.objects.len()).await;
         let damaged = Failure::Refused(Refusal::Damaged);
         if xxh3_64(&fetched.objects) != fetched.checksum || fetched.looked_at == 0 {
@@ -172,15 +174,15 @@ impl TreeSync {
         }
     }
 
-    /// Answers a peer's [`TreeSync::fetch`], in a message of up to `max_bytes`.
+    /// Answers a peer's [`TreeSync::fetch`].
     ///
     /// # Errors
     /// As for [`TreeSync::answer_exchange`].
-    pub async fn answer_fetch(&self, request: Fetch, max_bytes: usize) -> Result<Fetched, PeerError> {
+    pub async fn answer_fetch(&self, request: Fetch, capacity: Capacity) -> Result<Fetched, PeerError> {
         let Fetch { epoch, keys, bytes } = request;
         self.check_adopted(epoch)?;
         let bytes = bytes.min(PAGE_BYTES);
-        let copies = move |store: &Store| first_copies(store, keys, bytes, max_bytes);
+        let copies = move |store: &Store| first_copies(store, keys, bytes, capacity);
         let (objects, looked_at) = self.cluster.store.read_in(epoch, copies).await.map_err(unreadable)?;
         let objects = codec::encode(&objects);
         Ok(Fetched { checksum: xxh3_64(&objects), objects: objects.into(), looked_at })
@@ -253,12 +255,12 @@ fn first_copies(
     store: &Store,
     keys: Vec<ObjectKey>,
     bytes: usize,
-    max_bytes: usize,
+    capacity: Capacity,
 ) -> Result<(Vec<(ObjectKey, Object)>, usize), StoreError> {
     let (mut objects, mut left, mut looked_at) = (Vec::new(), bytes, 0);
     for key in keys.into_iter().take(KEYS_PER_FETCH) {
         let held = match store.get(&key) {
-            Ok(Some(object)) if !fits(&key, &object, max_bytes) => Err(StoreError::Refused(Refusal::TooLarge)),
+            Ok(Some(object)) if !capacity.takes(&key, &object) => Err(StoreError::Refused(Refusal::TooLarge)),
             held => held,
         };
         match held {

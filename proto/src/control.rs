@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Sum;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ use starling_core::token::{Partition, PartitionCount};
 use starling_core::tombstone_gc::Stage;
 use starling_core::transition::WaitReason;
 use starling_core::wall::ClockSkew;
+
+use crate::trace::Span;
 
 #[tarpc::service]
 pub trait ControlService {
@@ -106,6 +109,18 @@ pub trait ControlService {
     ///
     /// [`Features::DISPLACED_NODES`]: crate::hello::Features::DISPLACED_NODES
     async fn displaced_nodes() -> Vec<PeerView>;
+    /// Where this node listens for HTTP; none if it does not. Requires [`Features::TELEMETRY`].
+    ///
+    /// [`Features::TELEMETRY`]: crate::hello::Features::TELEMETRY
+    async fn http_address() -> Option<SocketAddr>;
+    /// The keys that clients have recently asked this node for most often. Requires [`Features::TELEMETRY`].
+    ///
+    /// [`Features::TELEMETRY`]: crate::hello::Features::TELEMETRY
+    async fn busiest_keys() -> BusiestKeys;
+    /// The spans of a recent trace that have ended on this node. Requires [`Features::TELEMETRY`].
+    ///
+    /// [`Features::TELEMETRY`]: crate::hello::Features::TELEMETRY
+    async fn spans(trace: u128) -> Vec<Span>;
 }
 
 /// Names of the first release.
@@ -211,6 +226,22 @@ impl ProcessUsage {
 /// Latencies in microseconds, rounded to two digits, and the number of requests with each. Ascending.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LatencyHistogram(pub Vec<(u64, u64)>);
+
+/// The keys with the most requests of clients to one node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BusiestKeys {
+    /// The time in which they were counted.
+    pub window: Duration,
+    pub keys: Vec<BusyKey>,
+}
+
+/// Lower bounds for the requests of one key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BusyKey {
+    pub key: ObjectKey,
+    pub reads: u64,
+    pub writes: u64,
+}
 
 /// The use of a limited resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

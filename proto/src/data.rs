@@ -9,6 +9,7 @@ use starling_core::condition::{Condition, ConditionNotMet};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::layout::Layout;
+use starling_core::metadata::Metadata;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{SiblingMode, Value};
 use starling_core::preference::PreferenceList;
@@ -50,6 +51,10 @@ pub trait DataService {
     ///
     /// [`Features::PUT_LASTING`]: crate::hello::Features::PUT_LASTING
     async fn put_lasting(request: PutLasting) -> Result<PutReplyWithExpiry, RequestError>;
+    /// Like [`DataService::get_lasting`], with the metadata of each sibling. Requires [`Features::METADATA`].
+    ///
+    /// [`Features::METADATA`]: crate::hello::Features::METADATA
+    async fn get_annotated(request: Get) -> Result<GetReplyWithMetadata, RequestError>;
 }
 
 /// Makes the calls of this service.
@@ -182,6 +187,20 @@ pub struct GetReplyWithExpiry {
     pub got: GetReply,
     /// The expiry time of each sibling, in their order; none if it never expires.
     pub until: Vec<Option<WallTime>>,
+}
+
+/// The result of a read, with expiry times and metadata.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetReplyWithMetadata {
+    pub got: GetReplyWithExpiry,
+    /// The metadata of each sibling, in their order; empty if none of them has any.
+    pub metadata: Vec<Metadata>,
+}
+
+impl From<GetReplyWithExpiry> for GetReplyWithMetadata {
+    fn from(got: GetReplyWithExpiry) -> GetReplyWithMetadata {
+        GetReplyWithMetadata { got, metadata: Vec::new() }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -97,8 +97,12 @@ impl Features {
     pub const DISPLACED_NODES: Features = Features(1 << 17);
     /// Answers a read with the clock of its copy alone.
     pub const DIGEST_READS: Features = Features(1 << 18);
+    /// Stores values with metadata ([`Value::Annotated`](starling_core::object::Value::Annotated)), and returns it.
+    pub const METADATA: Features = Features(1 << 19);
+    /// Reports its HTTP address, its busiest keys, and the spans of traces.
+    pub const TELEMETRY: Features = Features(1 << 20);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 19) - 1);
+    pub const ALL: Features = Features((1 << 21) - 1);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
@@ -265,8 +269,9 @@ async fn receive<T: DeserializeOwned, S: AsyncRead + Unpin>(stream: &mut S) -> R
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use starling_core::ids::DirectoryId;
+
+    use super::*;
 
     fn identity() -> NodeIdentity {
         let run = Run { directory: DirectoryId(2), counter: 3, nonce: 4 };

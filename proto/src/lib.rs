@@ -12,6 +12,7 @@
 //!
 //! [`network`] opens and accepts byte streams. [`calls`] carries a service over a stream, and [`connection`] limits the size
 //! of messages and the number of concurrent calls. [`liveness`] notices a connection that has died without a reset.
+//! [`trace`] ties together the calls of one request.
 //!
 //! # Changing the protocol
 //!
@@ -34,6 +35,7 @@ pub mod liveness;
 pub mod names;
 pub mod network;
 pub mod peer;
+pub mod trace;
 
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;

@@ -5,8 +5,8 @@ use starling_core::name::ObjectKey;
 use starling_core::report::Role;
 use starling_proto::control::ControlServiceRequest;
 use starling_proto::data::{
-    ConditionalPut, DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, Put, PutReply,
-    PutReplyWithExpiry, Ttl,
+    ConditionalPut, DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Put,
+    PutReply, PutReplyWithExpiry, Ttl,
 };
 use starling_proto::hello::{Hello, HelloRefused};
 use starling_proto::peer::{GcStep, PeerServiceRequest, PeerServiceResponse, Store, StoreRead};
@@ -157,7 +157,11 @@ impl MessageDescriber<'_> {
     fn client_response(&self, response: &DataServiceResponse) -> Option<String> {
         match response {
             DataServiceResponse::Get(Ok(reply))
-            | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. })) => Some(self.get_reply(reply)),
+            | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. }))
+            | DataServiceResponse::GetAnnotated(Ok(GetReplyWithMetadata {
+                got: GetReplyWithExpiry { got: reply, .. },
+                ..
+            })) => Some(self.get_reply(reply)),
             DataServiceResponse::Put(Ok(reply))
             | DataServiceResponse::PutFor(Ok(reply))
             | DataServiceResponse::PutForGood(Ok(reply))
@@ -167,6 +171,7 @@ impl MessageDescriber<'_> {
             }
             DataServiceResponse::Get(Err(error))
             | DataServiceResponse::GetLasting(Err(error))
+            | DataServiceResponse::GetAnnotated(Err(error))
             | DataServiceResponse::Put(Err(error))
             | DataServiceResponse::PutFor(Err(error))
             | DataServiceResponse::PutForGood(Err(error))
@@ -224,7 +229,9 @@ fn control_request(request: &ControlServiceRequest) -> String {
 
 fn client_request(request: &DataServiceRequest) -> Option<String> {
     match request {
-        DataServiceRequest::Get { request } | DataServiceRequest::GetLasting { request } => {
+        DataServiceRequest::Get { request }
+        | DataServiceRequest::GetLasting { request }
+        | DataServiceRequest::GetAnnotated { request } => {
             let wait = if request.wait_for_repair { ", and waits for the repair" } else { "" };
             Some(format!("get {} r={} pr={}{wait}", names::key(&request.key), request.r, request.pr))
         }

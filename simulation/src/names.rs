@@ -6,6 +6,7 @@ use std::sync::{PoisonError, RwLock};
 use rand::RngExt as _;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
+use starling_core::metadata::Metadata;
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Value};
 use starling_storage::Identity;
@@ -124,6 +125,13 @@ pub fn value(value: &Value) -> String {
         Value::Expiring { bytes, until } => {
             let until = until.0.saturating_sub(SimTime::default().wall().0);
             format!("{} until {}.{:03}", self::value(&Value::Live(bytes.clone())), until / 1000, until % 1000)
+        }
+        Value::Annotated { bytes, until, metadata } => {
+            format!(
+                "{} as {}",
+                self::value(&Value::new(bytes.clone(), *until, Metadata::default())),
+                metadata.content_type()
+            )
         }
         Value::Tombstone => "deleted".to_owned(),
     }

@@ -85,7 +85,11 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
             request.hints.iter().map(|(key, _)| names::key(key)).collect()
         }
         Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.keys.iter().map(names::key).collect(),
-        Body::ClientRequest(DataServiceRequest::Get { request } | DataServiceRequest::GetLasting { request }) => {
+        Body::ClientRequest(
+            DataServiceRequest::Get { request }
+            | DataServiceRequest::GetLasting { request }
+            | DataServiceRequest::GetAnnotated { request },
+        ) => {
             vec![names::key(&request.key)]
         }
         Body::ClientRequest(DataServiceRequest::Put { request } | DataServiceRequest::PutForGood { request }) => {

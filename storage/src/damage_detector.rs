@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use crate::engine::{Batch, Engine, EngineError, Entry, InMemory, Space};
+use crate::engine::{Batch, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 
 /// Passes every call on, and reports the first damage that a read finds.
 pub(crate) struct DamageDetector {
@@ -69,5 +69,9 @@ impl Engine for DamageDetector {
 
     fn used_bytes(&self) -> u64 {
         self.engine.used_bytes()
+    }
+
+    fn stats(&self) -> EngineStats {
+        self.engine.stats()
     }
 }

@@ -121,6 +121,16 @@ pub enum InMemory {
     Unknown,
 }
 
+/// Figures for monitoring. Counts begin when the engine is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EngineStats {
+    /// Estimated bytes that compactions still have to rewrite.
+    pub compaction_debt: u64,
+    /// Lookups that the cache of records has answered.
+    pub cache_hits: u64,
+    pub cache_misses: u64,
+}
+
 /// A key and its value.
 pub type Entry = (Bytes, Bytes);
 
@@ -160,4 +170,8 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Approximate bytes used on disk.
     fn used_bytes(&self) -> u64;
+
+    fn stats(&self) -> EngineStats {
+        EngineStats::default()
+    }
 }

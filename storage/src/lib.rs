@@ -32,6 +32,7 @@ mod key_range;
 mod keys;
 mod memory;
 mod meta;
+mod metrics;
 mod record;
 mod record_batch;
 #[cfg(feature = "rocksdb")]
@@ -45,10 +46,11 @@ mod wal_check;
 mod writer;
 
 pub use directory::{DataDirectory, DirectoryError, Identity, Inheritance};
-pub use engine::{Batch, Engine, EngineError, InMemory, Space};
+pub use engine::{Batch, Engine, EngineError, EngineStats, InMemory, Space};
 pub use error::StoreError;
 pub use hint_index::HintBacklog;
 pub use memory::{MemoryDisk, MemoryEngine, Observer};
+pub use metrics::StoreMetrics;
 pub use record::UnreadableRecord;
 #[cfg(feature = "rocksdb")]
 pub use rocks::{OpenMode, RocksEngine, RocksOptions};

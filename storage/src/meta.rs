@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `identity`, `run`, `retired`, `successor` | this directory |
+//! | `identity`, `run`, `retired`, `successor` | this directory; `identity` has format 2 once a record has had metadata |
 //! | `restored-log`, `left-out` | what its successor begins with, and does not get |
 //! | `peer-run/`, `forked/` + directory | the last known start of another directory, and which ones were copied |
 //! | `addresses` | where the members were last reached |
@@ -19,6 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use starling_core::change::Change;
@@ -35,12 +36,14 @@ use starling_core::tombstone_gc::{GcFence, GcPromise, RoundId};
 use starling_core::transition::Pull;
 use starling_core::tree::ReplicationClass;
 
+use crate::directory::Identity;
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::key_range::KeyRange;
 use crate::store::Pulled;
 
 const FORMAT: u8 = 1;
 const SUMS_OUTDATED: u8 = 2;
+const HAS_METADATA: u8 = 2;
 const IDENTITY: &[u8] = b"identity";
 const RUN: &[u8] = b"run";
 const RETIRED: &[u8] = b"retired";
@@ -93,7 +96,21 @@ impl OwnRun {
 
 /// The owner of the store. It shows when a store was moved into another data directory.
 pub(crate) fn read_identity(engine: &dyn Engine) -> Result<Option<(NodeId, DirectoryId)>, EngineError> {
-    read(engine, IDENTITY)
+    let decode_either = |bytes: Bytes| match bytes.split_first() {
+        Some((&HAS_METADATA, body)) => decode(&[&[FORMAT], body].concat()),
+        Some(_) | None => decode(&bytes),
+    };
+    engine.get(Space::Meta, IDENTITY)?.map(decode_either).transpose()
+}
+
+/// Earlier releases would take a record with metadata for damage, and drop it. They refuse the format of this entry, which
+/// they read before any record.
+pub(crate) fn write_has_metadata(batch: &mut Batch, owner: &Identity) {
+    batch.put(Space::Meta, IDENTITY, codec::encode(&(HAS_METADATA, owner.node, owner.directory)));
+}
+
+pub(crate) fn read_has_metadata(engine: &dyn Engine) -> Result<bool, EngineError> {
+    Ok(engine.get(Space::Meta, IDENTITY)?.is_some_and(|entry| entry.starts_with(&[HAS_METADATA])))
 }
 
 pub(crate) fn write_identity(batch: &mut Batch, node: NodeId, directory: DirectoryId) {

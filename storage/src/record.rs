@@ -33,6 +33,8 @@ const WITH_LEAF: u8 = 3;
 const MARKED: u8 = 4;
 /// For every object with a value that expires: class, round and epoch, each if there is one, then the record.
 const EXPIRING: u8 = 5;
+/// For every object with metadata: like [`EXPIRING`].
+const ANNOTATED: u8 = 6;
 
 /// A record that this build cannot read.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +51,7 @@ pub(crate) fn encode(record: &Record) -> Bytes {
     let Record { class, marked_by, hinted_in, .. } = record;
     let expires = record.object.siblings().iter().any(|sibling| sibling.value.until().is_some());
     let bytes = match (marked_by, class, hinted_in) {
+        _ if record.object.has_metadata() => codec::encode(&(ANNOTATED, class, marked_by, hinted_in, record)),
         _ if expires => codec::encode(&(EXPIRING, class, marked_by, hinted_in, record)),
         (Some(round), _, _) => codec::encode(&(MARKED, round, hinted_in, record)),
         (None, Some(class), _) => codec::encode(&(WITH_LEAF, class, hinted_in, record)),
@@ -92,7 +95,7 @@ fn decode_with(bytes: &[u8], own: impl Fn(&[u8]) -> Bytes) -> Result<Record, Unr
                 let (round, hinted_in, fields) = decode_body(body)?;
                 (None, Some(round), hinted_in, fields)
             }
-            EXPIRING => decode_body(body)?,
+            EXPIRING | ANNOTATED => decode_body(body)?,
             newer => return Err(UnreadableRecord::NewerFormat(newer)),
         };
     let (object, own_counter, hints_for, confirmed_by) = fields;
@@ -114,6 +117,7 @@ mod tests {
     use starling_core::dot_generator::{DotGenerator, TrustedCounters};
     use starling_core::hlc::Hlc;
     use starling_core::ids::{Birth, DirectoryId, RequestId};
+    use starling_core::metadata::Metadata;
     use starling_core::object::{CausalContext, SiblingMode, Value};
     use starling_core::token::Partition;
     use starling_core::wall::WallTime;
@@ -150,12 +154,14 @@ mod tests {
         let round = Some(RoundId { epoch: Epoch(5), partition: Partition(6), number: 7 });
         let lives = || record_of(Value::Live("apples".into()));
         let expires = record_of(Value::Expiring { bytes: "apples".into(), until: WallTime(9_000) });
+        let typed = Metadata::new([("content-type", "text/plain")]).unwrap();
         let records = [
             (PLAIN, lives()),
             (HINTED, Record { hinted_in: epoch, ..lives() }),
             (WITH_LEAF, Record { hinted_in: epoch, class, ..lives() }),
             (MARKED, Record { marked_by: round, ..record_of(Value::Tombstone) }),
             (EXPIRING, Record { marked_by: round, hinted_in: epoch, ..expires }),
+            (ANNOTATED, Record { class, ..record_of(Value::new("apples".into(), Some(WallTime(9_000)), typed)) }),
         ];
         for (format, record) in records {
             let bytes = encode(&record);

@@ -33,6 +33,8 @@ pub(crate) struct Changes {
     pub batch: Batch,
     pub trees: TreeChanges,
     pub hints: BTreeMap<NodeId, HintsChange>,
+    /// A record of the batch has metadata.
+    pub has_metadata: bool,
 }
 
 struct Loaded<'a> {
@@ -97,10 +99,11 @@ impl<'a> RecordBatch<'a> {
     }
 
     pub fn finish(self) -> Changes {
-        let Changes { mut batch, mut trees, mut hints } = Changes::default();
+        let Changes { mut batch, mut trees, mut hints, mut has_metadata } = Changes::default();
         for Loaded { key, name, replica } in self.records {
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
+            has_metadata |= record.as_ref().is_some_and(|record| record.object.has_metadata());
             match record {
                 Some(record) => batch.put(Space::Objects, key.as_bytes(), record::encode(record)),
                 None => batch.delete(Space::Objects, key.as_bytes()),
@@ -113,6 +116,6 @@ impl<'a> RecordBatch<'a> {
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
-        Changes { batch, trees, hints }
+        Changes { batch, trees, hints, has_metadata }
     }
 }

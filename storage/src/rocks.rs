@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use rocksdb::properties::ESTIMATE_PENDING_COMPACTION_BYTES;
 use rocksdb::{
     ColumnFamily, DBPinnableSlice, DBWithThreadMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions,
     ReadTier, SingleThreaded, WriteBatch, WriteOptions,
@@ -48,7 +49,7 @@ use self::parallel_reads::ParallelReads;
 use self::record_cache::RecordCache;
 use self::synced_mark::SyncedMark;
 use self::write_stall::WriteStall;
-use crate::engine::{Batch, Change, Engine, EngineError, Entry, InMemory, Space};
+use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 use crate::shared::lock;
 use crate::trees;
 use crate::wal_check::{self, WalDamage};
@@ -382,6 +383,12 @@ impl Engine for RocksEngine {
         // RocksDB may delete a file between the two calls.
         let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
         files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    }
+
+    fn stats(&self) -> EngineStats {
+        let debt = |space| self.db.property_int_value_cf(self.family(space), ESTIMATE_PENDING_COMPACTION_BYTES).ok()?;
+        let (cache_hits, cache_misses) = self.cache.hits_and_misses();
+        EngineStats { compaction_debt: Space::ALL.into_iter().filter_map(debt).sum(), cache_hits, cache_misses }
     }
 }
 

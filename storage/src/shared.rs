@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -20,6 +20,7 @@ use crate::engine::{Batch, Engine, EngineError};
 use crate::error::StoreError;
 use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
+use crate::metrics::StoreMetrics;
 use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
 use crate::trees::SumCache;
 use crate::writer::EndedHistories;
@@ -67,6 +68,9 @@ pub(crate) struct Shared {
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
     pub sums: SumCache,
+    /// Earlier releases refuse this store.
+    pub has_metadata: AtomicBool,
+    pub metrics: StoreMetrics,
     /// See [`Store::answer_on`](crate::Store::answer_on).
     pub runtime: OnceLock<Handle>,
 }
@@ -148,6 +152,17 @@ impl Shared {
                 StoreError::Unknown
             }
         })
+    }
+
+    /// Has earlier releases refuse this store. To be called before a record with metadata is committed.
+    pub fn allow_metadata(&self) -> Result<(), StoreError> {
+        if !self.has_metadata.load(Ordering::Acquire) {
+            let mut batch = Batch::default();
+            meta::write_has_metadata(&mut batch, &self.identity);
+            self.commit(batch)?;
+            self.has_metadata.store(true, Ordering::Release);
+        }
+        Ok(())
     }
 
     pub fn retire(&self, reason: &str) {

@@ -30,9 +30,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::directory::{DataDirectory, DirectoryError, Identity};
-use crate::engine::Batch;
+use crate::engine::{Batch, EngineStats};
 use crate::error::StoreError;
 use crate::meta::OwnRun;
+use crate::metrics::StoreMetrics;
 use crate::shared::{Shared, lock};
 use crate::writer::Job;
 
@@ -155,6 +156,15 @@ impl Store {
         let queues = lock(&self.queues);
         let waiting = |queue: &mpsc::Sender<Job>| queue.max_capacity() - queue.capacity();
         (queues.iter().map(waiting).sum(), self.shared.batches.len() * self.shared.limits.queue)
+    }
+
+    pub fn metrics(&self) -> &StoreMetrics {
+        &self.shared.metrics
+    }
+
+    /// It may wait for a lock of the engine.
+    pub fn engine_stats(&self) -> EngineStats {
+        self.shared.engine.stats()
     }
 
     /// Approximate bytes used on disk.

@@ -181,7 +181,7 @@ impl Writer {
 
     /// Makes the batch durable and answers the callers. Blocks on the disk.
     pub fn commit(&self, Prepared { work, outcomes, sent }: Prepared) {
-        let batch_error = self.make_durable(work).err();
+        let batch_error = self.make_durable(work, outcomes.len()).err();
         if batch_error.is_some() && !fault::is_on(Fault::ContinueAfterRefusal) {
             self.shared.ended_histories.add(&sent);
         }
@@ -198,11 +198,17 @@ impl Writer {
         }
     }
 
-    fn make_durable(&self, work: Work) -> Result<(), StoreError> {
+    fn make_durable(&self, work: Work, jobs: usize) -> Result<(), StoreError> {
         match work {
-            Work::Commit(Changes { batch, trees, hints }) => {
+            Work::Commit(Changes { batch, trees, hints, has_metadata }) => {
+                if has_metadata {
+                    self.shared.allow_metadata()?;
+                }
                 if !batch.is_empty() {
+                    let began = Instant::now();
                     self.shared.sums.write_through(&trees, || self.shared.commit(batch))?;
+                    self.shared.metrics.sync_seconds.observe(began.elapsed().as_secs_f64());
+                    self.shared.metrics.batch_changes.observe(jobs as f64);
                 }
                 lock(&self.shared.hints).apply_all(&hints);
                 Ok(())

@@ -16,8 +16,8 @@ impl Local<'_> {
     pub fn up(starling: &Starling) -> Local<'_> {
         let dir = starling.home().join("cluster").to_str().unwrap().to_owned();
         let local = Local { starling, dir };
-        // These ports are below the ephemeral range. Other tests may use some of them.
-        let ports = (0..20).map(|attempt| 20_000 + (std::process::id() * 16 + attempt * 512) % 12_000);
+        // Below the ports that other clusters reserve. Other tests of `starling local` may use some of them.
+        let ports = (0..20).map(|attempt| 10_000 + (std::process::id() + attempt * 7) % 75 * 128);
         let is_up = |port: u32| local.run(&["up", "--nodes", "4", "--base-port", &port.to_string()]).code == Some(0);
         assert!(ports.into_iter().any(is_up), "found no free ports");
         local

@@ -333,7 +333,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
 fn present(object: &Object, mode: SiblingMode) -> Vec<ValueId> {
     let number = |value: &Value| match value {
         Value::Live(bytes) => ValueId(u64::from_le_bytes(bytes[..].try_into().unwrap())),
-        Value::Tombstone | Value::Expiring { .. } => {
+        Value::Tombstone | Value::Expiring { .. } | Value::Annotated { .. } => {
             panic!("no value expires here, and `present` returns no tombstones")
         }
     };

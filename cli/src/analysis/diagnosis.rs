@@ -3,32 +3,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_admin::findings::{
+    SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
+};
+use starling_admin::names::{Names, natural};
+use starling_admin::probe::{Answer, NodeStats};
+use starling_admin::state::State;
+use starling_admin::units::{count, latency, plural, size};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
 use starling_local::NodeState;
-use starling_proto::control::{NodeMetrics, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RefusedWrites};
+use starling_proto::control::{NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RefusedWrites};
 
 use crate::analysis::peer_checks::{unanswered_requests, unseen_nodes};
 use crate::analysis::refused_writes::refused_writes;
-use crate::names::{Names, natural};
-use crate::output::units::{count, latency, millis, plural, size};
-use crate::probe::{Answer, NodeStats};
 use crate::report::doctor::{Finding, Verdict};
-use crate::report::state::State;
 
 /// Expiry and last-write-wins depend on clocks: a larger skew gets a warning.
 const CLOCK_WARNING_MS: u64 = 500;
 /// With a larger skew a node refuses writes that depend on clocks (the default of `max_clock_drift`).
 const CLOCK_FAILURE_MS: u64 = 10_000;
-
-/// By this time gossip has spread the start of a node: nodes that see others try further addresses every 2 s, and look up a
-/// name that did not resolve after 5 s.
-pub const NOTICED: Duration = Duration::from_secs(10);
-
-/// Advice for clusters whose nodes know each other.
-pub const SEPARATE_CLUSTERS: &str =
-    "give each cluster a `cluster_name` of its own, and remove the nodes of the other one from its `seeds`";
 
 pub struct NodeProbe {
     pub peer: PeerView,
@@ -118,27 +113,6 @@ fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Fi
 
 fn answers(probes: &[NodeProbe]) -> impl Iterator<Item = &NodeStats> {
     probes.iter().filter_map(|probe| probe.answer.as_ref().ok())
-}
-
-/// Positive if the clock is ahead of its peers'.
-pub fn clock_ms(metrics: &NodeMetrics) -> Option<i64> {
-    let signed = |duration| i64::try_from(millis(duration)).unwrap_or(i64::MAX);
-    metrics.clock.map(|skew| signed(skew.ahead) - signed(skew.behind))
-}
-
-pub fn clock_finding(node: &str, ms: i64) -> String {
-    let by = latency(Duration::from_millis(ms.unsigned_abs()));
-    format!("the clock of {node} is {by} {}", if ms > 0 { "ahead" } else { "behind" })
-}
-
-/// None while all nodes have the same build. Takes the build and the name of each node.
-pub fn mixed_builds<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
-    let mut builds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (build, node) in nodes {
-        builds.entry(build).or_default().push(node);
-    }
-    let each: Vec<String> = builds.iter().map(|(build, nodes)| format!("{build} on {}", nodes.join(", "))).collect();
-    (each.len() > 1).then(|| format!("builds are mixed: {}", each.join("; ")))
 }
 
 /// Nodes that run, but another node answers at the address that they advertise.
@@ -282,27 +256,11 @@ fn without_option(members: &[&NodeName]) -> String {
     format!("`{}`", options.join(" "))
 }
 
-/// Whether a node belongs to a cluster, or has peers or seeds that do. A member that is down counts too: its cluster still
-/// exists.
-pub fn sees_cluster(peer: &PeerView, answer: &Answer) -> bool {
-    let says_so = |stats: &NodeStats| stats.status.cluster.is_some() || stats.status.conditions().sees_cluster;
-    peer.cluster.is_some() || answer.as_ref().is_ok_and(says_so)
-}
-
 /// The member that has the name of an excluded node without a cluster, if that member serves.
 fn owner_of_name<'a>(excluded: &NodeStatus, probes: &'a [NodeProbe], layout: Option<&Layout>) -> Option<&'a PeerView> {
     let member = layout?.member_named(&excluded.name).filter(|_| excluded.cluster.is_none())?.node;
     let owner = probes.iter().find(|probe| probe.peer.node == member && probe.serves());
     owner.map(|probe| &probe.peer).filter(|owner| owner.node != excluded.node)
-}
-
-/// The finding and the advice for a node that has lost its place to another directory.
-pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) {
-    let advice = format!(
-        "if it is the real {name}, `starling node replace-disk {address}` gives it its place back, with its data; if not, \
-         stop it"
-    );
-    (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
 }
 
 /// One problem for each other cluster.
@@ -423,20 +381,6 @@ fn versions(probes: &[NodeProbe]) -> Vec<Problem> {
     mixed.map(|finding| Problem::warning(finding, advice)).into_iter().collect()
 }
 
-/// A member whose setting `zone` is not the zone for which the layout places its copies. The setting counts only when the
-/// node joins. With advice.
-pub fn misplaced(peer: &PeerView, layout: &Layout) -> Option<(String, String)> {
-    let PeerView { name, zone, .. } = peer;
-    let placed = &layout.member(peer.node)?.zone;
-    (zone != placed).then(|| {
-        let advice = format!(
-            "if it has moved, `starling cluster zone {name}={zone}` and a commit move the data; otherwise correct its setting \
-             `zone`"
-        );
-        (format!("{name} was started in zone {zone}, but its copies are placed for zone {placed}"), advice)
-    })
-}
-
 fn zones(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
     let Some(layout) = layout else { return Vec::new() };
     let misplaced = probes.iter().filter_map(|probe| misplaced(&probe.peer, layout));
@@ -459,14 +403,14 @@ fn single_zone(layout: &Layout) -> Option<Problem> {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::examples::layout;
+    use starling_admin::examples::{answer, metrics, peer, status};
     use starling_core::wall::ClockSkew;
     use starling_proto::control::NodeMetrics;
 
     use super::*;
     use crate::report::Report;
-    use crate::report::cluster::tests::{answer, metrics, peer, status};
     use crate::report::doctor::DoctorReport;
-    use crate::report::tests::layout;
 
     fn probe(number: u64, metrics: NodeMetrics) -> NodeProbe {
         let of = |node| PeerProbe {

@@ -1,59 +1,12 @@
-//! Which node is meant by a name, and whether it is the one that answers.
+//! Which node is meant by a name.
 //!
-//! Neither names nor addresses are unique. Another cluster with the same `cluster_name` can have a node `n2` as well, and a
-//! copied configuration has the name or the address of a node that runs. So a name stands for the member that has it in the
-//! layout, and a node that answers is compared with the one that was meant.
+//! Names are not unique. Another cluster with the same `cluster_name` can have a node `n2` as well, and a copied configuration
+//! has the name of a node that runs. So a name stands for the member that has it in the layout.
 
-use std::collections::BTreeSet;
-
-use starling_core::ids::ClusterId;
 use starling_core::layout::{Layout, Member};
-use starling_core::ring::{Decree, Entry};
-use starling_proto::control::{NodeStatus, PeerView};
+use starling_proto::control::PeerView;
 
 use crate::failure::Failure;
-
-/// The present id of a cluster, and those that it had before removals by force. Empty before `cluster init`: then every id
-/// counts as its own.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ClusterIds(BTreeSet<ClusterId>);
-
-impl ClusterIds {
-    pub fn new(layout: &Layout, log: &[Entry]) -> ClusterIds {
-        let id = |entry: &Entry| match &entry.decree {
-            Decree::Begin { layout, .. } | Decree::Force { layout, .. } => Some(layout.cluster()),
-            Decree::Switch(_) | Decree::End(_) | Decree::Register { .. } | Decree::Emptied(_) => None,
-        };
-        ClusterIds(log.iter().filter_map(id).chain([layout.cluster()]).collect())
-    }
-
-    /// The id, if it is that of another cluster.
-    pub fn other(&self, cluster: Option<ClusterId>) -> Option<ClusterId> {
-        cluster.filter(|cluster| !self.0.is_empty() && !self.0.contains(cluster))
-    }
-
-    /// Whether a node belongs to another cluster. A member at its own address does not, even with an unknown id: after a
-    /// removal by force, it may know the new id earlier than the node that was asked.
-    pub fn is_stranger(&self, peer: &PeerView, layout: Option<&Layout>) -> bool {
-        let is_member = |layout: &Layout| layout.member(peer.node).is_some_and(|member| member.address == peer.address);
-        self.other(peer.cluster).is_some() && !layout.is_some_and(is_member)
-    }
-
-    /// Checks that the node `found` at the address of `meant` is that node. With a new disk it has a new id and its old name,
-    /// after a rename its old id.
-    ///
-    /// # Errors
-    /// The node that answers instead.
-    pub fn check(&self, meant: &PeerView, found: &NodeStatus) -> Result<(), String> {
-        if found.node != meant.node && found.name != meant.name {
-            return Err(format!("{} answers at its address", found.name));
-        }
-        match self.other(found.cluster).filter(|other| meant.cluster != Some(*other)) {
-            Some(other) => Err(format!("{} of another cluster, {other}, answers at its address", found.name)),
-            None => Ok(()),
-        }
-    }
-}
 
 /// The node with this name. A member comes before other nodes, and a node that runs before those that do not.
 ///
@@ -93,23 +46,9 @@ pub fn node_named<'a>(
 
 #[cfg(test)]
 mod tests {
-    use starling_core::ids::NodeId;
-    use starling_proto::control::NodeStanding;
+    use starling_admin::examples::{layout, namesake, peer};
 
     use super::*;
-    use crate::report::cluster::tests::{peer, status};
-    use crate::report::tests::layout;
-
-    const OTHER: ClusterId = ClusterId(0xff);
-
-    /// A node with the name of another one, at its own address.
-    fn namesake(of: u64, id: u64) -> PeerView {
-        PeerView { node: NodeId(id), address: format!("10.0.0.1:74{id}"), ..peer(of, true) }
-    }
-
-    fn ids() -> ClusterIds {
-        ClusterIds::new(&layout(), &[])
-    }
 
     #[test]
     fn a_name_stands_for_the_member_that_has_it() {
@@ -135,27 +74,5 @@ mod tests {
     fn a_node_of_another_cluster_is_named_by_its_address_only() {
         let refused = node_named("n9", &[peer(1, true)], &[namesake(9, 90)], Some(&layout())).unwrap_err();
         assert!(refused.message.contains("another cluster") && refused.hint.unwrap().ends_with("10.0.0.1:7490"));
-    }
-
-    #[test]
-    fn nodes_of_another_cluster_are_strangers() {
-        let of = |cluster, peer| PeerView { cluster, ..peer };
-        let is_stranger = |peer: PeerView| ids().is_stranger(&peer, Some(&layout()));
-        assert!(is_stranger(of(Some(OTHER), namesake(2, 20))));
-        assert!(is_stranger(of(Some(OTHER), namesake(2, 2))), "copies of directories have the ids of the originals");
-        assert!(!is_stranger(of(Some(OTHER), peer(2, true))), "a member that knows the new id of the cluster");
-        assert!(!is_stranger(of(None, namesake(7, 70))) && !is_stranger(of(Some(layout().cluster()), peer(7, true))));
-        assert!(!ClusterIds::default().is_stranger(&of(Some(OTHER), peer(7, true)), None));
-    }
-
-    #[test]
-    fn the_node_that_answers_has_to_be_the_one_that_was_meant() {
-        let found = |number, cluster| NodeStatus { cluster, ..status(number, NodeStanding::Serving) };
-        let check = |found: NodeStatus| ids().check(&peer(2, true), &found);
-        assert_eq!(check(found(1, None)).unwrap_err(), "n1 answers at its address");
-        assert!(check(found(2, Some(OTHER))).unwrap_err().starts_with("n2 of another cluster, 00000000000000ff"));
-        assert_eq!(check(found(2, Some(layout().cluster()))), Ok(()));
-        assert_eq!(check(NodeStatus { node: NodeId(91), ..found(2, None) }), Ok(()), "it has a new disk");
-        assert_eq!(check(NodeStatus { name: "old".parse().unwrap(), ..found(2, None) }), Ok(()), "it was renamed");
     }
 }

@@ -4,6 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
+use starling_admin::names::natural;
+use starling_admin::probe::PeerMoves;
+use starling_admin::ring::share_of;
+use starling_admin::small_zones::{SmallZone, small_zones};
+use starling_admin::units::{millis, plural, size};
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{Layout, Member};
@@ -12,10 +17,6 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, Plan};
 
-use crate::analysis::small_zones::{SmallZone, small_zones};
-use crate::names::natural;
-use crate::output::units::{millis, plural, size};
-use crate::probe::PeerMoves;
 use crate::report::as_text;
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -145,18 +146,6 @@ fn gained(before: &Layout, after: &Layout) -> BTreeMap<NodeId, u32> {
         }
     }
     gained
-}
-
-/// The part of all partition replicas, to a hundredth of a percent.
-pub fn share(held: u32, layout: &Layout) -> f64 {
-    let total: u32 = layout.shares().iter().sum();
-    (f64::from(held) / f64::from(total.max(1)) * 1e4).round() / 1e4
-}
-
-/// The share of a member.
-pub fn share_of(node: NodeId, layout: &Layout) -> Option<f64> {
-    let (_, held) = layout.members().iter().zip(layout.shares()).find(|(member, _)| member.node == node)?;
-    Some(share(held, layout))
 }
 
 /// The answers of the nodes that estimates depend on.

@@ -1,12 +1,9 @@
-//! Conclusions from the answers of nodes: what a plan would change, how far a ring change is, what is wrong with a cluster.
+//! Conclusions from the answers of nodes: what a plan would change, and what is wrong with a cluster.
 //!
 //! Nothing here connects to a node or prints anything.
 
-pub mod availability;
 pub mod diagnosis;
 pub mod identity;
 pub mod impact;
 pub mod peer_checks;
 pub mod refused_writes;
-pub mod ring_change;
-pub mod small_zones;

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use starling_admin::findings::NOTICED;
+use starling_admin::names::natural;
+use starling_admin::units::{age, count};
 use starling_core::ids::NodeId;
 use starling_proto::control::{GossipContact, NodeStatus, RecentRequests};
 
-use crate::analysis::diagnosis::{NOTICED, NodeProbe, Problem};
-use crate::names::natural;
-use crate::output::units::{age, count};
+use crate::analysis::diagnosis::{NodeProbe, Problem};
 
 /// Fewer unanswered requests are normal: a connection broke, or a node stood still for a moment.
 const LEAST_UNANSWERED: u64 = 10;

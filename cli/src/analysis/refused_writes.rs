@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_admin::blob::Blob;
+use starling_admin::units::{age, plural};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{KeyLimit, RefusedWrites};
 
 use crate::analysis::diagnosis::{NodeProbe, Problem};
-use crate::output::bytes::Blob;
-use crate::output::units::{age, plural};
 
 /// The refusals of all nodes for one bucket.
 struct Refusals<'a> {

@@ -4,6 +4,9 @@ use std::process::ExitCode;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
+use starling_admin::bucket::{BucketReport, BucketsReport};
+use starling_admin::names::Names;
+use starling_admin::probe::STATUS_LIMIT;
 use starling_client::ControlClient;
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, Layout};
@@ -18,10 +21,7 @@ use crate::admin::connect;
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
 use crate::failure::{Failure, Intent};
-use crate::names::Names;
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
-use crate::report::bucket::{BucketReport, BucketsReport};
 use crate::session::impossible;
 
 const EXAMPLES: &str = "\

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt as _;
+use starling_admin::blob::Blob;
+use starling_admin::units::{millis, plural};
 use starling_client::Delete;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -14,8 +16,6 @@ use starling_core::quorum::Level;
 use crate::args::{Global, bytes_parser, parse_duration};
 use crate::failure::{FAILED, Failure, Intent, UNDECIDED};
 use crate::output::Out;
-use crate::output::bytes::Blob;
-use crate::output::units::{millis, plural};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
 use crate::session::Session;
 

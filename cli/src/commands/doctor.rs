@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
+use starling_admin::identity::ClusterIds;
+use starling_admin::probe::{STATUS_LIMIT, ask_stats, reason};
 use starling_client::ControlClient;
 use starling_core::ids::NodeId;
 use starling_local::{ClusterView, LocalCluster, NodeState};
@@ -13,11 +15,9 @@ use starling_proto::control::{PeerHealth, PeerProbe, PeerView, RefusedWrites};
 
 use crate::admin::AdminSession;
 use crate::analysis::diagnosis::{NodeProbe, diagnose};
-use crate::analysis::identity::ClusterIds;
 use crate::args::Global;
 use crate::failure::{FAILED, Failure};
 use crate::output::Out;
-use crate::probe::{STATUS_LIMIT, ask_stats, reason};
 use crate::report::doctor::DoctorReport;
 
 const EXAMPLES: &str = "\

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_admin::units::plural;
 use starling_client::Fetched;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
@@ -10,7 +11,6 @@ use starling_core::quorum::Level;
 use crate::args::{Global, KeyArgs, Timeout};
 use crate::failure::{Failure, Intent, NOT_FOUND};
 use crate::output::Out;
-use crate::output::units::plural;
 use crate::report::get::GetReport;
 use crate::session::Session;
 

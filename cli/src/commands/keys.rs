@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use starling_admin::blob::Blob;
 use starling_core::name::BucketName;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
 use crate::args::{Global, bytes_parser, parse_duration};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
-use crate::output::bytes::Blob;
 use crate::report::listing::KeysReport;
 use crate::session::Session;
 

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_admin::locate::LocateReport;
 
 use crate::args::{Global, KeyArgs, Timeout};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
-use crate::report::locate::LocateReport;
 use crate::session::Session;
 
 const EXAMPLES: &str = "\

@@ -5,6 +5,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use starling_admin::SilentNode;
+use starling_admin::hints::HintsReport;
+use starling_admin::names::Names;
+use starling_admin::probe::{STATUS_LIMIT, ask_status};
+use starling_admin::units::plural;
 use starling_client::ring_change::COMMIT_TIMEOUT;
 use starling_client::{ClientError, ControlClient};
 use starling_core::token::Partition;
@@ -15,12 +20,8 @@ use crate::admin::{AdminSession, require_answer};
 use crate::args::{Global, parse_duration};
 use crate::commands::top::{self, TopArgs};
 use crate::failure::{FAILED, Failure, Intent, Kind};
-use crate::names::Names;
 use crate::output::Out;
-use crate::output::units::plural;
-use crate::probe::{STATUS_LIMIT, ask_status};
-use crate::report::SilentNode;
-use crate::report::node::{DrainReport, HintsReport, InfoReport, ReplaceDiskReport};
+use crate::report::node::{DrainReport, InfoReport, ReplaceDiskReport};
 use crate::report::repair::VerifyReport;
 
 const EXAMPLES: &str = "\

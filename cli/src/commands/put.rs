@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
+use starling_admin::units::size;
 use starling_client::{Context, MAX_PAYLOAD_BYTES};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
@@ -15,7 +16,6 @@ use starling_core::quorum::Level;
 use crate::args::{Global, KeyArgs, WriteArgs, bytes_parser, parse_duration};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
-use crate::output::units::size;
 use crate::report::write::WriteReport;
 use crate::session::Session;
 

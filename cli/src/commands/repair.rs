@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::future::join_all;
+use starling_admin::probe::STATUS_LIMIT;
 use starling_client::{ClientError, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::token::Partition;
@@ -15,7 +16,6 @@ use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
 use crate::failure::{FAILED, Failure, Kind};
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
 use crate::report::repair::RepairReport;
 
 const EXAMPLES: &str = "\

@@ -3,15 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use starling_client::{ClientError, ControlClient};
-use starling_proto::control::Tombstones;
 
 use crate::admin::AdminSession;
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
-use crate::report::tombstones::TombstonesReport;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -28,12 +24,7 @@ pub struct TombstonesArgs {}
 
 pub async fn run(_: TombstonesArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = AdminSession::open(global).await?;
-    let (nodes, silent) = session.ask_each(session.members()?, ask).await;
-    out.print(&TombstonesReport { nodes, silent, names: session.names() })?;
+    session.layout()?;
+    out.print(&session.tombstones().await)?;
     Ok(ExitCode::SUCCESS)
-}
-
-async fn ask(address: &str) -> Result<Tombstones, String> {
-    let asked = async { ControlClient::connect(address).await?.tombstones(STATUS_LIMIT).await };
-    asked.await.map_err(|error: ClientError| error.to_string())
 }

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
+use starling_admin::top::TopReport;
 
-use crate::admin::{AdminSession, NodeAddress};
+use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
 use crate::commands::watch::watch;
 use crate::failure::{Failure, Kind};
 use crate::output::Out;
-use crate::probe::ask_stats;
-use crate::report::top::{Sample, TopReport};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,10 +37,10 @@ pub struct TopArgs {
 pub async fn run(args: TopArgs, global: &Global, out: &Out) -> Result<(), Failure> {
     let session = AdminSession::open(global).await?;
     let nodes = session.select(args.node.as_deref())?;
-    let (mut before, mut looks) = (sample(&session, &nodes).await, 0);
+    let (mut before, mut looks) = (session.sample(&nodes).await, 0);
     let look = async || {
         tokio::time::sleep(args.every.max(SHORTEST)).await;
-        let now = sample(&session, &nodes).await;
+        let now = session.sample(&nodes).await;
         if now.iter().all(|sample| sample.answer.is_err()) {
             return Err(Failure::new(Kind::Unreachable, "no node answers any more"));
         }
@@ -55,15 +53,4 @@ pub async fn run(args: TopArgs, global: &Global, out: &Out) -> Result<(), Failur
         Some(looks) == args.looks
     })
     .await
-}
-
-async fn sample(session: &AdminSession, nodes: &[NodeAddress]) -> Vec<Sample> {
-    let ask = async |node: &NodeAddress| {
-        let answer = match session.check_identity(node).await {
-            Ok(()) => ask_stats(&node.address).await,
-            Err(other) => Err(other),
-        };
-        Sample { node: node.name.clone(), answer }
-    };
-    join_all(nodes.iter().map(ask)).await
 }

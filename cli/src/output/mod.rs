@@ -1,9 +1,7 @@
 //! Output: reports go to standard output, everything else to standard error.
 
-pub mod bytes;
 mod page;
 mod terminal;
-pub mod units;
 
 use std::cell;
 use std::ffi::OsString;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use starling_admin::units::{count, latency, plural, size};
 
 use crate::failure::Kind;
-use crate::output::units::{count, latency, plural, size};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 

@@ -1,108 +1,27 @@
 //! The rules and settings of buckets.
 
-use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
-use serde::Serialize;
-use starling_core::layout::Layout;
-use starling_core::name::BucketName;
-use starling_core::object::SiblingMode;
-use starling_core::settings::{Registers, Setting, Settings};
+use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
+use starling_admin::units::size;
+use starling_core::settings::Setting;
 
-use crate::names::Names;
-use crate::output::units::{moment, size};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct BucketsReport {
-    /// Buckets with rules or settings of their own, by name.
-    pub buckets: Vec<BucketReport>,
-    pub others: Rules,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct BucketReport {
-    pub bucket: String,
-    pub own_rules: bool,
-    #[serde(flatten)]
-    pub rules: Rules,
-    /// The settings that were ever changed, by name.
-    pub settings: Vec<BucketSetting>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Rules {
-    /// Not more than there are members.
-    pub replicas: usize,
-    pub siblings: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct BucketSetting {
-    pub setting: String,
-    /// As nodes store it: a level, a number, milliseconds or bytes. None if it was cleared.
-    pub value: Option<String>,
-    pub set_at: String,
-    /// None if the node has left, or has another directory now.
-    pub set_on: Option<String>,
-}
-
-impl BucketsReport {
-    pub fn new(layout: &Layout, settings: &Settings, names: &Names) -> BucketsReport {
-        let replicas = layout.replicas().at_most(layout.members().len()).get();
-        let set =
-            settings.buckets().filter(|(_, registers)| registers.values().any(|register| register.text.is_some()));
-        let own: BTreeSet<&BucketName> = layout.buckets().keys().chain(set.map(|(bucket, _)| bucket)).collect();
-        let report = |bucket: &BucketName| BucketReport::new(layout, bucket, settings.registers(bucket), names);
-        BucketsReport {
-            buckets: own.into_iter().map(report).collect(),
-            others: Rules { replicas, siblings: mode_flag(SiblingMode::default()) },
+/// `30m`, `64.0KiB`, `quorum`: without spaces.
+fn readable(setting: &BucketSetting) -> String {
+    let Some(text) = &setting.value else {
+        // Without this setting, values of the bucket do not expire.
+        return if setting.setting == Setting::Ttl.name() { "never" } else { "default" }.to_owned();
+    };
+    match (setting.setting.parse(), text.parse()) {
+        (Ok(Setting::Ttl), Ok(millis)) => {
+            humantime::format_duration(Duration::from_millis(millis)).to_string().replace(' ', "")
         }
-    }
-}
-
-impl BucketReport {
-    pub fn new(layout: &Layout, bucket: &BucketName, registers: Option<&Registers>, names: &Names) -> BucketReport {
-        let settings = registers.into_iter().flatten().map(|(name, register)| BucketSetting {
-            setting: name.to_owned(),
-            value: register.text.clone(),
-            set_at: moment(register.version.at),
-            set_on: names.directory(register.version.by),
-        });
-        let (replicas, mode) = (layout.replicas_of(bucket).get(), layout.rules(bucket).mode);
-        BucketReport {
-            bucket: bucket.to_string(),
-            own_rules: layout.buckets().contains_key(bucket),
-            rules: Rules { replicas, siblings: mode_flag(mode) },
-            settings: settings.collect(),
-        }
-    }
-}
-
-impl BucketSetting {
-    /// `30m`, `64.0KiB`, `quorum`: without spaces.
-    fn readable(&self) -> String {
-        let Some(text) = &self.value else {
-            // Without this setting, values of the bucket do not expire.
-            return if self.setting == Setting::Ttl.name() { "never" } else { "default" }.to_owned();
-        };
-        match (self.setting.parse(), text.parse()) {
-            (Ok(Setting::Ttl), Ok(millis)) => {
-                humantime::format_duration(Duration::from_millis(millis)).to_string().replace(' ', "")
-            }
-            (Ok(Setting::MaxObjectSize), Ok(bytes)) => size(bytes).replace(' ', ""),
-            _ => text.clone(),
-        }
-    }
-}
-
-/// As `bucket set --siblings` takes it.
-fn mode_flag(mode: SiblingMode) -> &'static str {
-    match mode {
-        SiblingMode::Keep => "keep",
-        SiblingMode::LastWriteWins => "last-write-wins",
+        (Ok(Setting::MaxObjectSize), Ok(bytes)) => size(bytes).replace(' ', ""),
+        _ => text.clone(),
     }
 }
 
@@ -120,7 +39,7 @@ impl Report for BucketsReport {
         rows.push(BucketReport { bucket, own_rules: false, rules, settings });
         let settings = |bucket: &BucketReport| {
             let set = bucket.settings.iter().filter(|setting| setting.value.is_some());
-            set.map(|setting| format!("{}={}", setting.setting, setting.readable())).collect::<Vec<_>>().join(" ")
+            set.map(|setting| format!("{}={}", setting.setting, readable(setting))).collect::<Vec<_>>().join(" ")
         };
         rules_table(&rows).left("settings", settings).show(page);
     }
@@ -133,7 +52,7 @@ impl Report for BucketReport {
             page.blank();
             Table::of(&self.settings)
                 .left("setting", |setting| Tone::Strong.cell(&setting.setting))
-                .left("value", BucketSetting::readable)
+                .left("value", readable)
                 .left("set at", |setting| Tone::Faint.cell(&setting.set_at))
                 .left("on", |setting| setting.set_on.clone())
                 .show(page);
@@ -148,14 +67,16 @@ impl Report for BucketReport {
 pub mod tests {
     use std::collections::BTreeMap;
 
+    use starling_admin::examples::layout;
+    use starling_admin::names::Names;
     use starling_core::ids::DirectoryId;
-    use starling_core::layout::{BucketRules, NextLayout};
+    use starling_core::layout::{BucketRules, Layout, NextLayout};
+    use starling_core::object::SiblingMode;
     use starling_core::quorum::ReplicaCount;
-    use starling_core::settings::Changes;
+    use starling_core::settings::{Changes, Settings};
     use starling_core::wall::WallTime;
 
     use super::*;
-    use crate::report::tests::layout;
 
     fn ruled() -> (Layout, Names) {
         let before = layout();

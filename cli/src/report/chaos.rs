@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use serde_json::json;
+use starling_admin::list;
+use starling_admin::units::{age, count, millis, plural};
 use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, ViolationReport};
 use starling_chaos::plan::Step;
 use starling_chaos::{Fault, Finding, Outcome, Plan, SecondStats, Unanswered, Workload};
 
-use crate::output::units::{age, count, millis, plural};
 use crate::output::{Cell, Page, Table, Tone};
-use crate::report::{Report, list};
+use crate::report::Report;
 
 /// Reasons for unanswered requests that are shown to people.
 const REASONS: usize = 3;

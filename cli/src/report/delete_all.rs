@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use starling_admin::blob::Blob;
+use starling_admin::units::{count, latency, plural};
 
 use crate::failure::Kind;
-use crate::output::bytes::Blob;
-use crate::output::units::{count, latency, plural};
 use crate::output::{Page, Tone};
 use crate::report::Report;
 

@@ -3,15 +3,16 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use starling_admin::examples::layout;
+use starling_admin::ring::RingReport;
 use starling_core::ids::NodeId;
 use starling_core::report::{Outcome, Repair, ReplicaReport, Role};
 
 use crate::failure::{Failure, Kind};
 use crate::output::json_line;
-use crate::report::explain::Explain;
 use crate::report::explain::tests::{a_write, names, report as replica};
+use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::get::GetReport;
-use crate::report::ring::RingReport;
 use crate::report::{
     ErrorReport, bench, bucket, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
     local, locate, node, plan, repair, restore, tests, tombstones, top, transfers, write,
@@ -26,7 +27,7 @@ fn examples() -> Vec<(&'static str, String)> {
     fn example(heading: &'static str, report: &impl Serialize) -> (&'static str, String) {
         (heading, json_line(report))
     }
-    let layout = tests::layout();
+    let layout = layout();
     vec![
         example("get", &get::tests::report(&["3 apples"])),
         example("get", &explained_read()),
@@ -78,7 +79,10 @@ fn examples() -> Vec<(&'static str, String)> {
 fn explained_read() -> GetReport {
     let found = replica(1, Role::Primary, Outcome::Found { siblings: 1 });
     let behind = ReplicaReport { repair: Repair::Done, ..replica(2, Role::Primary, Outcome::NotFound) };
-    let explain = Explain { quorum: Some((2u8, 0u8).try_into().unwrap()), replicas: names().lines(&[found, behind]) };
+    let explain = Explain {
+        quorum: Some((2u8, 0u8).try_into().unwrap()),
+        replicas: ReplicaResult::all(&[found, behind], &names()),
+    };
     GetReport { replica: Some(names().node(NodeId(1))), explain: Some(explain), ..get::tests::report(&["3 apples"]) }
 }
 

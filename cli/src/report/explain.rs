@@ -2,11 +2,11 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
+use starling_admin::names::Names;
+use starling_admin::units::{latency, plural};
 use starling_core::quorum::Quorum;
 use starling_core::report::{Failure as ReplicaFailure, Outcome, Repair, ReplicaReport, Role};
 
-use crate::names::Names;
-use crate::output::units::{latency, plural};
 use crate::output::{Cell, Page, Table, Tone};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -25,6 +25,10 @@ pub struct ReplicaResult {
 }
 
 impl ReplicaResult {
+    pub fn all(reports: &[ReplicaReport], names: &Names) -> Vec<ReplicaResult> {
+        reports.iter().map(|report| ReplicaResult::new(report, names)).collect()
+    }
+
     pub fn new(report: &ReplicaReport, names: &Names) -> ReplicaResult {
         let stands_in_for = match report.role {
             Role::Primary => None,
@@ -153,16 +157,22 @@ pub mod tests {
     }
 
     pub fn names() -> Names {
-        Names::of_layout(&crate::report::tests::layout())
+        Names::of_layout(&starling_admin::examples::layout())
     }
 
     pub fn a_write() -> Vec<ReplicaResult> {
         let silent = Outcome::Failed(ReplicaFailure::NoAnswer);
-        names().lines(&[
-            report(1, Role::Primary, Outcome::Stored),
-            report(2, Role::Primary, silent),
-            ReplicaReport { hedge: true, ..report(3, Role::Fallback { stands_in_for: NodeId(2) }, Outcome::Stored) },
-        ])
+        ReplicaResult::all(
+            &[
+                report(1, Role::Primary, Outcome::Stored),
+                report(2, Role::Primary, silent),
+                ReplicaReport {
+                    hedge: true,
+                    ..report(3, Role::Fallback { stands_in_for: NodeId(2) }, Outcome::Stored)
+                },
+            ],
+            &names(),
+        )
     }
 
     #[test]
@@ -181,7 +191,8 @@ n3    fallback for n2  stored          3.6 ms  keeps a hint for n2; asked becaus
     #[test]
     fn a_read_shows_its_quorum_and_repairs() {
         let behind = ReplicaReport { repair: Repair::Done, ..report(2, Role::Primary, Outcome::NotFound) };
-        let replicas = names().lines(&[report(1, Role::Primary, Outcome::Found { siblings: 2 }), behind]);
+        let replicas =
+            ReplicaResult::all(&[report(1, Role::Primary, Outcome::Found { siblings: 2 }), behind], &names());
         let quorum = Some((2u8, 1u8).try_into().unwrap());
         let expected = "
 asked 127.0.0.1:1, which needed 2 replicas, 1 of them primary

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use starling_admin::blob::Blob;
+use starling_admin::units::{latency, plural, size};
 
 use crate::output::Page;
-use crate::output::bytes::Blob;
-use crate::output::units::{latency, plural, size};
 use crate::report::Report;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

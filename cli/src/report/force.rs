@@ -85,11 +85,12 @@ impl Report for ForceReport {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::examples::layout;
     use starling_core::ids::NodeId;
 
     use super::*;
     use crate::report::plan::tests::moves;
-    use crate::report::tests::{layout, next_layout};
+    use crate::report::tests::next_layout;
 
     /// n3 to n5 of five members are removed.
     pub fn plan() -> ForcePlanReport {

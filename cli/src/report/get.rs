@@ -1,14 +1,14 @@
 //! The result of a read.
 
 use serde::Serialize;
+use starling_admin::blob::Blob;
+use starling_admin::names::Names;
+use starling_admin::units::{moment, plural, size};
 use starling_client::Fetched;
 use starling_core::name::ObjectKey;
 
-use crate::names::Names;
-use crate::output::bytes::Blob;
-use crate::output::units::{moment, plural, size};
 use crate::output::{Page, Tone};
-use crate::report::explain::Explain;
+use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::{Report, shows_context};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -55,7 +55,10 @@ impl GetReport {
             context: fetched.context().map(|context| context.to_string()),
             via: fetched.via().to_owned(),
             replica,
-            explain: names.map(|names| Explain { quorum: fetched.quorum(), replicas: names.lines(fetched.replicas()) }),
+            explain: names.map(|names| Explain {
+                quorum: fetched.quorum(),
+                replicas: ReplicaResult::all(fetched.replicas(), names),
+            }),
         }
     }
 

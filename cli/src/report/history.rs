@@ -1,10 +1,10 @@
 //! The layout log, in words.
 
 use serde::Serialize;
+use starling_admin::names::{Names, natural};
 use starling_core::layout::{Layout, Member};
 use starling_core::ring::{Decree, Entry};
 
-use crate::names::{Names, natural};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
@@ -111,12 +111,13 @@ impl Report for HistoryReport {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::examples::layout;
     use starling_core::ids::{ClusterId, DirectoryId, NodeId};
     use starling_core::layout::LayoutVersion;
     use starling_core::ring::Ring;
 
     use super::*;
-    use crate::report::tests::{layout, next_layout};
+    use crate::report::tests::next_layout;
 
     pub fn report() -> HistoryReport {
         let second = next_layout(|members| {

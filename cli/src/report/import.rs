@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use starling_admin::blob::Blob;
+use starling_admin::units::{count, latency, plural, size};
 
 use crate::failure::Kind;
-use crate::output::bytes::Blob;
-use crate::output::units::{count, latency, plural, size};
 use crate::output::{Page, Tone, shortened};
 use crate::report::Report;
 

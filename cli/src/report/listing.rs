@@ -1,9 +1,9 @@
 //! Lists of keys and of buckets.
 
 use serde::Serialize;
+use starling_admin::blob::Blob;
 
 use crate::output::Page;
-use crate::output::bytes::Blob;
 use crate::report::Report;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -1,16 +1,18 @@
 //! The cluster on this machine.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use serde::{Serialize, Serializer};
 use serde_json::json;
+use starling_admin::state::State;
+use starling_admin::units::{age, millis, plural, size};
 use starling_local::{NodeState, NodeStatus};
 
-use crate::output::units::{age, millis, plural, size};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
-use crate::report::state::State;
+use crate::report::state::state_cell;
 
 #[derive(Serialize)]
 pub struct UpReport {
@@ -37,6 +39,7 @@ pub struct LocalNode {
     status: NodeStatus,
     state: Option<State>,
     running: Option<Duration>,
+    http: Option<SocketAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -62,7 +65,11 @@ pub struct LogReport {
 impl LocalNode {
     pub fn new(status: NodeStatus, state: Option<State>, now: SystemTime) -> LocalNode {
         let running = status.since.map(|since| now.duration_since(since).unwrap_or_default());
-        LocalNode { status, state, running }
+        LocalNode { status, state, running, http: None }
+    }
+
+    pub fn with_http(self, http: Option<SocketAddr>) -> LocalNode {
+        LocalNode { http, ..self }
     }
 
     /// The state of the process, and the id of one that is there or has died.
@@ -88,6 +95,7 @@ impl Serialize for LocalNode {
             "state": self.state,
             "data_bytes": self.status.data_bytes,
             "running_ms": self.running.map(millis),
+            "http": self.http,
         })
         .serialize(serializer)
     }
@@ -95,8 +103,8 @@ impl Serialize for LocalNode {
 
 fn show_nodes(nodes: &[LocalNode], page: &mut Page) {
     let state = |node: &LocalNode| match (node.state, node.status.state) {
-        (Some(state), _) => state.cell(),
-        (None, NodeState::Running { .. }) => State::Silent.cell(),
+        (Some(state), _) => state_cell(state),
+        (None, NodeState::Running { .. }) => state_cell(State::Silent),
         (None, _) => Tone::Faint.cell("-"),
     };
     Table::of(nodes)
@@ -112,6 +120,11 @@ fn show_nodes(nodes: &[LocalNode], page: &mut Page) {
         .right("data", |node| size(node.status.data_bytes))
         .right("for", |node| node.running.map(age))
         .show(page);
+    if let Some(http) = nodes.iter().find_map(|node| node.http) {
+        let ports: Vec<String> = nodes.iter().filter_map(|node| Some(node.http?.port().to_string())).collect();
+        page.blank();
+        page.prose(format!("the page is at http://{http}/, and HTTP on the ports {}", ports.join(", ")));
+    }
     for node in nodes {
         if let NodeState::Died { pid } = node.status.state {
             let name = &node.status.name;
@@ -212,7 +225,7 @@ pub mod tests {
             data_bytes: 3 << 20,
             since: None,
         };
-        LocalNode { status, state, running: state.map(|_| Duration::from_secs(61)) }
+        LocalNode { status, state, running: state.map(|_| Duration::from_secs(61)), http: None }
     }
 
     pub fn status() -> LocalStatusReport {

@@ -39,8 +39,7 @@ pub mod write;
 use std::fmt::Display;
 
 use serde::{Serialize, Serializer};
-use serde_json::Value;
-use starling_core::object::SiblingMode;
+use starling_admin::SilentNode;
 
 use crate::failure::Failure;
 use crate::output::{Page, Terminal, Tone};
@@ -81,13 +80,6 @@ impl Report for ErrorReport<'_> {
     }
 }
 
-/// A node that did not answer, and why.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct SilentNode {
-    pub node: String,
-    pub reason: String,
-}
-
 fn show_silent(nodes: &[SilentNode], page: &mut Page) {
     for SilentNode { node, reason } in nodes {
         page.labelled(&format!("{node}:"), Tone::Bad, reason);
@@ -100,55 +92,18 @@ fn shows_context(siblings: usize, explain: Option<&Explain>, page: &Page) -> boo
     !page.is_on_terminal() || siblings > 1 || explain.is_some()
 }
 
-/// A JSON list with an entry for each item.
-fn list<T>(items: impl IntoIterator<Item = T>, json: impl Fn(T) -> Value) -> Value {
-    items.into_iter().map(json).collect()
-}
-
 /// For fields of identifiers, which are text in JSON.
 pub fn as_text<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(id)
 }
 
-/// A bucket's sibling mode in JSON.
-fn mode_word(mode: SiblingMode) -> &'static str {
-    match mode {
-        SiblingMode::Keep => "siblings",
-        SiblingMode::LastWriteWins => "last_write_wins",
-    }
-}
-
 #[cfg(test)]
 pub mod tests {
-    use std::collections::BTreeMap;
-
-    use starling_core::ids::{ClusterId, DirectoryId, NodeId};
-    use starling_core::layout::{FirstLayout, Layout, Member, NextLayout};
-    use starling_core::quorum::ReplicaCount;
-    use starling_core::token::PartitionCount;
+    use starling_admin::examples::layout;
+    use starling_core::layout::{Layout, Member, NextLayout};
 
     use super::*;
     use crate::failure::Kind;
-
-    /// Five members in three zones, 8 partitions.
-    pub fn layout() -> Layout {
-        let member = |number: u64| Member {
-            node: NodeId(number),
-            directory: DirectoryId(10 + number),
-            name: format!("n{number}").parse().unwrap(),
-            zone: format!("z{}", (number - 1) % 3 + 1).parse().unwrap(),
-            weight: 1,
-            address: format!("127.0.0.1:740{number}"),
-        };
-        Layout::first(FirstLayout {
-            cluster: ClusterId(0xc1),
-            partitions: PartitionCount::try_from(8).unwrap(),
-            replicas: ReplicaCount::DEFAULT,
-            members: (1..=5).map(member).collect(),
-            buckets: BTreeMap::new(),
-        })
-        .unwrap()
-    }
 
     /// The layout after [`layout`], with other members.
     pub fn next_layout(change: impl FnOnce(&mut Vec<Member>)) -> Layout {

@@ -2,34 +2,21 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::json;
+use starling_admin::hints::{HintsReport, hint_count};
+use starling_admin::names::{Names, natural};
+use starling_admin::state::State;
+use starling_admin::units::{age, count, millis, plural, size};
+use starling_admin::{SilentNode, list};
 use starling_proto::control::{DrainStatus, NodeStatus, UndeliveredHints};
 
-use crate::names::{Names, natural};
-use crate::output::units::{age, count, millis, plural, size};
 use crate::output::{Page, Table, Tone};
-use crate::report::state::State;
-use crate::report::{Report, SilentNode, list, show_silent};
+use crate::report::{Report, show_silent};
 
 /// Everything that nodes report about themselves.
 pub struct InfoReport {
     pub nodes: Vec<NodeStatus>,
     pub silent: Vec<SilentNode>,
     pub names: Names,
-}
-
-#[derive(Serialize)]
-pub struct HintsReport {
-    total: u64,
-    hints: Vec<Hints>,
-    silent: Vec<SilentNode>,
-}
-
-/// The hints on one node for another.
-#[derive(Serialize)]
-struct Hints {
-    node: String,
-    target: String,
-    count: u64,
 }
 
 #[derive(Serialize)]
@@ -88,24 +75,6 @@ impl InfoReport {
         facts.extend(status.counters.iter().map(|(name, number)| (name.as_str(), count(*number))));
         page.line(page.paint(status.name.as_str(), Tone::Strong));
         page.facts(&facts);
-    }
-}
-
-pub fn hint_count(status: &NodeStatus) -> u64 {
-    status.hints.iter().map(|hints| hints.count).sum()
-}
-
-impl HintsReport {
-    pub fn new(nodes: &[NodeStatus], silent: Vec<SilentNode>, names: &Names) -> HintsReport {
-        let all = nodes.iter().flat_map(|status| status.hints.iter().map(move |hints| (status, hints)));
-        let hints = all.filter(|(_, hints)| hints.count > 0).map(|(status, hints)| Hints {
-            node: status.name.to_string(),
-            target: names.node(hints.target),
-            count: hints.count,
-        });
-        let mut hints: Vec<Hints> = hints.collect();
-        hints.sort_by_key(|hints| (natural(&hints.node), natural(&hints.target)));
-        HintsReport { total: hints.iter().map(|hints| hints.count).sum(), hints, silent }
     }
 }
 
@@ -209,11 +178,11 @@ impl Report for ReplaceDiskReport {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::examples::status;
     use starling_core::ids::NodeId;
     use starling_proto::control::NodeStanding;
 
     use super::*;
-    use crate::report::cluster::tests::status;
     use crate::report::explain::tests::names;
     use crate::report::tests::silent;
 

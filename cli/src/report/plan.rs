@@ -4,13 +4,13 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use serde::Serialize;
+use starling_admin::probe::PeerMoves;
+use starling_admin::units::{age, count, percent, size};
 use starling_core::name::NodeName;
 use starling_proto::control::Plan;
 
 use crate::analysis::impact::{Fate, Impact};
-use crate::output::units::{age, count, percent, size};
 use crate::output::{Page, Table, Tone};
-use crate::probe::PeerMoves;
 use crate::report::Report;
 
 #[derive(Serialize)]
@@ -145,15 +145,16 @@ pub fn show_effect(is_settled: bool, took_ms: u64, page: &mut Page) {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::examples::layout;
+    use starling_admin::examples::{peer, status};
+    use starling_admin::probe::NodeMoves;
     use starling_core::change::Change;
     use starling_core::ids::{DirectoryId, NodeId};
     use starling_core::layout::{Layout, Member};
     use starling_proto::control::{NodeStanding, RebuildProgress, Transfers};
 
     use super::*;
-    use crate::probe::NodeMoves;
-    use crate::report::cluster::tests::{peer, status};
-    use crate::report::tests::{layout, next_layout};
+    use crate::report::tests::next_layout;
 
     fn planned(changes: Vec<Change>, after: Layout, dead: u64, peers: &[PeerMoves]) -> PlanReport {
         let plan = Plan { changes, before: layout(), after, dead: [NodeId(dead)].into() };

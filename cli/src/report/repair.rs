@@ -2,13 +2,14 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::json;
+use starling_admin::blob::Blob;
+use starling_admin::names::Names;
+use starling_admin::units::{count, plural, size};
+use starling_admin::{SilentNode, list};
 use starling_proto::control::{Flaw, FlawKind, RepairProgress, VerifiedPage};
 
-use crate::names::Names;
-use crate::output::bytes::Blob;
-use crate::output::units::{count, plural, size};
 use crate::output::{Page, Table, Tone};
-use crate::report::{Report, SilentNode, list, show_silent};
+use crate::report::{Report, show_silent};
 
 #[derive(Serialize)]
 pub struct RepairReport {

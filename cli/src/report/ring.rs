@@ -2,17 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
-use starling_core::layout::{BucketRules, Layout, Member};
-use starling_core::name::BucketName;
-use starling_core::token::Partition;
+use starling_admin::ring::{RingBucket, RingMember, RingReport};
+use starling_admin::units::{percent, plural};
 
-use crate::analysis::impact::share;
-use crate::analysis::small_zones::{SmallZone, small_zones};
-use crate::names::natural;
-use crate::output::units::{percent, plural};
 use crate::output::{Page, Table, Tone};
-use crate::report::{Report, mode_word};
+use crate::report::Report;
 
 /// Half the height of the drawing in lines. Letters are twice as high as wide, so it fills 47 columns.
 const RADIUS: f64 = 11.6;
@@ -22,102 +16,25 @@ const THICKNESS: f64 = 1.7;
 const BAR: usize = 24;
 const SYMBOLS: &[u8] = b"123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-#[derive(Serialize)]
-pub struct RingReport {
-    cluster: String,
-    version: u64,
-    partitions: u32,
-    replicas: usize,
-    /// Those with rules of their own.
-    buckets: Vec<RingBucket>,
-    /// By name.
-    members: Vec<RingMember>,
-    /// The primaries of each partition; none in a summary.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ring: Option<Vec<Vec<String>>>,
-    #[serde(skip)]
-    small_zones: Vec<SmallZone>,
-}
-
-#[derive(Serialize)]
-struct RingBucket {
-    bucket: String,
-    replicas: usize,
-    mode: &'static str,
-}
-
-#[derive(Serialize)]
-struct RingMember {
-    node: String,
-    id: String,
-    zone: String,
-    weight: u32,
-    address: String,
-    /// The partitions that have it among their primaries, and those that have it first.
-    held: u32,
-    first: usize,
-    share: f64,
-}
-
-impl RingReport {
-    pub fn new(layout: &Layout) -> RingReport {
-        let name = |node| layout.member(node).map(|member| member.name.to_string());
-        let primaries = |partition| layout.primaries(partition, layout.replicas()).filter_map(name).collect();
-        RingReport { ring: Some(layout.partitions().all().map(primaries).collect()), ..RingReport::summary(layout) }
-    }
-
-    /// Without the primaries of each partition.
-    pub fn summary(layout: &Layout) -> RingReport {
-        let first = |partition: Partition| layout.primaries(partition, layout.replicas()).next();
-        let bucket = |(bucket, rules): (&BucketName, &BucketRules)| RingBucket {
-            bucket: bucket.to_string(),
-            replicas: rules.replicas.unwrap_or(layout.replicas()).get(),
-            mode: mode_word(rules.mode),
+fn show_drawing(report: &RingReport, ring: &[Vec<String>], page: &mut Page) {
+    let circles = ring.iter().map(Vec::len).max().unwrap_or(0);
+    page.prose(match circles {
+        0 | 1 => "The circle shows the only primary of each partition, clockwise from the top.".to_owned(),
+        _ => format!(
+            "The {circles} circles show the primaries of each partition, clockwise from the top;\n\
+             the first choice is on the outermost."
+        ),
+    });
+    page.blank();
+    let half = RADIUS as i32;
+    for row in -half..=half {
+        let symbol = |column| {
+            let primary = position(row, column).and_then(|position| member_at(ring, position));
+            let index = primary.and_then(|name| report.members.iter().position(|member| member.node == *name));
+            index.map_or(" ".to_owned(), |index| page.paint(&symbol(index), Tone::Node(index)))
         };
-        let member = |(member, held): (&Member, u32)| RingMember {
-            node: member.name.to_string(),
-            id: member.node.to_string(),
-            zone: member.zone.to_string(),
-            weight: member.weight,
-            address: member.address.clone(),
-            held,
-            first: layout.partitions().all().filter(|partition| first(*partition) == Some(member.node)).count(),
-            share: share(held, layout),
-        };
-        let mut members: Vec<RingMember> = layout.members().iter().zip(layout.shares()).map(member).collect();
-        members.sort_by_key(|member| natural(&member.node));
-        RingReport {
-            cluster: layout.cluster().to_string(),
-            version: layout.version().0,
-            partitions: layout.partitions().get(),
-            replicas: layout.replicas().get(),
-            buckets: layout.buckets().iter().map(bucket).collect(),
-            members,
-            ring: None,
-            small_zones: small_zones(layout),
-        }
-    }
-
-    fn show_drawing(&self, ring: &[Vec<String>], page: &mut Page) {
-        let circles = ring.iter().map(Vec::len).max().unwrap_or(0);
-        page.prose(match circles {
-            0 | 1 => "The circle shows the only primary of each partition, clockwise from the top.".to_owned(),
-            _ => format!(
-                "The {circles} circles show the primaries of each partition, clockwise from the top;\n\
-                 the first choice is on the outermost."
-            ),
-        });
-        page.blank();
-        let half = RADIUS as i32;
-        for row in -half..=half {
-            let symbol = |column| {
-                let primary = position(row, column).and_then(|position| member_at(ring, position));
-                let index = primary.and_then(|name| self.members.iter().position(|member| member.node == *name));
-                index.map_or(" ".to_owned(), |index| page.paint(&symbol(index), Tone::Node(index)))
-            };
-            let line: String = (-2 * half..=2 * half).map(symbol).collect();
-            page.line(format!("  {}", line.trim_end()));
-        }
+        let line: String = (-2 * half..=2 * half).map(symbol).collect();
+        page.line(format!("  {}", line.trim_end()));
     }
 }
 
@@ -136,7 +53,7 @@ impl Report for RingReport {
             page.line(format!("bucket {bucket}: {}, {}", plural(*replicas, "replica"), mode.replace('_', " ")));
         }
         if let Some(ring) = &self.ring {
-            self.show_drawing(ring, page);
+            show_drawing(self, ring, page);
         }
         page.blank();
         let most = self.members.iter().map(|member| member.held).max().unwrap_or(1).max(1);
@@ -182,9 +99,10 @@ fn member_at(ring: &[Vec<String>], (circle, turn): (usize, f64)) -> Option<&Stri
 
 #[cfg(test)]
 mod tests {
+    use starling_admin::examples::layout;
+
     use super::*;
     use crate::output::Terminal;
-    use crate::report::tests::layout;
 
     #[test]
     fn the_drawing_is_legible_without_colour_and_fits_a_terminal() {
@@ -212,7 +130,7 @@ mod tests {
         let report = RingReport::new(&layout());
         let drawing = |terminal| {
             let mut page = Page::new(terminal);
-            report.show_drawing(report.ring.as_ref().unwrap(), &mut page);
+            show_drawing(&report, report.ring.as_ref().unwrap(), &mut page);
             page.into_text()
         };
         let coloured = drawing(Terminal::coloured(80));

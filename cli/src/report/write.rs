@@ -1,16 +1,16 @@
 //! The result of a put or a delete.
 
 use serde::Serialize;
+use starling_admin::blob::Blob;
+use starling_admin::names::Names;
+use starling_admin::units::{moment, plural};
 use starling_client::Stored;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, Tally};
 use starling_proto::data::Expiry;
 
-use crate::names::Names;
-use crate::output::bytes::Blob;
-use crate::output::units::{moment, plural};
 use crate::output::{Page, Tone};
-use crate::report::explain::Explain;
+use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::{Report, shows_context};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -51,8 +51,10 @@ impl WriteReport {
             quorum: stored.quorum(),
             acknowledged: stored.acknowledged(),
             via: stored.via().to_owned(),
-            explain: names
-                .map(|names| Explain { quorum: Some(stored.quorum()), replicas: names.lines(stored.replicas()) }),
+            explain: names.map(|names| Explain {
+                quorum: Some(stored.quorum()),
+                replicas: ReplicaResult::all(stored.replicas(), names),
+            }),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -16,16 +17,17 @@ use starling_core::settings::{Registers, Settings};
 use starling_core::token::{Partition, PartitionCount};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{
-    ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults,
-    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
-    Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
-    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
+    BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
+    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
+    RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies,
+    SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::data::{
-    DataService, Get, GetReply, GetReplyWithExpiry, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
-    PutReplyWithExpiry, PutWithTtl, RequestError,
+    DataService, Get, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf,
+    PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl, RequestError,
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
+use starling_proto::trace::Span;
 use starling_proto::{BUILD, CallContext};
 use tarpc::server::Channel as _;
 use tokio::net::{TcpListener, TcpStream};
@@ -143,6 +145,10 @@ impl DataService for MockNode {
         let (siblings, context, clock, replicas) = (Vec::new(), None, Clock::default(), Vec::new());
         let got = GetReply { siblings, context, deleted: false, clock, quorum: None, replicas };
         self.respond(GetReplyWithExpiry { got, until: Vec::new() }).await
+    }
+
+    async fn get_annotated(self, context: CallContext, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
+        self.get_lasting(context, get).await.map(GetReplyWithMetadata::from)
     }
 
     async fn put_lasting(self, _: CallContext, _: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
@@ -317,6 +323,18 @@ impl ControlService for MockNode {
     }
 
     async fn displaced_nodes(self, _: CallContext) -> Vec<PeerView> {
+        unreachable!("no test calls this")
+    }
+
+    async fn http_address(self, _: CallContext) -> Option<SocketAddr> {
+        unreachable!("no test calls this")
+    }
+
+    async fn busiest_keys(self, _: CallContext) -> BusiestKeys {
+        unreachable!("no test calls this")
+    }
+
+    async fn spans(self, _: CallContext, _: u128) -> Vec<Span> {
         unreachable!("no test calls this")
     }
 

@@ -35,10 +35,11 @@ enum BorrowedValue<'a> {
     Live(&'a [u8]),
     Tombstone,
     Expiring { bytes: &'a [u8], until: WallTime },
+    Annotated { bytes: &'a [u8], until: Option<WallTime>, metadata: &'a [u8] },
 }
 
 impl BorrowedObject<'_> {
-    /// `own` shares, copies or drops each value.
+    /// `own` shares, copies or drops each value and its metadata.
     ///
     /// # Errors
     /// [`InvalidObject`], as when an [`Object`] is decoded.
@@ -49,9 +50,12 @@ impl BorrowedObject<'_> {
                 BorrowedValue::Live(bytes) => Value::Live(own(bytes)),
                 BorrowedValue::Tombstone => Value::Tombstone,
                 BorrowedValue::Expiring { bytes, until } => Value::Expiring { bytes: own(bytes), until },
+                BorrowedValue::Annotated { bytes, until, metadata } => {
+                    Value::new(own(bytes), until, own(metadata).try_into()?)
+                }
             };
-            Sibling { dot, stamp, request, value_hash, value }
+            Ok(Sibling { dot, stamp, request, value_hash, value })
         });
-        ObjectParts { clock, siblings: siblings.collect(), requests }.try_into()
+        ObjectParts { clock, siblings: siblings.collect::<Result<_, InvalidObject>>()?, requests }.try_into()
     }
 }

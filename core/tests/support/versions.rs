@@ -45,7 +45,9 @@ pub fn deletion() -> Write {
 pub fn name_of(object: &Object) -> String {
     let shown = object.present(SiblingMode::Keep, NOW);
     let values = shown.iter().map(|sibling| match &sibling.value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } => String::from_utf8_lossy(bytes).into_owned(),
+        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
+            String::from_utf8_lossy(bytes).into_owned()
+        }
         Value::Tombstone => "deleted".to_owned(),
     });
     let values: Vec<String> = values.collect();

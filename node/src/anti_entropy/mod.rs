@@ -23,11 +23,12 @@ use starling_core::token::Partition;
 use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, ReplicationClass};
 use starling_proto::hello::Class;
 use starling_proto::peer::{MAX_BRANCHES, Store};
+use starling_proto::trace::Trace;
 use starling_storage::StoreError;
 
 use crate::admission::Admission;
 use crate::cluster::Cluster;
-use crate::cluster::link::{Link, new_trace};
+use crate::cluster::link::Link;
 use crate::counters::Counters;
 use crate::local_store::store_failure;
 use crate::tree_sync::{KEYS_PER_FETCH, PartitionSync, TreeSync};
@@ -271,7 +272,7 @@ impl AntiEntropy {
         }
         self.cluster.store.pace.wait_for(object.value_bytes()).await;
         let store = Store { epoch, key, object, role: Role::Primary };
-        match link.store(store, gc_fence, new_trace(), CALL_TIMEOUT).await {
+        match link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await {
             Ok(()) => {
                 self.counters.objects_repaired.add(1);
                 Ok(true)

@@ -17,10 +17,11 @@ use starling_proto::call_within;
 use starling_proto::control::ControlServiceClient;
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
+use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, Health, Store, StoreError};
 
 use crate::cluster::Cluster;
-use crate::cluster::link::{new_trace, peer_failure};
+use crate::cluster::link::peer_failure;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The answer has an entry for each partition.
@@ -212,7 +213,7 @@ impl Cluster {
         let (Ok(ring), Some(link)) = (self.serving_ring(), self.links.get(peer, Class::Peer)) else { return };
         let epoch = ring.epoch();
         let call = |client: Arc<PeerClient>, context| async move { client.rounds_over(context, epoch).await };
-        match link.call(new_trace(), GC_CALL_TIMEOUT, call).await.and_then(|reply| reply.map_err(peer_failure)) {
+        match link.call(Trace::random(), GC_CALL_TIMEOUT, call).await.and_then(|reply| reply.map_err(peer_failure)) {
             Ok(over) => drop(self.store.learn_rounds_over(epoch, &over)),
             Err(failure) => tracing::debug!(%peer, %failure, "cannot learn which GC rounds have ended"),
         }

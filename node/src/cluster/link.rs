@@ -15,15 +15,17 @@ use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
-use starling_proto::connection::{MAX_LARGE_BYTES, MAX_MESSAGE_BYTES, calls_at_once, payload_of};
+use starling_proto::connection::calls_at_once;
 use starling_proto::control::RecentRequests;
 use starling_proto::hello::{Class, Features};
 use starling_proto::liveness::Liveness;
 use starling_proto::peer::{Digest, PeerClient, PeerError, Read, Store, StoreRead};
-use starling_proto::{CallContext, RpcError, TraceId, call_for};
+use starling_proto::trace::Trace;
+use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::capacity::Capacity;
 use crate::cluster::circuit_breaker::CircuitBreaker;
 use crate::cluster::recent_calls::{LEAST_PATIENCE, RecentCalls};
 use crate::latency::Latency;
@@ -71,7 +73,7 @@ impl Link {
             client: ArcSwapOption::empty(),
             liveness: ArcSwapOption::empty(),
             run: AtomicU64::default(),
-            features: AtomicU64::default(),
+            features: AtomicU64::new(Features::ALL.0),
             bulk,
             in_flight: Semaphore::new(calls_at_once(class)),
             breaker: CircuitBreaker::default(),
@@ -132,7 +134,7 @@ impl Link {
     pub async fn read(
         &self,
         request: Read,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
     ) -> Result<(ReplicaState, Option<Object>), Failure> {
         let begun = Instant::now();
@@ -145,8 +147,8 @@ impl Link {
     }
 
     /// The clock of the peer's copy of a key.
-    pub async fn read_digest(&self, request: Read, trace: TraceId, timeout: Duration) -> Result<Digest, Failure> {
-        if !Features(self.features.load(Ordering::Relaxed)).include(Features::DIGEST_READS) {
+    pub async fn read_digest(&self, request: Read, trace: Trace, timeout: Duration) -> Result<Digest, Failure> {
+        if !self.features().include(Features::DIGEST_READS) {
             return Box::pin(self.read(request, trace, timeout)).await.map(Digest::of);
         }
         let call = |client: Arc<PeerClient>, context| async move { client.read_digest(context, request).await };
@@ -156,7 +158,7 @@ impl Link {
     async fn read_here(
         &self,
         request: Read,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
     ) -> Result<(ReplicaState, Option<Object>), Failure> {
         let call = |client: Arc<PeerClient>, context| async move { client.read(context, request).await };
@@ -164,14 +166,19 @@ impl Link {
         reply.map(|reply| (reply.standing, reply.object)).map_err(peer_failure)
     }
 
-    /// Whether an object fits a message to the peer.
+    /// Whether the peer can receive an object.
     pub fn can_carry(&self, key: &ObjectKey, object: &Object) -> bool {
         self.carrier_of(key, object).is_some()
     }
 
     fn carrier_of(&self, key: &ObjectKey, object: &Object) -> Option<&Link> {
         let links = [Some(self), self.bulk.as_deref()];
-        links.into_iter().flatten().find(|link| fits(key, object, max_message(link.class)))
+        links.into_iter().flatten().find(|link| Capacity::of(link.class, link.features()).takes(key, object))
+    }
+
+    /// Those of the run that was connected last. Before the first connection, a call fails as unreachable in any case.
+    pub fn features(&self) -> Features {
+        Features(self.features.load(Ordering::Relaxed))
     }
 
     /// Sends an object that the peer merges; success means durable. Large objects get an extra second for each MiB.
@@ -180,7 +187,7 @@ impl Link {
         &self,
         request: Store,
         gc_fence: GcFence,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
     ) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
@@ -201,7 +208,7 @@ impl Link {
     pub async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {
         let before = uptime();
         let call = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
-        if let Ok(theirs) = self.call(new_trace(), timeout, call).await {
+        if let Ok(theirs) = self.call(Trace::random(), timeout, call).await {
             let midway = before + uptime().saturating_sub(before) / 2;
             self.clock_at_start.store(wall_at_start(WallTime(theirs), midway), Ordering::Relaxed);
         }
@@ -216,7 +223,7 @@ impl Link {
     /// Any call on the established connection.
     pub async fn call<T, F>(
         &self,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
     ) -> Result<T, Failure>
@@ -229,7 +236,7 @@ impl Link {
     /// `is_served`: whether a reply counts as an answer in [`Link::recent_requests`].
     async fn counted_call<T, F>(
         &self,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
         is_served: impl FnOnce(&T) -> bool,
@@ -243,7 +250,7 @@ impl Link {
             return Err(Failure::Unreachable);
         }
         let mut in_flight = self.recent.begin_call();
-        let reply = call(client, call_for(trace, timeout)).await.map_err(|error| rpc_failure(&error));
+        let reply = call(client, trace.call_within(timeout)).await.map_err(|error| rpc_failure(&error));
         in_flight.is_served = match &reply {
             Ok(reply) => Some(is_served(reply)),
             Err(Failure::Refused(_)) => Some(false),
@@ -269,7 +276,7 @@ impl Link {
     async fn timed<T, F>(
         &self,
         latency: &Latency,
-        trace: TraceId,
+        trace: Trace,
         timeout: Duration,
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
     ) -> Result<Result<T, PeerError>, Failure>
@@ -288,24 +295,6 @@ impl Link {
 pub fn wall_at_start(now: WallTime, uptime: Duration) -> i64 {
     let at_start = i128::from(now.0) - i128::try_from(uptime.as_millis()).unwrap_or(i128::MAX);
     i64::try_from(at_start).unwrap_or(UNKNOWN_CLOCK - 1)
-}
-
-/// A trace for background work.
-pub fn new_trace() -> TraceId {
-    TraceId::random(&mut rand::rng())
-}
-
-/// Longest message on a connection of that class, in bytes.
-pub fn max_message(class: Class) -> usize {
-    match class {
-        Class::Bulk | Class::Data => MAX_LARGE_BYTES,
-        Class::Peer | Class::Control => MAX_MESSAGE_BYTES,
-    }
-}
-
-/// Whether an object fits a message of `max_bytes`.
-pub fn fits(key: &ObjectKey, object: &Object, max_bytes: usize) -> bool {
-    key.key().len() + object.value_bytes() <= payload_of(max_bytes)
 }
 
 /// Why a peer did not do what it was asked.
@@ -345,7 +334,7 @@ mod tests {
         link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
         let call = |timeout| {
             let call = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
-            link.call(new_trace(), timeout, call)
+            link.call(Trace::random(), timeout, call)
         };
         let hasty = futures::future::join_all((0..20).map(|_| call(Duration::from_millis(1)))).await;
         assert!(hasty.iter().all(|answer| *answer == Err(Failure::NoAnswer)));

@@ -6,6 +6,7 @@
 mod addresses;
 mod advertised_address;
 mod announcer;
+pub mod capacity;
 mod circuit_breaker;
 mod control_client;
 mod dialler;
@@ -26,10 +27,11 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use starling_core::expiry::{ExpiryTime, KnownClocks};
 use starling_core::ids::NodeId;
+use starling_core::name::NodeName;
 use starling_core::ring::Ring;
 use starling_core::wall::ClockSkew;
-use starling_gossip::{Standing, View};
-use starling_proto::hello::{Class, NodeIdentity};
+use starling_gossip::{Peer, Standing, View};
+use starling_proto::hello::{Class, Features, NodeIdentity};
 use starling_proto::names::Names;
 use starling_proto::network::Network;
 use tokio::sync::{Mutex as AsyncMutex, watch};
@@ -140,6 +142,16 @@ impl Cluster {
         let view = self.view();
         let known_run = view.peer(node).filter(|peer| peer.alive).map(|peer| peer.announcement.run.nonce);
         self.connected_run(node).is_some_and(|run| Some(run) != known_run)
+    }
+
+    /// A member of which gossip says that its build lacks these features. A member that is down and unknown does not count,
+    /// because writes have to stay possible without it.
+    pub fn member_without(&self, features: Features) -> Option<NodeName> {
+        let view = self.view();
+        let mut lacking = view.peers.values().filter(|peer| !Features(peer.announcement.features).include(features));
+        let is_member =
+            |peer: &&Peer| self.store.ring().is_some_and(|ring| ring.is_member(peer.node) && !ring.is_dead(peer.node));
+        lacking.find(is_member).map(|peer| peer.announcement.name.clone())
     }
 
     /// The nodes that hold hints for a node.

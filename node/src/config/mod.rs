@@ -4,6 +4,7 @@
 //! at once.
 
 mod file;
+mod http;
 mod keys;
 mod reader;
 mod settings;
@@ -25,6 +26,7 @@ use starling_storage::StoreLimits;
 use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
 use self::reader::usize_of;
+pub use http::{Collector, Http, Tracing};
 pub use keys::{KEYS, Key};
 pub use settings::{Settings, Source};
 
@@ -50,7 +52,12 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// Nodes with another cluster name ignore this node's gossip.
     pub cluster_name: String,
+    /// None if it is turned off.
+    pub http: Option<Http>,
     pub log: Log,
+    /// Requests that take this long are logged.
+    pub slow_request: Option<Duration>,
+    pub tracing: Tracing,
     pub request_timeout: Duration,
     pub replica_timeout: Duration,
     pub max_clock_drift: Duration,
@@ -152,6 +159,11 @@ impl Config {
             seeds: read.addresses("seeds"),
             cluster_name: read.words("cluster_name"),
             log: Log { json: read.one_of("log_format", &["human", "json"]) == Some(1), filter: read.filter("log") },
+            http: read.http(),
+            slow_request: read
+                .unless_off::<humantime::Duration>("slow_request", "a duration such as 500ms, or `off`")
+                .map(Into::into),
+            tracing: read.tracing(),
             request_timeout: read.duration("request_timeout"),
             replica_timeout: read.duration("replica_timeout"),
             max_clock_drift: read.duration("max_clock_drift"),

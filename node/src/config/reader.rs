@@ -36,6 +36,20 @@ impl Reader<'_> {
         parsed
     }
 
+    pub fn unless_off<T: FromStr>(&mut self, key: &'static str, expected: &str) -> Option<T> {
+        self.settings.get(key).filter(|(value, _)| *value != "off")?;
+        self.value(key, expected)
+    }
+
+    /// A number from 0 to 1.
+    pub fn share(&mut self, key: &'static str) -> f64 {
+        let share = self.value(key, "a number from 0 to 1").unwrap_or(0.0);
+        if !(0.0..=1.0).contains(&share) {
+            self.note(key, "must be from 0 to 1".to_owned());
+        }
+        share
+    }
+
     pub fn count(&mut self, key: &'static str) -> usize {
         let count = self.value::<usize>(key, "a number").unwrap_or(1);
         if count == 0 {

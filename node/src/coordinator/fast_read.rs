@@ -19,6 +19,8 @@ use starling_proto::peer::{Digest, Read};
 
 use crate::cluster::link::Link;
 use crate::coordinator::{Coordinator, Request};
+use crate::local_store::store_failure;
+use crate::telemetry::labels::LegCall;
 
 /// A replica has failed, or is late.
 struct NoReply;
@@ -34,7 +36,7 @@ impl Coordinator {
         let peers = self.peers_to_ask(&primaries, quorum)?;
         // The other half is for the full read.
         let patience = self.patience_with(&peers).min(request.time_left() / 2);
-        let replies = try_join_all(peers.iter().map(|link| read_from(link, request, get, patience)));
+        let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get));
         let own = async { own.await.unwrap_or(Err(NoReply)) };
         let (mut replies, (own, object)) = try_join(replies, own).await.ok()?;
@@ -76,22 +78,35 @@ impl Coordinator {
 
     async fn read_own_copy(&self, request: &Request, get: &Get) -> Result<(PrimaryReply, Option<Object>), NoReply> {
         let began = Instant::now();
-        let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await;
+        let leg = self.telemetry.leg(request.trace, LegCall::Read, self.cluster.id());
+        let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await.map_err(store_failure);
+        leg.end(read.as_ref().err().copied());
         let (state, object) = read.map_err(|_| NoReply)?;
         let clock = object.as_ref().map(|object| object.clock().clone());
         Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
     }
-}
 
-async fn read_from(link: &Link, request: &Request, get: &Get, patience: Duration) -> Result<PrimaryReply, NoReply> {
-    let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
-    match link.read_digest(read, request.trace, patience).await {
-        Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
-        Err(Failure::NoAnswer) => {
-            // So the next reads ask another peer, long before this one counts as dead.
-            link.reads.note(began.elapsed());
-            Err(NoReply)
+    async fn read_from(
+        &self,
+        link: &Link,
+        request: &Request,
+        get: &Get,
+        patience: Duration,
+    ) -> Result<PrimaryReply, NoReply> {
+        let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
+        let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
+        let digest = link.read_digest(read, leg.trace(), patience).await;
+        leg.end(digest.as_ref().err().copied());
+        match digest {
+            Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
+            Err(Failure::NoAnswer) => {
+                // So the next reads ask another peer, long before this one counts as dead.
+                link.reads.note(began.elapsed());
+                Err(NoReply)
+            }
+            Err(Failure::Unreachable | Failure::Disconnected | Failure::Refused(_) | Failure::SyncFailed) => {
+                Err(NoReply)
+            }
         }
-        Err(Failure::Unreachable | Failure::Disconnected | Failure::Refused(_) | Failure::SyncFailed) => Err(NoReply),
     }
 }

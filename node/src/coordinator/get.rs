@@ -12,7 +12,7 @@ use starling_core::preference::PreferenceList;
 use starling_core::quorum::{InvalidQuorum, Quorum};
 use starling_core::report::{Failure, Role};
 use starling_core::ring::Ring;
-use starling_proto::data::{Get, GetReply, GetReplyWithExpiry, RequestError};
+use starling_proto::data::{Get, GetReplyWithMetadata, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Read, Store};
 use tokio::sync::oneshot;
@@ -22,16 +22,17 @@ use crate::coordinator::calls_in_flight::CallsInFlight;
 use crate::coordinator::response::present;
 use crate::coordinator::{Coordinator, Request, Task, invalid};
 use crate::local_store::store_failure;
+use crate::telemetry::labels::LegCall;
 
 /// The result of a read, and the ring by which it was made.
-pub(super) struct Found {
+pub struct Found {
     pub ring: Arc<Ring>,
     pub answer: Answer,
     pub quorum: Quorum,
 }
 
 impl Coordinator {
-    /// Reads for a client that takes messages of up to `max_bytes`.
+    /// Reads for a client of the native protocol that takes messages of up to `max_bytes`.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -40,28 +41,33 @@ impl Coordinator {
         request: Request,
         get: Get,
         max_bytes: usize,
-    ) -> Result<GetReplyWithExpiry, RequestError> {
-        let began = Instant::now();
-        let got = Arc::clone(&self).read_object(request, get, max_bytes).await;
-        self.reads.note(began.elapsed());
-        got
+    ) -> Result<GetReplyWithMetadata, RequestError> {
+        let key = get.key.clone();
+        let Found { ring, answer, quorum } = Arc::clone(&self).find(request, get).await?;
+        let mut reply = present(&ring, &key, &answer.object, &self.cluster.expiry_time(), max_bytes)?;
+        (reply.got.got.quorum, reply.got.got.replicas) = (Some(quorum), answer.replicas);
+        Ok(reply)
     }
 
-    pub(super) async fn read_object(
-        self: Arc<Self>,
-        request: Request,
-        get: Get,
-        max_bytes: usize,
-    ) -> Result<GetReplyWithExpiry, RequestError> {
-        let key = get.key.clone();
-        let Found { ring, answer, quorum } = Arc::clone(&self).read(request, get).await?;
-        let GetReplyWithExpiry { got, until } =
-            present(&ring, &key, &answer.object, &self.cluster.expiry_time(), max_bytes)?;
-        Ok(GetReplyWithExpiry { got: GetReply { quorum: Some(quorum), replicas: answer.replicas, ..got }, until })
+    /// Reads for a client.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn find(self: Arc<Self>, request: Request, get: Get) -> Result<Found, RequestError> {
+        let began = Instant::now();
+        let found = Arc::clone(&self).read(request, get).await;
+        self.reads.note(began.elapsed());
+        if let Some(found) = found.as_ref().ok().filter(|found| !found.answer.object.is_unwritten()) {
+            self.telemetry.metrics.note_siblings(found.answer.object.siblings().len());
+        }
+        found
     }
 
     /// Reads, and repeats the read when a newer ring is in effect.
-    pub(super) async fn read(self: Arc<Self>, mut request: Request, get: Get) -> Result<Found, RequestError> {
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn read(self: Arc<Self>, mut request: Request, get: Get) -> Result<Found, RequestError> {
         loop {
             let read = Arc::clone(&self).read_once(request.clone(), get.clone()).await;
             match self.retry_by_newer_ring(&request, read.as_ref().err()).await {
@@ -87,8 +93,9 @@ impl Coordinator {
     async fn coordinate_get(self: Arc<Self>, request: Request, get: Get) -> Result<(Answer, Quorum), RequestError> {
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // For each ring, because the number of replicas may have changed.
-        let r = self.cluster.store.bucket_settings(&get.key).r_for(get.r, copies);
-        let quorum = Quorum::of_read(r, get.pr, copies).map_err(invalid)?;
+        let settings = self.cluster.store.bucket_settings(&get.key);
+        let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
+        let quorum = Quorum::of_read(r, pr, copies).map_err(invalid)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
         let answer = match self.fast_read(&request, &get, quorum).await {
             Some(answer) => {
@@ -96,7 +103,7 @@ impl Coordinator {
                 self.admission.enlarge(&mut admitted, answer.object.value_bytes())?;
                 answer
             }
-            None => Box::pin(self.full_read(request, Get { r, ..get }, quorum, admitted)).await?,
+            None => Box::pin(self.full_read(request, Get { r, pr, ..get }, quorum, admitted)).await?,
         };
         self.admission.note_answered(began);
         Ok((answer, quorum))
@@ -195,14 +202,16 @@ impl Task {
         let (key, epoch, trace) = (self.key.clone(), self.epoch(), self.request.trace);
         async move {
             let cluster = &coordinator.cluster;
+            let leg = coordinator.telemetry.leg(trace, LegCall::Read, node);
             let reply = if node == cluster.id() {
                 cluster.store.read_copy(epoch, key).await.map_err(store_failure)
             } else {
                 match cluster.links.get(node, Class::Peer) {
-                    Some(link) => link.read(Read { epoch, key }, trace, cluster.config.replica_timeout).await,
+                    Some(link) => link.read(Read { epoch, key }, leg.trace(), cluster.config.replica_timeout).await,
                     None => Err(Failure::Unreachable),
                 }
             };
+            leg.end(reply.as_ref().err().copied());
             match reply {
                 Ok((standing, object)) => Event::Reply { from: node, standing, object },
                 Err(failure) => {
@@ -224,17 +233,19 @@ impl Task {
         let (key, epoch, gc_fence, trace) = (self.key.clone(), self.epoch(), self.gc_rounds_over(), self.request.trace);
         async move {
             let cluster = &coordinator.cluster;
+            let leg = coordinator.telemetry.leg(trace, LegCall::Repair, node);
             let repaired = if node == cluster.id() {
                 cluster.store.merge(epoch, gc_fence, key, object, role).await.map_err(store_failure)
             } else {
                 match cluster.links.get(node, Class::Peer) {
                     Some(link) => {
                         let store = Store { epoch, key, object, role };
-                        link.store(store, gc_fence, trace, cluster.config.replica_timeout).await
+                        link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await
                     }
                     None => Err(Failure::Unreachable),
                 }
             };
+            leg.end(repaired.err());
             match repaired {
                 Ok(()) => Event::Repaired { node },
                 Err(failure) => {

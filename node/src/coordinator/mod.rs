@@ -10,7 +10,7 @@
 mod calls_in_flight;
 mod drain;
 mod fast_read;
-mod get;
+pub mod get;
 mod hedge_budget;
 mod listing;
 mod locate;
@@ -35,7 +35,7 @@ use starling_core::ring::{Epoch, Ring};
 use starling_core::tombstone_gc::{GcFence, GcFences};
 use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
-use starling_proto::{CallContext, TraceId};
+use starling_proto::trace::Trace;
 
 use crate::admission::Admission;
 use crate::cluster::Cluster;
@@ -47,6 +47,7 @@ use crate::coordinator::refused_writes::RecentRefusals;
 use crate::coordinator::response_times::ResponseTimes;
 use crate::counters::Counters;
 use crate::latency::Latency;
+use crate::telemetry::Telemetry;
 
 /// A request that met a newer ring waits this long for this node to adopt it.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,6 +56,7 @@ pub struct Coordinator {
     cluster: Arc<Cluster>,
     admission: Arc<Admission>,
     counters: Arc<Counters>,
+    telemetry: Arc<Telemetry>,
     hedges: HedgeBudget,
     full_reads: ReadSampler,
     /// How long this node's clients waited.
@@ -72,8 +74,8 @@ pub struct Request {
     /// The rounds of tombstone GC that had ended before anything was read for this request (R11).
     pub fences: Arc<GcFences>,
     pub deadline: Instant,
-    /// The trace id under which every node logs this request.
-    pub trace: TraceId,
+    /// The trace under which every node logs this request.
+    pub trace: Trace,
 }
 
 impl Request {
@@ -83,11 +85,17 @@ impl Request {
 }
 
 impl Coordinator {
-    pub fn new(cluster: Arc<Cluster>, admission: Arc<Admission>, counters: Arc<Counters>) -> Arc<Coordinator> {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        admission: Arc<Admission>,
+        counters: Arc<Counters>,
+        telemetry: Arc<Telemetry>,
+    ) -> Arc<Coordinator> {
         Arc::new(Coordinator {
             cluster,
             admission,
             counters,
+            telemetry,
             hedges: HedgeBudget::default(),
             full_reads: ReadSampler::default(),
             reads: ResponseTimes::default(),
@@ -97,18 +105,18 @@ impl Coordinator {
         })
     }
 
-    /// The request of a call. Its deadline is the client's, or this node's own limit if that is earlier.
+    /// Begins a request. Its deadline is the client's, or this node's own limit if that is earlier.
     ///
     /// # Errors
     /// [`NotServing`].
-    pub fn request(&self, context: &CallContext) -> Result<Request, NotServing> {
+    pub fn request(&self, trace: Trace, deadline: Instant) -> Result<Request, NotServing> {
         let ring = self.cluster.serving_ring()?;
         if self.is_drained() {
             return Err(NotServing::new(Refusal::Stopping, "it is being drained"));
         }
         let now = Instant::now();
-        let deadline = answer_by(context.deadline, now).min(now + self.cluster.config.request_timeout);
-        Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace: *context.trace_id() })
+        let deadline = answer_by(deadline, now).min(now + self.cluster.config.request_timeout);
+        Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
     }
 
     /// The same request by a newer ring, or after a newer GC round, if it failed because this node or a replica was
@@ -207,23 +215,29 @@ fn invalid(error: impl Display) -> RequestError {
     RequestError::Invalid(error.to_string())
 }
 
-/// Whether this node or a replica refused the request, or its repair, for that reason.
-fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
-    let refused = Failure::Refused(reason);
+/// What each replica did, if the error is a missed quorum.
+pub fn replicas_of(error: &RequestError) -> &[ReplicaReport] {
     match error {
-        RequestError::Refused(refusal) => *refusal == reason,
         RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
             replicas
-                .iter()
-                .any(|replica| replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused))
         }
         RequestError::Invalid(_)
+        | RequestError::Refused(_)
         | RequestError::NotServing(_)
         | RequestError::Incomplete(_)
         | RequestError::Internal(_)
         | RequestError::Overloaded { .. }
-        | RequestError::ConditionNotMet(_) => false,
+        | RequestError::ConditionNotMet(_) => &[],
     }
+}
+
+/// Whether this node or a replica refused the request, or its repair, for that reason.
+fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
+    let refused = Failure::Refused(reason);
+    let has_refused = |replica: &ReplicaReport| {
+        replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused)
+    };
+    *error == RequestError::Refused(reason) || replicas_of(error).iter().any(has_refused)
 }
 
 #[cfg(test)]

@@ -8,12 +8,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use starling_core::condition::{Condition, RequestIdentity};
-use starling_core::name::MAX_WRITTEN_BUCKET_BYTES;
+use starling_core::name::{MAX_WRITTEN_BUCKET_BYTES, NodeName};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
-use starling_proto::data::{ConditionalPut, Get, Put, PutReply, RequestError, Ttl};
+use starling_proto::data::{
+    ConditionalPut, Expiry, Get, Put, PutLasting, PutReply, PutReplyWithExpiry, RequestError, Ttl,
+};
+use starling_proto::hello::Features;
 
 use crate::config::IntakeLimits;
 use crate::coordinator::get::Found;
@@ -26,6 +29,12 @@ pub struct Write {
     pub put: Put,
     pub condition: Option<Condition>,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} runs an earlier build, which cannot store a content type or other metadata: finish the upgrade, or write plain application/octet-stream"
+)]
+pub struct EarlierBuild(NodeName);
 
 impl From<Put> for Write {
     fn from(put: Put) -> Write {
@@ -40,6 +49,26 @@ impl From<ConditionalPut> for Write {
 }
 
 impl Coordinator {
+    /// Checks a client's write, and carries it out.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn put_lasting(
+        self: Arc<Self>,
+        request: Request,
+        PutLasting { put, ttl, condition }: PutLasting,
+    ) -> Result<PutReplyWithExpiry, RequestError> {
+        let put = self.check_put(put, ttl)?;
+        let put = match ttl {
+            Ttl::Keep => Arc::clone(&self).with_present_expiry(request.clone(), put).await?,
+            Ttl::BucketDefault | Ttl::Never | Ttl::For(_) => put,
+        };
+        let until = put.value.until();
+        let written = self.put(request, Write { put, condition }).await?;
+        let expiry = if written.repeated { Expiry::Unknown } else { until.map_or(Expiry::Never, Expiry::At) };
+        Ok(PutReplyWithExpiry { written, expiry })
+    }
+
     /// Gives the value its expiry time, and checks the limits for clients (R14).
     ///
     /// # Errors
@@ -47,7 +76,15 @@ impl Coordinator {
     pub fn check_put(&self, put: Put, ttl: Ttl) -> Result<Put, RequestError> {
         let put = self.with_expiry(put, ttl)?;
         check_lengths(&put, &self.cluster.config.intake)?;
+        self.check_builds(&put.value).map_err(invalid)?;
         Ok(put)
+    }
+
+    /// # Errors
+    /// The value has metadata, and a member cannot store it.
+    pub fn check_builds(&self, value: &Value) -> Result<(), EarlierBuild> {
+        let lacking = value.metadata().and_then(|_| self.cluster.member_without(Features::METADATA));
+        lacking.map_or(Ok(()), |member| Err(EarlierBuild(member)))
     }
 
     fn with_expiry(&self, put: Put, ttl: Ttl) -> Result<Put, RequestError> {
@@ -57,19 +94,18 @@ impl Coordinator {
                 self.expiring(put, lifetime.map_err(invalid)?)
             }
             // `Ttl::Keep` needs a read: see `with_present_expiry`.
-            (Ttl::Never | Ttl::Keep, _) => {
-                live_value(&put)?;
-                Ok(put)
-            }
+            (Ttl::Never | Ttl::Keep, value) => check_permanent(value).map(|()| put),
             // Clients send a duration, because an absolute time would depend on their clocks.
-            (Ttl::BucketDefault, Value::Expiring { .. }) => {
+            (Ttl::BucketDefault, Value::Expiring { .. } | Value::Annotated { until: Some(_), .. }) => {
                 Err(RequestError::Invalid("a put takes a lifetime, and no expiry time".to_owned()))
             }
             (Ttl::BucketDefault, Value::Tombstone) => Ok(put),
-            (Ttl::BucketDefault, Value::Live(_)) => match self.cluster.store.bucket_settings(&put.key).ttl {
-                Some(lifetime) => self.expiring(put, lifetime),
-                None => Ok(put),
-            },
+            (Ttl::BucketDefault, Value::Live(_) | Value::Annotated { until: None, .. }) => {
+                match self.cluster.store.bucket_settings(&put.key).ttl {
+                    Some(lifetime) => self.expiring(put, lifetime),
+                    None => Ok(put),
+                }
+            }
         }
     }
 
@@ -80,8 +116,8 @@ impl Coordinator {
         if time.own_error > self.cluster.config.max_clock_drift {
             return Err(RequestError::Refused(Refusal::ClockDrift));
         }
-        let (bytes, until) = (live_value(&put)?.clone(), time.now.after(lifetime.get()));
-        Ok(Put { value: Value::Expiring { bytes, until }, ..put })
+        check_permanent(&put.value)?;
+        Ok(Put { value: put.value.expiring_at(time.now.after(lifetime.get())), ..put })
     }
 
     /// Gives a checked value the expiry time that [`Ttl::Keep`] stands for.
@@ -95,10 +131,7 @@ impl Coordinator {
         match present.iter().map(|sibling| sibling.value.until()).max_by_key(|until| (until.is_none(), *until)) {
             None => self.with_expiry(put, Ttl::BucketDefault),
             Some(None) => Ok(put),
-            Some(Some(until)) => {
-                let bytes = live_value(&put)?.clone();
-                Ok(Put { value: Value::Expiring { bytes, until }, ..put })
-            }
+            Some(Some(until)) => Ok(Put { value: put.value.expiring_at(until), ..put }),
         }
     }
 
@@ -157,17 +190,12 @@ fn check_lengths(put: &Put, limits: &IntakeLimits) -> Result<(), RequestError> {
         _ if bucket > MAX_WRITTEN_BUCKET_BYTES => too_long("bucket's name", bucket, MAX_WRITTEN_BUCKET_BYTES, ""),
         _ if key > limits.key => too_long("key", key, limits.key, " (max_key_size)"),
         _ if value > limits.value => too_long("value", value, limits.value, " (max_value_size)"),
-        Value::Live(_) | Value::Expiring { .. } => Ok(()),
+        Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => Ok(()),
     }
 }
 
 /// # Errors
 /// [`RequestError::Invalid`] for a delete.
-fn live_value(put: &Put) -> Result<&Bytes, RequestError> {
-    match &put.value {
-        Value::Live(bytes) => Ok(bytes),
-        Value::Tombstone | Value::Expiring { .. } => {
-            Err(RequestError::Invalid("only a value that is put can have a lifetime".to_owned()))
-        }
-    }
+fn check_permanent(value: &Value) -> Result<(), RequestError> {
+    if value.is_permanent() { Ok(()) } else { Err(invalid("only a value that is put can have a lifetime")) }
 }

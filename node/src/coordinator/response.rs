@@ -8,9 +8,9 @@ use starling_core::object::{CausalContext, Object, Sibling};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::token::Token;
-use starling_proto::data::{GetReply, GetReplyWithExpiry, LiveSibling, Put, RequestError};
+use starling_proto::data::{GetReply, GetReplyWithExpiry, GetReplyWithMetadata, LiveSibling, Put, RequestError};
 
-use crate::cluster::link::fits;
+use crate::cluster::capacity::Capacity;
 
 /// An object as a reader sees it at that time.
 ///
@@ -22,8 +22,8 @@ pub fn present(
     object: &Object,
     time: &ExpiryTime,
     max_bytes: usize,
-) -> Result<GetReplyWithExpiry, RequestError> {
-    if !fits(key, object, max_bytes) {
+) -> Result<GetReplyWithMetadata, RequestError> {
+    if !Capacity::of_client(max_bytes).takes(key, object) {
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
     let mode = ring.read().rules(key.bucket()).mode;
@@ -41,7 +41,9 @@ pub fn present(
         quorum: None,
         replicas: Vec::new(),
     };
-    Ok(GetReplyWithExpiry { got, until })
+    let metadata_of = |sibling: &&Sibling| sibling.value.metadata().cloned().unwrap_or_default();
+    let metadata = if object.has_metadata() { live.iter().map(metadata_of).collect() } else { Vec::new() };
+    Ok(GetReplyWithMetadata { got: GetReplyWithExpiry { got, until }, metadata })
 }
 
 /// The context for a client that has read a key: `seen` is what the read showed.

@@ -10,12 +10,14 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal};
 use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Plan, Primary, WriteRouting};
 use starling_proto::data::{ConditionalPut, PutReply, RequestError};
-use starling_proto::hello::Class;
+use starling_proto::hello::{Class, Features};
 use starling_proto::peer::PeerClient;
 use starling_proto::{CallContext, RpcError};
 
+use crate::cluster::link::Link;
 use crate::coordinator::put::Write;
 use crate::coordinator::{Coordinator, Request};
+use crate::telemetry::labels::LegCall;
 
 /// Where a write comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,11 +139,13 @@ impl Coordinator {
         write: &Write,
     ) -> (Event, Result<PutReply, RequestError>) {
         let no_answer = |failure: Failure| Err(RequestError::Internal(format!("node {to} {failure}")));
-        let Some(link) = self.cluster.links.get(to, Class::Peer) else {
+        let can_decode =
+            |link: &Arc<Link>| write.put.value.metadata().is_none() || link.features().include(Features::METADATA);
+        let Some(link) = self.cluster.links.get(to, Class::Peer).filter(can_decode) else {
             return (Event::Refused, no_answer(Failure::Unreachable));
         };
         // The value stays in this node's memory until the answer.
-        let _admitted = match self.admission.admit(write.put.value.bytes().map_or(0, |bytes| bytes.len())) {
+        let _admitted = match self.admission.admit(write.put.value.size()) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
@@ -158,7 +162,10 @@ impl Coordinator {
             tokio::time::timeout(patience, forwarded).map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
         };
         self.counters.writes_forwarded.add(1);
-        match link.call(request.trace, patience, call).await {
+        let leg = self.telemetry.leg(request.trace, LegCall::Forward, to);
+        let answer = link.call(leg.trace(), patience, call).await;
+        leg.end(answer.as_ref().err().copied());
+        match answer {
             Ok(Err(RequestError::Refused(Refusal::Overloaded))) | Err(Failure::Refused(Refusal::Overloaded)) => {
                 (Event::Overloaded, Err(RequestError::Refused(Refusal::Overloaded)))
             }

@@ -31,6 +31,7 @@ use crate::coordinator::refused_writes::exceeded_limit;
 use crate::coordinator::response::{context_of, seen_by_writer};
 use crate::coordinator::route::outcome_unknown;
 use crate::coordinator::{Coordinator, Request, Task, invalid};
+use crate::telemetry::labels::LegCall;
 
 /// What the task of a write reports when the client can be answered.
 type Outcome = Result<(Answer, Option<Arc<Minted>>), RequestError>;
@@ -51,7 +52,7 @@ impl Coordinator {
         let Write { put, condition } = write;
         let ring = Arc::clone(&request.ring);
         let (key, mode) = (put.key.clone(), ring.read().rules(put.key.bucket()).mode);
-        let (w, quorum) = (self.write_level(&request, &put), self.write_quorum(&request, &put)?);
+        let ((w, pw), quorum) = (self.write_levels(&request, &put), self.write_quorum(&request, &put)?);
         self.check_clock(mode)?;
         let now = self.cluster.expiry_time().now;
         let write = StoreWrite {
@@ -64,7 +65,7 @@ impl Coordinator {
             fresh_birth: Birth(rand::random()),
         };
         let task = Task::begin(&self, request, key.clone(), |link| &link.writes)?;
-        let plan = task.write_plan(&self.cluster, w, put.pw).map_err(invalid)?;
+        let plan = task.write_plan(&self.cluster, w, pw).map_err(invalid)?;
         let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
         self.counters.writes_coordinated.add(1);
         let (reply, answer) = oneshot::channel();
@@ -99,15 +100,16 @@ impl Coordinator {
     }
 
     /// Each coordinator applies the bucket's setting for each ring, because the number of replicas may have changed.
-    fn write_level(&self, request: &Request, put: &Put) -> Level {
+    fn write_levels(&self, request: &Request, put: &Put) -> (Level, Level) {
         let copies = request.ring.read().replicas_of(put.key.bucket());
-        self.cluster.store.bucket_settings(&put.key).w_for(put.w, copies)
+        let settings = self.cluster.store.bucket_settings(&put.key);
+        (settings.w_for(put.w, copies), settings.pw_for(put.pw, copies))
     }
 
     pub(super) fn write_quorum(&self, request: &Request, put: &Put) -> Result<Quorum, RequestError> {
         let copies = request.ring.read().replicas_of(put.key.bucket());
-        let quorum = Quorum::of_write(self.write_level(request, put), put.pw, copies);
-        quorum.map_err(invalid)
+        let (w, pw) = self.write_levels(request, put);
+        Quorum::of_write(w, pw, copies).map_err(invalid)
     }
 
     /// Tells the operator of a key that takes no more writes. Only debug lines contain keys.
@@ -227,9 +229,11 @@ impl Task {
         early: oneshot::Sender<Minted>,
     ) -> BoxFuture<'a, StepResult> {
         let (key, epoch, deadline) = (self.key.clone(), self.epoch(), self.request.deadline);
+        let leg = coordinator.telemetry.leg(self.request.trace, LegCall::Store, coordinator.cluster.id());
         async move {
             let (store, began) = (&coordinator.cluster.store, Instant::now());
             let minted = store.coordinate_early(epoch, key, write, Some(deadline), early).await;
+            leg.end(minted.as_ref().err().and_then(failure_of_store));
             // A refused or repeated write waits for no sync, and would make the disk look fast.
             if minted.as_ref().is_ok_and(|minted| minted.how == Coordinated::Minted) {
                 store.pace.note_request(LocalWork::Write, began);
@@ -247,13 +251,15 @@ impl Task {
         object: &Object,
     ) -> BoxFuture<'a, StepResult> {
         let store = Store { epoch: self.epoch(), key: self.key.clone(), object: object.as_sent(), role };
-        let (trace, gc_fence) = (self.request.trace, self.gc_rounds_over());
+        let (leg, gc_fence) =
+            (coordinator.telemetry.leg(self.request.trace, LegCall::Store, to), self.gc_rounds_over());
         async move {
             let cluster = &coordinator.cluster;
             let stored = match cluster.links.get(to, Class::Peer) {
-                Some(link) => link.store(store, gc_fence, trace, cluster.config.replica_timeout).await,
+                Some(link) => link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await,
                 None => Err(Failure::Unreachable),
             };
+            leg.end(stored.err());
             StepResult::Replica(match stored {
                 Ok(()) => Event::Stored { by: to },
                 Err(failure) => {
@@ -289,6 +295,16 @@ fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestErro
         StoreError::Write(WriteRefused::DirectoryCopied(_)) => Ok(Event::NotCoordinated(Refusal::NotAMember)),
         StoreError::Write(WriteRefused::ConditionNotMet(not_met)) => Err(RequestError::ConditionNotMet(not_met)),
         StoreError::Write(refused) => Err(RequestError::Invalid(refused.to_string())),
+    }
+}
+
+/// None if the store has done its part, and the write is to blame.
+fn failure_of_store(error: &StoreError) -> Option<Failure> {
+    match error {
+        StoreError::Refused(refusal) => Some(Failure::Refused(*refusal)),
+        StoreError::Unknown => Some(Failure::SyncFailed),
+        StoreError::Damaged(_) => Some(Failure::Refused(Refusal::Damaged)),
+        StoreError::Write(_) => None,
     }
 }
 

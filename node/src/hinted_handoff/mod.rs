@@ -27,10 +27,11 @@ use starling_core::report::{Failure, Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_proto::hello::Class;
 use starling_proto::peer::{Offer, PeerClient, Store};
+use starling_proto::trace::Trace;
 use starling_storage::Hint;
 
 use crate::cluster::Cluster;
-use crate::cluster::link::{Link, new_trace, peer_failure};
+use crate::cluster::link::{Link, peer_failure};
 use crate::counters::Counters;
 use crate::local_store::store_failure;
 
@@ -164,7 +165,7 @@ impl HintedHandoff {
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch, hints };
         let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer).await };
-        let reply = link.call(new_trace(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         let deliver = |(hint, wanted)| self.deliver_hint(link, epoch, hint, wanted);
         stream::iter(page.into_iter().zip(reply.wanted))
             .map(deliver)
@@ -217,7 +218,7 @@ impl HintedHandoff {
         let (clock, bytes) = (object.clock().clone(), object.value_bytes());
         self.cluster.store.pace.wait_for(bytes).await;
         let store = Store { epoch, key: key.clone(), object, role: Role::Primary };
-        let stored = link.store(store, gc_fence, new_trace(), CALL_TIMEOUT).await;
+        let stored = link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await;
         if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
             // Next time, the objects behind it go first.
             self.skipped().note(link.node, key.clone(), Instant::now());

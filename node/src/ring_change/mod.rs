@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::change::{Change, ChangeError};
-use starling_core::layout::{LayoutChecksum, Member};
+use starling_core::layout::{LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::NodeName;
 use starling_core::ring::{Decree, Ring};
 use starling_core::transition::Waiting;
@@ -123,6 +123,16 @@ impl RingChanges {
                 Ok(_) | Err(_) => return Ok(Committed::Other { epoch: chosen.entry.epoch }),
             }
         }
+    }
+
+    /// Commits one change by itself, and leaves the staged ones as they are. Returns the new layout's version; none if another
+    /// entry of the log came first.
+    pub async fn commit_alone(&self, change: Change) -> Result<Option<LayoutVersion>, ControlError> {
+        let ring = current_ring(&self.cluster)?;
+        let decree =
+            ring.decree_of(&[change], &BTreeMap::new()).map_err(|error| ControlError::Invalid(error.to_string()))?;
+        let chosen = self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?;
+        Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
     }
 
     /// Keeps changes that were staged during the commit.

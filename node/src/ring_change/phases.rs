@@ -17,9 +17,10 @@ use starling_core::ring::{Phase, Ring};
 use starling_core::transition::{Progress, Waiting};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
+use starling_proto::trace::Trace;
 
 use crate::cluster::Cluster;
-use crate::cluster::link::{new_trace, peer_failure};
+use crate::cluster::link::peer_failure;
 use crate::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -116,7 +117,7 @@ impl Phases {
         }
         let link = self.cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
         let call = |client: Arc<PeerClient>, context| async move { client.progress(context).await };
-        link.call(new_trace(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
+        link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
     }
 }
 

@@ -23,15 +23,17 @@ use starling_core::ring::{Epoch, Phase};
 use starling_core::token::Partition;
 use starling_core::transition::Pull;
 use starling_core::tree::{Comparison, ReplicationClass};
-use starling_proto::connection::{MAX_LARGE_BYTES, payload_of};
+use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::control::{CopyProgress, Transfers};
 use starling_proto::hello::Class;
 use starling_proto::peer::{PeerClient, PeerError, PullPage, PulledPage};
+use starling_proto::trace::Trace;
 use starling_storage::{Pulled, Store};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Cluster;
-use crate::cluster::link::{new_trace, peer_failure};
+use crate::cluster::capacity::Capacity;
+use crate::cluster::link::peer_failure;
 use crate::counters::Counters;
 use crate::failing_peers::{FailedSources, FailingPeers};
 use crate::local_store::store_failure;
@@ -281,7 +283,7 @@ impl Streaming {
         let link = self.cluster.links.get(pull.source, Class::Bulk).ok_or(Failure::Unreachable)?;
         let request = PullPage { epoch, partition: pull.partition, after, bytes: PAGE_BYTES };
         let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request).await };
-        let pulled = link.call(new_trace(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        let pulled = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         self.cluster.store.pace.wait_for(pulled.objects.len()).await;
         let page = Page::decode(&pulled).ok_or(Failure::Refused(Refusal::Damaged))?;
         self.count_copied(page.objects.len(), pulled.objects.len());
@@ -297,11 +299,16 @@ impl Streaming {
         stored.try_collect::<()>().await.map_err(store_failure)
     }
 
-    /// A page of the objects that another node copies from this one, in a message of up to `max_bytes`.
+    /// A page of the objects that another node copies from this one.
     ///
     /// # Errors
     /// [`PeerError`]; also if this node may still take writes of the old layout alone, which the copy would miss.
-    pub async fn answer_pull(&self, to: NodeId, request: PullPage, max_bytes: usize) -> Result<PulledPage, PeerError> {
+    pub async fn answer_pull(
+        &self,
+        to: NodeId,
+        request: PullPage,
+        capacity: Capacity,
+    ) -> Result<PulledPage, PeerError> {
         let PullPage { epoch, partition, after, bytes } = request;
         let bytes = bytes.min(PAGE_BYTES);
         self.cluster.store.pace.yield_to_requests(bytes).await;
@@ -310,7 +317,7 @@ impl Streaming {
         let read = move |store: &Store| store.page(partition, after.as_ref(), bytes, |key| ring.is_pulled(key, to));
         let page = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
         let objects = codec::encode(&page.objects);
-        if objects.len() > payload_of(max_bytes) {
+        if objects.len() > capacity.payload || !page.objects.iter().all(|(key, object)| capacity.takes(key, object)) {
             return Err(PeerError::Refused(Refusal::TooLarge));
         }
         Ok(PulledPage { checksum: xxh3_64(&objects), objects: objects.into(), next: page.next })

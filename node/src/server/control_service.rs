@@ -1,6 +1,7 @@
 //! The control service: translates the calls of operators and of `cluster init` for this node's services.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,11 +14,12 @@ use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::CallContext;
 use starling_proto::control::{
-    ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults,
-    NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites,
-    Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
-    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
+    BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
+    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
+    RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies,
+    SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
+use starling_proto::trace::Span;
 
 use crate::chaos::Chaos;
 use crate::node::Node;
@@ -169,6 +171,18 @@ impl ControlService for Control {
 
     async fn displaced_nodes(self, _: CallContext) -> Vec<PeerView> {
         self.node.stats.displaced_nodes()
+    }
+
+    async fn http_address(self, _: CallContext) -> Option<SocketAddr> {
+        self.node.http_address.get().copied()
+    }
+
+    async fn busiest_keys(self, _: CallContext) -> BusiestKeys {
+        self.node.telemetry.keys.busiest(Instant::now())
+    }
+
+    async fn spans(self, _: CallContext, trace: u128) -> Vec<Span> {
+        self.node.telemetry.tracer.spans_of(trace)
     }
 
     async fn trouble(self, _: CallContext, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {

@@ -1,27 +1,32 @@
 //! The data service: translates the calls of clients for the coordinator.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::condition::Condition;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::report::Refusal;
+use starling_core::object::Value;
+use starling_core::quorum::Level;
+use starling_core::report::{Refusal, ReplicaReport};
 use starling_proto::CallContext;
+use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{
-    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, Get, GetReply,
-    GetReplyWithExpiry, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl,
-    RequestError, Ttl,
+    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Get, GetReply,
+    GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
+    PutReplyWithExpiry, PutWithTtl, RequestError, Ttl,
 };
-use starling_proto::hello::Class;
+use starling_proto::trace::Trace;
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
-use crate::cluster::link::max_message;
-use crate::coordinator::put::Write;
+use crate::coordinator::{self, Coordinator, replicas_of};
 use crate::node::Node;
+use crate::telemetry::Observation;
+use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 #[derive(Clone)]
 pub struct Data {
@@ -36,8 +41,8 @@ impl Data {
     /// Answers a call. The frequent methods get futures of their own, as in the peer service.
     pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
         match request {
-            Request::GetLasting { request } => {
-                self.get_lasting(context, request).map(|reply| Ok(Response::GetLasting(reply))).boxed()
+            Request::GetAnnotated { request } => {
+                self.get_annotated(context, request).map(|reply| Ok(Response::GetAnnotated(reply))).boxed()
             }
             Request::PutLasting { request } => {
                 self.write(context, request).map(|reply| Ok(Response::PutLasting(reply))).boxed()
@@ -46,43 +51,43 @@ impl Data {
         }
     }
 
-    async fn write(self, context: CallContext, request: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
-        self.try_write(context, request).await.map_err(|error| self.with_retry_time(self.counted(error)))
-    }
-
-    async fn try_write(&self, context: CallContext, request: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
-        let PutLasting { put, ttl, condition } = request;
-        let put = self.node.coordinator.check_put(put, ttl)?;
-        let (request_id, trace) = (put.request, *context.trace_id());
+    async fn write(self, context: CallContext, write: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
+        let Put { key, value, request: request_id, w, .. } = &write.put;
+        let verb = if *value == Value::Tombstone { Verb::Delete } else { Verb::Put };
+        let observation = self.observe(&context, verb, *w, Some(key));
+        let trace = observation.trace();
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %request_id, %trace);
-        let (coordinator, request) = (Arc::clone(&self.node.coordinator), self.node.coordinator.request(&context)?);
-        let write = async {
-            let put = match ttl {
-                Ttl::Keep => Arc::clone(&coordinator).with_present_expiry(request.clone(), put).await?,
-                Ttl::BucketDefault | Ttl::Never | Ttl::For(_) => put,
-            };
-            let until = put.value.until();
-            let written = coordinator.put(request, Write { put, condition }).await?;
-            let expiry = if written.repeated { Expiry::Unknown } else { until.map_or(Expiry::Never, Expiry::At) };
-            Ok(PutReplyWithExpiry { written, expiry })
+        let coordinator = Arc::clone(&self.node.coordinator);
+        let written = match coordinator.request(trace, context.deadline) {
+            Ok(request) => coordinator.put_lasting(request, write).instrument(span).await,
+            Err(not_serving) => Err(not_serving.into()),
         };
-        write.instrument(span).await
+        self.end(observation, written, |reply| (Outcome::Ok, &reply.written.replicas))
+            .map_err(|error| self.with_retry_time(error))
     }
 
-    async fn try_get(&self, context: CallContext, get: Get) -> Result<GetReplyWithExpiry, RequestError> {
-        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", trace = %context.trace_id());
-        let (coordinator, request) = (Arc::clone(&self.node.coordinator), self.node.coordinator.request(&context)?);
-        coordinator.get(request, get, max_message(Class::Data)).instrument(span).await
+    async fn read(&self, trace: Trace, deadline: Instant, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
+        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", %trace);
+        let request = self.node.coordinator.request(trace, deadline)?;
+        Arc::clone(&self.node.coordinator).get(request, get, MAX_LARGE_BYTES).instrument(span).await
     }
 
-    async fn try_keys(&self, context: CallContext, keys: Keys) -> Result<KeysPage, RequestError> {
-        let (span, request) = (self.span("keys", &context), self.node.coordinator.request(&context)?);
-        Arc::clone(&self.node.coordinator).list_keys(request, keys).instrument(span).await
-    }
-
-    async fn try_buckets(&self, context: CallContext) -> Result<Vec<BucketName>, RequestError> {
-        let (span, request) = (self.span("buckets", &context), self.node.coordinator.request(&context)?);
-        Arc::clone(&self.node.coordinator).list_buckets(request).instrument(span).await
+    async fn list<T, F>(
+        &self,
+        context: CallContext,
+        verb: Verb,
+        list: impl FnOnce(Arc<Coordinator>, coordinator::Request) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let (observation, span) =
+            (self.observe(&context, verb, Level::Default, None), self.span(verb.as_str(), &context));
+        let listed = match self.node.coordinator.request(observation.trace(), context.deadline) {
+            Ok(request) => list(Arc::clone(&self.node.coordinator), request).instrument(span).await,
+            Err(not_serving) => Err(not_serving.into()),
+        };
+        self.end(observation, listed, |_| (Outcome::Ok, &[]))
     }
 
     /// A write whose client does not ask for the expiry time.
@@ -96,10 +101,21 @@ impl Data {
         self.write(context, PutLasting { put, ttl, condition }).await.map(|reply| reply.written)
     }
 
-    /// Counts the answer to a client if it is a refusal.
-    fn counted(&self, error: RequestError) -> RequestError {
-        self.node.counters.note_error(&error);
-        error
+    fn observe(&self, context: &CallContext, verb: Verb, level: Level, key: Option<&ObjectKey>) -> Observation<'_> {
+        self.node.telemetry.observe(RequestLabels::new(Protocol::Native, verb, level), Trace::of_call(context), key)
+    }
+
+    /// Records how a request has ended.
+    fn end<T>(
+        &self,
+        observation: Observation<'_>,
+        answer: Result<T, RequestError>,
+        outcome_of: impl FnOnce(&T) -> (Outcome, &[ReplicaReport]),
+    ) -> Result<T, RequestError> {
+        let (outcome, replicas) =
+            answer.as_ref().map_or_else(|error| (Outcome::of(error), replicas_of(error)), outcome_of);
+        observation.end(outcome, replicas);
+        answer.inspect_err(|error| self.node.counters.note_error(error))
     }
 
     fn with_retry_time(&self, error: RequestError) -> RequestError {
@@ -122,7 +138,17 @@ impl DataService for Data {
     }
 
     async fn get_lasting(self, context: CallContext, get: Get) -> Result<GetReplyWithExpiry, RequestError> {
-        self.try_get(context, get).await.map_err(|error| self.with_retry_time(self.counted(error)))
+        Ok(self.get_annotated(context, get).await?.got)
+    }
+
+    async fn get_annotated(self, context: CallContext, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
+        let observation = self.observe(&context, Verb::Get, get.r, Some(&get.key));
+        let read = self.read(observation.trace(), context.deadline, get).await;
+        let read = self.end(observation, read, |reply| {
+            let GetReply { siblings, replicas, .. } = &reply.got.got;
+            (if siblings.is_empty() { Outcome::NotFound } else { Outcome::Ok }, replicas)
+        });
+        read.map_err(|error| self.with_retry_time(error))
     }
 
     async fn put_for(self, context: CallContext, request: PutWithTtl) -> Result<PutReply, RequestError> {
@@ -152,19 +178,20 @@ impl DataService for Data {
 
     async fn get_own_lasting(self, context: CallContext, key: ObjectKey) -> Result<GetReplyWithExpiry, RequestError> {
         let span = self.span("get_own", &context);
-        self.node.coordinator.get_own_copy(key, max_message(Class::Data)).instrument(span).await
+        self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await
     }
 
     async fn keys(self, context: CallContext, keys: Keys) -> Result<KeysPage, RequestError> {
-        self.try_keys(context, keys).await.map_err(|error| self.counted(error))
+        self.list(context, Verb::ListKeys, |coordinator, request| coordinator.list_keys(request, keys)).await
     }
 
     async fn buckets(self, context: CallContext) -> Result<Vec<BucketName>, RequestError> {
-        self.try_buckets(context).await.map_err(|error| self.counted(error))
+        self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await
     }
 
     async fn locate(self, context: CallContext, key: ObjectKey) -> Result<Location, RequestError> {
-        let (span, request) = (self.span("locate", &context), self.node.coordinator.request(&context)?);
+        let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
+        let span = self.span("locate", &context);
         Ok(self.node.coordinator.locate(&request, key).instrument(span).await)
     }
 

@@ -1,10 +1,8 @@
 //! Accepts connections: the handshake, the decision whether the other side may connect, and the service that the
 //! connection is for.
 
-mod connection_limit;
 mod control_service;
 mod data_service;
-mod log_throttle;
 mod peer_service;
 
 use std::sync::Arc;
@@ -26,12 +24,13 @@ use tarpc::server::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::cluster::Cluster;
+use crate::cluster::capacity::Capacity;
 use crate::config::Config;
+use crate::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
+use crate::log_throttle::LogThrottle;
 use crate::node::Node;
-use crate::server::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
 use crate::server::control_service::Control;
 use crate::server::data_service::Data;
-use crate::server::log_throttle::LogThrottle;
 use crate::server::peer_service::Peer;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,9 +44,8 @@ pub const MAX_CONTROL_CONNECTIONS: usize = 64;
 const CLIENT_RECEIVE_BUDGET: usize = 256 << 20;
 /// Bytes of messages that are being received from peers.
 const PEER_RECEIVE_BUDGET: usize = 2 * MAX_LARGE_BYTES;
-/// A client connection may be closed in favour of a new one after this time without activity, or twice the longest
-/// request if that is longer. The client connects again when it needs to.
-const MIN_IDLE: Duration = Duration::from_secs(10);
+/// Refused connections get one line of the log in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Server {
     node: Arc<Node>,
@@ -74,6 +72,7 @@ struct Accepted {
     node: Option<NodeId>,
     /// The cluster that the other side belongs to, if it knows one.
     cluster: Option<ClusterId>,
+    features: Features,
 }
 
 /// Accepts connections until the node stops.
@@ -103,10 +102,10 @@ impl Server {
             client_budget: ReceiveBudget::new(CLIENT_RECEIVE_BUDGET),
             peer_budget: ReceiveBudget::new(PEER_RECEIVE_BUDGET),
             handshakes: ConnectionLimit::new(MAX_HANDSHAKES, Duration::ZERO),
-            clients: ConnectionLimit::new(accepted_connections, MIN_IDLE.max(request_timeout * 2)),
+            clients: ConnectionLimit::of_clients(accepted_connections, request_timeout),
             peers: Arc::new(Semaphore::new(MAX_PEER_CONNECTIONS)),
             control: Arc::new(Semaphore::new(MAX_CONTROL_CONNECTIONS)),
-            log_throttle: LogThrottle::default(),
+            log_throttle: LogThrottle::new(LOG_INTERVAL),
         }
     }
 
@@ -127,7 +126,7 @@ impl Server {
     }
 
     async fn serve_accepted(&self, stream: impl ByteStream, accepted: Accepted) {
-        let Accepted { class, slot, node, cluster } = accepted;
+        let Accepted { class, slot, node, cluster, features } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -140,7 +139,7 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service = Peer::new(&self.node, node, cluster, class);
+                let service = Peer::new(&self.node, node, cluster, Capacity::of(class, features));
                 let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.peer_budget, handle) => {}
@@ -187,8 +186,8 @@ impl Server {
             build: BUILD.to_owned(),
         };
         hello::answer(stream, &Ok(welcome)).await?;
-        let Hello { class, cluster, from, .. } = hello;
-        Ok(Some(Accepted { class, slot, node: from.map(|from| from.node), cluster }))
+        let Hello { class, cluster, from, features, .. } = hello;
+        Ok(Some(Accepted { class, slot, node: from.map(|from| from.node), cluster, features }))
     }
 
     fn slot_for(&self, class: Class) -> Option<Slot> {

@@ -22,21 +22,22 @@ use starling_core::transition::Progress;
 use starling_core::tree::Answer;
 use starling_proto::CallContext;
 use starling_proto::data::{ConditionalPut, Put, PutReply, RequestError};
-use starling_proto::hello::Class;
 use starling_proto::peer::{
     Accept, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService,
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
     Store, StoreRead, VoteRefused,
 };
+use starling_proto::trace::{SpanKind, Trace};
 use starling_storage::StoreError;
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
-use crate::cluster::link::{fits, max_message};
+use crate::cluster::capacity::Capacity;
 use crate::coordinator::put::Write;
 use crate::local_listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
+use crate::telemetry::tracer::OpenSpan;
 use crate::tombstone_gc::epoch_of;
 
 #[derive(Clone)]
@@ -47,13 +48,12 @@ pub struct Peer {
     /// The id of the cluster when the connection was made. A node that has another id now may have another layout log
     /// of the same length.
     cluster: ClusterId,
-    /// Longest message that this connection carries.
-    max_bytes: usize,
+    capacity: Capacity,
 }
 
 impl Peer {
-    pub fn new(node: &Arc<Node>, from: NodeId, cluster: ClusterId, class: Class) -> Peer {
-        Peer { node: Arc::clone(node), from, cluster, max_bytes: max_message(class) }
+    pub fn new(node: &Arc<Node>, from: NodeId, cluster: ClusterId, capacity: Capacity) -> Peer {
+        Peer { node: Arc::clone(node), from, cluster, capacity }
     }
 
     /// Answers a call. The future of tarpc's `serve` is as large as that of the largest method, so the frequent ones get
@@ -70,10 +70,17 @@ impl Peer {
         }
     }
 
-    async fn read_copy(&self, Read { epoch, key }: Read) -> Result<(ReplicaState, Option<Object>), PeerError> {
+    async fn read_copy(
+        &self,
+        context: &CallContext,
+        Read { epoch, key }: Read,
+    ) -> Result<(ReplicaState, Option<Object>), PeerError> {
         self.ring(epoch).await?;
         tracing::debug!(?key, "reading a copy");
-        self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error)
+        let step = self.step("read", context);
+        let copy = self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error);
+        step.end_with(&copy);
+        copy
     }
 
     /// The ring, if this node serves in the caller's epoch. If it is behind, it first fetches the newer entries from
@@ -107,14 +114,22 @@ impl Peer {
 
     async fn coordinate(self, context: CallContext, write: Write) -> Result<PutReply, RequestError> {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "forwarded put",
-            request = %write.put.request, trace = %context.trace_id());
+            request = %write.put.request, trace = %Trace::of_call(&context));
         async move {
             self.check_cluster().map_err(RequestError::Refused)?;
-            let request = self.node.coordinator.request(&context)?;
-            Arc::clone(&self.node.coordinator).coordinate_forwarded(request, write).await
+            let step = self.step("coordinate", &context);
+            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+            let written = Arc::clone(&self.node.coordinator).coordinate_forwarded(request, write).await;
+            step.end_with(&written);
+            written
         }
         .instrument(span)
         .await
+    }
+
+    /// This node's part in the trace of a client's request.
+    fn step(&self, name: &str, context: &CallContext) -> OpenSpan<'_> {
+        self.node.telemetry.tracer.begin(Trace::of_call(context), SpanKind::Server, name)
     }
 
     fn span(&self, call: &'static str, context: &CallContext) -> Span {
@@ -124,15 +139,16 @@ impl Peer {
 
 impl PeerService for Peer {
     async fn read(self, context: CallContext, request: Read) -> Result<ReadReply, PeerError> {
-        let (standing, object) = self.read_copy(request.clone()).instrument(self.span("read", &context)).await?;
-        if object.as_ref().is_some_and(|object| !fits(&request.key, object, self.max_bytes)) {
+        let (standing, object) =
+            self.read_copy(&context, request.clone()).instrument(self.span("read", &context)).await?;
+        if object.as_ref().is_some_and(|object| !self.capacity.takes(&request.key, object)) {
             return Err(PeerError::Refused(Refusal::TooLarge));
         }
         Ok(ReadReply { standing, object })
     }
 
     async fn read_digest(self, context: CallContext, request: Read) -> Result<Digest, PeerError> {
-        self.read_copy(request).instrument(self.span("read", &context)).await.map(Digest::of)
+        self.read_copy(&context, request).instrument(self.span("read", &context)).await.map(Digest::of)
     }
 
     async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
@@ -145,7 +161,10 @@ impl PeerService for Peer {
             let StoreRead { store: Store { epoch, key, object, role }, over: gc_fence } = request;
             self.ring(epoch).await?;
             tracing::debug!(?key, ?role, "storing a copy");
-            self.node.replica.store(epoch, gc_fence, key, object, role).await.map_err(peer_error)
+            let step = self.step("store", &context);
+            let stored = self.node.replica.store(epoch, gc_fence, key, object, role).await.map_err(peer_error);
+            step.end_with(&stored);
+            stored
         }
         .instrument(span)
         .await
@@ -205,7 +224,7 @@ impl PeerService for Peer {
     async fn pull(self, context: CallContext, request: PullPage) -> Result<PulledPage, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("pull", &context);
-        self.node.streaming.answer_pull(self.from, request, self.max_bytes).instrument(span).await
+        self.node.streaming.answer_pull(self.from, request, self.capacity).instrument(span).await
     }
 
     async fn compare(self, context: CallContext, request: Compare) -> Result<Vec<Answer>, PeerError> {
@@ -217,7 +236,7 @@ impl PeerService for Peer {
     async fn fetch(self, context: CallContext, request: Fetch) -> Result<Fetched, PeerError> {
         self.ring(request.epoch).await?;
         let span = self.span("fetch", &context);
-        self.node.tree_sync.answer_fetch(request, self.max_bytes).instrument(span).await
+        self.node.tree_sync.answer_fetch(request, self.capacity).instrument(span).await
     }
 
     async fn rounds_over(self, _: CallContext, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {

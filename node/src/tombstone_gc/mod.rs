@@ -28,11 +28,12 @@ use starling_core::wall::{ClockStepDetector, WallTime};
 use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
 use starling_proto::hello::Class;
 use starling_proto::peer::{GcStep, PeerClient};
+use starling_proto::trace::Trace;
 use starling_storage::{Store, StoreError};
 
 use self::due::{Due, Place, Search, collect_due, count};
 use crate::cluster::Cluster;
-use crate::cluster::link::{new_trace, peer_failure};
+use crate::cluster::link::peer_failure;
 use crate::counters::Counters;
 use crate::local_store::store_failure;
 use crate::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
@@ -335,7 +336,7 @@ impl TombstoneGc {
         }
         let link = self.cluster.links.get(member, Class::Bulk).ok_or(Failure::Unreachable)?;
         let call = |client: Arc<PeerClient>, context| async move { client.reap(context, request).await };
-        link.call(new_trace(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
+        link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
     }
 
     /// Promises to take part, and returns the keys that may go as far as this node knows.

@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
-use starling_proto::call_within;
 use starling_proto::control::{KeyLimit, UndeliveredHints};
 use starling_proto::data::{ReplicaContent, RequestError};
+use starling_proto::deadline_in;
+use starling_proto::trace::Trace;
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::SILENT;
@@ -18,9 +19,9 @@ async fn a_drained_node_takes_no_requests_and_reports_the_hints_that_it_holds() 
     node.write(put(&key, "apples")).await.unwrap();
     let status = node.coordinator().drain(true);
     assert!(status.hints.contains(&UndeliveredHints { target: primaries[0].id, count: 1, alive: true }));
-    assert!(node.coordinator().request(&call_within(ms(100))).is_err());
+    assert!(node.coordinator().request(Trace::random(), deadline_in(ms(100))).is_err());
     node.coordinator().drain(false);
-    assert!(node.coordinator().request(&call_within(ms(100))).is_ok());
+    assert!(node.coordinator().request(Trace::random(), deadline_in(ms(100))).is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,19 +23,20 @@ use starling_core::token::PartitionCount;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
 use starling_gossip::{Announcement, GossipRun, Peer, View};
-use starling_node::cluster::link::{Link, new_trace};
+use starling_node::cluster::link::Link;
 use starling_node::config::{Config, Settings};
 use starling_node::coordinator::put::Write;
 use starling_node::coordinator::{Coordinator, Request};
 use starling_node::environment::{Blocking, Environment, Unfinished, WallClock, Work};
 use starling_node::lifecycle::gossip_parts;
 use starling_node::node::Node;
-use starling_proto::call_within;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{Get, GetReply, Put, PutReply, RequestError};
+use starling_proto::deadline_in;
 use starling_proto::hello::{Class, Features};
 use starling_proto::network::{BoxedStream, Network};
 use starling_proto::peer::PeerClient;
+use starling_proto::trace::Trace;
 use starling_storage::{Identity, MemoryDisk, MemoryEngine, Store, Writer};
 use tokio::sync::watch;
 
@@ -123,11 +124,11 @@ impl TestNode {
     }
 
     pub fn request_within(&self, timeout: Duration) -> Request {
-        self.node.coordinator.request(&call_within(timeout)).unwrap()
+        self.node.coordinator.request(Trace::random(), deadline_in(timeout)).unwrap()
     }
 
     pub async fn read(&self, get: Get) -> Result<GetReply, RequestError> {
-        Ok(self.coordinator().get(self.request(), get, MAX_LARGE_BYTES).await?.got)
+        Ok(self.coordinator().get(self.request(), get, MAX_LARGE_BYTES).await?.got.got)
     }
 
     pub async fn values(&self, key: &ObjectKey) -> Vec<String> {
@@ -217,7 +218,7 @@ impl TestNode {
         peer.script().delay = SILENT;
         let link = self.link(peer);
         let ping = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
-        join_all((0..20).map(|_| link.call(new_trace(), ms(500), ping))).await;
+        join_all((0..20).map(|_| link.call(Trace::random(), ms(500), ping))).await;
         assert!(link.is_silent());
     }
 

@@ -14,13 +14,14 @@ use starling_core::tombstone_gc::Stage;
 use starling_core::transition::WaitReason;
 use starling_core::wall::{ClockSkew, WallTime};
 use starling_proto::control::{
-    ClusterView, Committed, ControlError, ControlServiceRequest, ControlServiceResponse, CopyProgress, DrainStatus,
-    Flaw, FlawKind, ForceRemove, ForceRemoved, GcBlocker, GcRound, GossipContact, HintBacklog, HintsFor, Init,
-    InjectedFaults, KeyLimit, LatencyHistogram, LinkFault, LostTraffic, NodeMetrics, NodeStanding, NodeStatus,
-    PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RecentRequests, RefusedWrites, Registration,
-    RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones,
-    Transfers, Transition, UndeliveredHints, Usage, VerifiedPage,
+    BusiestKeys, BusyKey, ClusterView, Committed, ControlError, ControlServiceRequest, ControlServiceResponse,
+    CopyProgress, DrainStatus, Flaw, FlawKind, ForceRemove, ForceRemoved, GcBlocker, GcRound, GossipContact,
+    HintBacklog, HintsFor, Init, InjectedFaults, KeyLimit, LatencyHistogram, LinkFault, LostTraffic, NodeMetrics,
+    NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RecentRequests,
+    RefusedWrites, Registration, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
+    SilencedConnections, Tombstones, Transfers, Transition, UndeliveredHints, Usage, VerifiedPage,
 };
+use starling_proto::trace::{Span, SpanKind};
 
 use crate::examples::{bucket, key, layout, member, rules, text};
 use crate::table::{Table, every};
@@ -67,6 +68,9 @@ pub fn add_rows(table: &mut Table) {
         RefusedWrites => ControlServiceRequest::RefusedWrites {},
         ProcessUsage => ControlServiceRequest::ProcessUsage {},
         DisplacedNodes => ControlServiceRequest::DisplacedNodes {},
+        HttpAddress => ControlServiceRequest::HttpAddress {},
+        BusiestKeys => ControlServiceRequest::BusiestKeys {},
+        Spans => ControlServiceRequest::Spans { trace: 7 },
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -169,6 +173,12 @@ pub fn add_rows(table: &mut Table) {
             resident_bytes: Some(1000),
         }),
         DisplacedNodes => ControlServiceResponse::DisplacedNodes(Vec::new()),
+        HttpAddress => ControlServiceResponse::HttpAddress(Some(([127, 0, 0, 1], 7480).into())),
+        BusiestKeys => ControlServiceResponse::BusiestKeys(BusiestKeys {
+            window: Duration::from_secs(9),
+            keys: vec![BusyKey { key: key(), reads: 3, writes: 4 }],
+        }),
+        Spans => ControlServiceResponse::Spans([SpanKind::Server, SpanKind::Client, SpanKind::Internal].map(span).into()),
     });
     table.heading("KeyLimit");
     every!(table, KeyLimit { Siblings => KeyLimit::Siblings, Bytes => KeyLimit::Bytes });
@@ -284,6 +294,12 @@ fn troubles() -> InjectedFaults {
         slow_disk: Duration::from_millis(3),
         clock_ms: -4,
     }
+}
+
+fn span(kind: SpanKind) -> Span {
+    let (start, took) = (Duration::new(5, 6), Duration::from_millis(1));
+    let (name, outcome) = (text(), text());
+    Span { trace: 7, id: 8, parent: 9, kind, name, replica: Some(text()), start, took, outcome, has_failed: true }
 }
 
 fn silenced() -> SilencedConnections {

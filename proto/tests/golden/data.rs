@@ -12,11 +12,12 @@ use starling_core::report::Refusal;
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
-    DataServiceRequest, DataServiceResponse, Expiry, Get, GetReply, GetReplyWithExpiry, Keys, KeysPage, LiveSibling,
-    Location, PutIf, PutLasting, PutReplyWithExpiry, PutWithTtl, ReplicaContent, ReplicaView, RequestError, Ttl,
+    DataServiceRequest, DataServiceResponse, Expiry, Get, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Keys,
+    KeysPage, LiveSibling, Location, PutIf, PutLasting, PutReplyWithExpiry, PutWithTtl, ReplicaContent, ReplicaView,
+    RequestError, Ttl,
 };
 
-use crate::examples::{bucket, bytes, clock, conditional, dot, key, layout, put, quorum, report, written};
+use crate::examples::{bucket, bytes, clock, conditional, dot, key, layout, metadata, put, quorum, report, written};
 use crate::table::{Table, every};
 
 pub fn add_rows(table: &mut Table) {
@@ -39,6 +40,7 @@ pub fn add_rows(table: &mut Table) {
         PutLasting => DataServiceRequest::PutLasting {
             request: PutLasting { put: put(), ttl: Ttl::Keep, condition: Some(Condition::Unchanged) },
         },
+        GetAnnotated => DataServiceRequest::GetAnnotated { request: get() },
     });
     table.heading("data: responses");
     every!(table, DataServiceResponse {
@@ -57,6 +59,10 @@ pub fn add_rows(table: &mut Table) {
         PutLasting => DataServiceResponse::PutLasting(Ok(PutReplyWithExpiry {
             written: written(),
             expiry: Expiry::At(WallTime(1_800_000_000_000)),
+        })),
+        GetAnnotated => DataServiceResponse::GetAnnotated(Ok(GetReplyWithMetadata {
+            got: lasting(got()),
+            metadata: vec![metadata()],
         })),
     });
     table.row("Get, failed", &DataServiceResponse::Get(Err(RequestError::Refused(Refusal::Overloaded))));

@@ -14,7 +14,7 @@ use starling_core::wall::WallTime;
 use starling_proto::control::{Committed, NodeStanding};
 use starling_proto::data::{Expiry, ReplicaContent, Ttl};
 
-use crate::examples::{bytes, clock, fallback, text};
+use crate::examples::{bytes, clock, fallback, metadata, text};
 use crate::table::{Table, every};
 
 pub fn add_rows(table: &mut Table) {
@@ -48,6 +48,7 @@ pub fn add_rows(table: &mut Table) {
         Live => Value::Live(bytes("v")),
         Tombstone => Value::Tombstone,
         Expiring => Value::Expiring { bytes: bytes("v"), until: WallTime(1_780_000_000_000) },
+        Annotated => Value::new(bytes("v"), Some(WallTime(1_780_000_000_000)), metadata()),
     });
     table.heading("Condition");
     every!(table, Condition { Absent => Condition::Absent, Unchanged => Condition::Unchanged });

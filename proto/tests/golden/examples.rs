@@ -11,6 +11,7 @@ use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
+use starling_core::metadata::Metadata;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{Object, SiblingMode, Value};
 use starling_core::paxos::Ballot;
@@ -138,4 +139,8 @@ pub fn bytes(text: &'static str) -> Bytes {
 
 pub fn text() -> String {
     "why".to_owned()
+}
+
+pub fn metadata() -> Metadata {
+    Metadata::new([("content-type", "text/plain"), ("meta-a", "b")]).unwrap()
 }

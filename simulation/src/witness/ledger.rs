@@ -73,7 +73,9 @@ impl Content {
     fn of(value: &Value) -> Content {
         match value {
             Value::Tombstone => Content::Tombstone,
-            Value::Live(_) | Value::Expiring { .. } => Content::Value { expires: value.until() },
+            Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => {
+                Content::Value { expires: value.until() }
+            }
         }
     }
 
@@ -108,7 +110,7 @@ impl Ledger {
 
     pub fn request_sent(&mut self, request: RequestId, supersedes: Supersedes, value: &Value) {
         let label = || match value {
-            Value::Live(_) | Value::Expiring { .. } => names::value(value),
+            Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => names::value(value),
             Value::Tombstone => format!("a delete ({})", names::request(request)),
         };
         // The first attempt counts: when a delete without a context is forwarded, the coordinator has added one.

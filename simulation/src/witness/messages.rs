@@ -12,7 +12,8 @@ use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
 use starling_proto::data::{
-    DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, Put, PutReply, PutReplyWithExpiry,
+    DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Put, PutReply,
+    PutReplyWithExpiry,
 };
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse, Store};
 
@@ -127,7 +128,9 @@ impl Witness {
             DataServiceRequest::PutLasting { request } => {
                 self.conditional_write_requested(call, &request.put, request.condition);
             }
-            DataServiceRequest::Get { request } | DataServiceRequest::GetLasting { request } => {
+            DataServiceRequest::Get { request }
+            | DataServiceRequest::GetLasting { request }
+            | DataServiceRequest::GetAnnotated { request } => {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
                 let quorum = QuorumRequest { key: request.key.clone(), levels, since: self.ring_log.lowest_epoch() };
                 let (waits_for_repair, sent) = (request.wait_for_repair, time::now());
@@ -153,7 +156,11 @@ impl Witness {
             (
                 Some(PendingCall::Get { quorum, waits_for_repair, sent }),
                 DataServiceResponse::Get(Ok(reply))
-                | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. })),
+                | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. }))
+                | DataServiceResponse::GetAnnotated(Ok(GetReplyWithMetadata {
+                    got: GetReplyWithExpiry { got: reply, .. },
+                    ..
+                })),
             ) => {
                 self.check_read(&quorum, reply);
                 if waits_for_repair {

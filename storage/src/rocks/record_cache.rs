@@ -36,6 +36,8 @@ struct Stripe {
     entries: Cache<Box<[u8]>, Option<Bytes>, Size>,
     changes_begun: u64,
     changes_ended: u64,
+    hits: u64,
+    misses: u64,
 }
 
 struct Size;
@@ -53,7 +55,7 @@ impl RecordCache {
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        self.stripe(space, key)?.entries.get(key)?.clone()
+        self.stripe(space, key)?.get(key)
     }
 
     /// The cached value, or else the result of `read`.
@@ -63,9 +65,9 @@ impl RecordCache {
         key: &[u8],
         read: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Option<Bytes>, E> {
-        let Some(stripe) = self.stripe(space, key) else { return read() };
-        if let Some(Some(value)) = stripe.entries.get(key) {
-            return Ok(Some(value.clone()));
+        let Some(mut stripe) = self.stripe(space, key) else { return read() };
+        if let Some(value) = stripe.get(key) {
+            return Ok(Some(value));
         }
         let ended_before = stripe.changes_ended;
         drop(stripe);
@@ -94,6 +96,12 @@ impl RecordCache {
         committed
     }
 
+    /// Lookups since the start that have found a value, and that have not.
+    pub fn hits_and_misses(&self) -> (u64, u64) {
+        let stripes = self.stripes.iter().map(lock);
+        stripes.fold((0, 0), |(hits, misses), stripe| (hits + stripe.hits, misses + stripe.misses))
+    }
+
     fn each_change(&self, batch: &Batch, visit: impl Fn(&mut Stripe, &Change)) {
         for change in batch.changes() {
             if let Some(mut stripe) = self.stripe(change.space, &change.key) {
@@ -116,7 +124,19 @@ fn has_ascending_keys(batch: &Batch) -> bool {
 
 impl Stripe {
     fn new(bytes: usize) -> Stripe {
-        Stripe { entries: Cache::with_weighter(bytes as u64, Size), changes_begun: 0, changes_ended: 0 }
+        Stripe {
+            entries: Cache::with_weighter(bytes as u64, Size),
+            changes_begun: 0,
+            changes_ended: 0,
+            hits: 0,
+            misses: 0,
+        }
+    }
+
+    fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+        let found = self.entries.get(key).cloned().flatten();
+        *(if found.is_some() { &mut self.hits } else { &mut self.misses }) += 1;
+        found
     }
 
     fn set(&mut self, key: &[u8], value: Option<&Bytes>) {

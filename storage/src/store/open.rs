@@ -1,7 +1,7 @@
 //! Opening a store: whose it is, and whether it may serve.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
@@ -17,6 +17,7 @@ use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::engine::{Batch, Engine, EngineError};
 use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
+use crate::metrics::StoreMetrics;
 use crate::shared::{PeerRuns, Shared, lock};
 use crate::trees::SumCache;
 use crate::writer::{EndedHistories, Writer};
@@ -133,6 +134,8 @@ impl Store {
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
             runtime: OnceLock::new(),
+            has_metadata: AtomicBool::new(meta::read_has_metadata(&*engine)?),
+            metrics: StoreMetrics::default(),
             sums,
             engine,
             identity,
@@ -162,7 +165,10 @@ impl Store {
 /// Makes an empty engine the store of this directory.
 pub(super) fn claim(engine: &dyn Engine, identity: &Identity) -> Result<(), EngineError> {
     let mut batch = Batch::default();
-    meta::write_identity(&mut batch, identity.node, identity.directory);
+    // A salvage may have written the owner already, in the newer format.
+    if !meta::read_has_metadata(engine)? {
+        meta::write_identity(&mut batch, identity.node, identity.directory);
+    }
     meta::write_has_trees(&mut batch);
     engine.commit(batch)
 }

@@ -10,7 +10,7 @@ use starling_core::name::NodeName;
 use super::open::claim;
 use super::{OpenError, Store, StoreLimits};
 use crate::directory::{DataDirectory, DirectoryError, Identity, NewStore};
-use crate::engine::{Engine, EngineError};
+use crate::engine::{Batch, Engine, EngineError};
 use crate::meta;
 use crate::rocks::{OpenMode, RocksEngine, RocksOptions};
 use crate::salvage::{begin_restored, salvage};
@@ -81,6 +81,11 @@ fn salvage_into(
 ) -> Result<RocksEngine, EngineError> {
     let old = RocksEngine::open(old, OpenMode::Existing, options)?;
     let salvaged = salvage(&old, &engine)?;
+    if meta::read_has_metadata(&old).unwrap_or(true) {
+        let mut batch = Batch::default();
+        meta::write_has_metadata(&mut batch, identity);
+        engine.commit(batch)?;
+    }
     let is_restored = begin_restored(&old, &engine, identity)?;
     tracing::warn!(?salvaged, is_restored, "taken over what could be read of the old store");
     Ok(engine)

@@ -179,7 +179,9 @@ pub fn put_until(n: u64, value: &str, until: WallTime) -> Write {
 /// The values that a read returns.
 pub fn values(object: &Object) -> BTreeSet<String> {
     let text = |value: &Value| match value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } => String::from_utf8(bytes.to_vec()).unwrap(),
+        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
+            String::from_utf8(bytes.to_vec()).unwrap()
+        }
         Value::Tombstone => unreachable!("a reader sees live siblings only"),
     };
     object.present(SiblingMode::Keep, NOW).into_iter().map(|sibling| text(&sibling.value)).collect()

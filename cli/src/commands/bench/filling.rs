@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use indicatif::ProgressBar;
+use starling_admin::units::count;
 use starling_client::{ClientError, Context, KeyedRequest, Many};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
@@ -19,7 +20,6 @@ use crate::commands::bench::REDRAW_EVERY;
 use crate::commands::bench::keys::{KeySet, name};
 use crate::commands::bench::requests::Requests;
 use crate::failure::{Failure, Intent};
-use crate::output::units::count;
 
 /// Puts in flight. A node syncs all that arrive together at once.
 const AT_ONCE: usize = 256;

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
+use starling_admin::units::{age, count, latency};
 use starling_load::{Load, Measured, Phase, Progress, Running};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -12,7 +13,6 @@ use crate::commands::bench::REDRAW_EVERY;
 use crate::commands::bench::client::Client;
 use crate::commands::bench::usage::Usage;
 use crate::failure::{Failure, Kind};
-use crate::output::units::{age, count, latency};
 use crate::report::bench::NodesUsage;
 
 pub struct Measurement {

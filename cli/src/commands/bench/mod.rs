@@ -23,6 +23,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use starling_admin::units::{count, millis};
 use starling_client::MAX_PAYLOAD_BYTES;
 use starling_core::name::{BucketName, MAX_KEY_BYTES};
 use starling_core::quorum::Level;
@@ -39,7 +40,6 @@ use crate::commands::bench::requests::Requests;
 use crate::commands::bench::workload::{Distribution, Workload};
 use crate::failure::{FAILED, Failure};
 use crate::output::Out;
-use crate::output::units::{count, millis};
 use crate::report::bench::{BenchReport, ErrorCount, OperationStats};
 use crate::session::Session;
 

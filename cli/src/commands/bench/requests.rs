@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use starling_admin::names::Names;
 use starling_client::{Bucket, ClientError, Get, Put};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -11,7 +12,6 @@ use starling_load::Values;
 
 use crate::commands::bench::BenchArgs;
 use crate::failure::{Failure, Intent};
-use crate::names::Names;
 use crate::session::Session;
 
 /// Shared by all clients.

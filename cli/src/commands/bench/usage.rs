@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use starling_admin::probe::{STATUS_LIMIT, reason};
 use starling_client::ControlClient;
 use starling_proto::control::ProcessUsage;
 
 use crate::admin::AdminSession;
 use crate::failure::Failure;
-use crate::probe::{STATUS_LIMIT, reason};
 use crate::report::bench::{NodesUsage, cpu_us_per_operation};
 
 /// Counters at one moment.

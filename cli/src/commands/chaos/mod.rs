@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use starling_admin::names::natural;
 use starling_chaos::outcome::FORMAT;
 use starling_chaos::{ChaosError, Experiment, Fault, Finding, Outcome, Stage, Target, Workload};
 use starling_core::quorum::Level;
@@ -20,7 +21,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::args::{Global, parse_duration};
 use crate::commands::chaos::progress::{Screen, is_redrawn};
 use crate::failure::{FAILED, Failure, Kind, UNDECIDED};
-use crate::names::natural;
 use crate::output::{Out, json_line};
 use crate::report::chaos::{ChaosReport, FaultsReport, PlanReport};
 

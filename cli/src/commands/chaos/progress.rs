@@ -4,11 +4,11 @@ use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use starling_admin::units::{age, count, latency};
 use starling_chaos::outcome::NodeState;
 use starling_chaos::{Experiment, Stage, Target};
 
 use crate::failure::Failure;
-use crate::output::units::{age, count, latency};
 use crate::output::{Out, Page, Table, Tone};
 use crate::report::Report;
 

@@ -8,6 +8,9 @@ use std::time::Instant;
 
 use clap::Args;
 use futures::future::join_all;
+use starling_admin::probe::{STATUS_LIMIT, ask_moves};
+use starling_admin::survey::Survey;
+use starling_admin::units::millis;
 use starling_client::ring_change::{COMMIT_TIMEOUT, STAGE_TIMEOUT};
 use starling_client::{ClientError, ControlClient};
 use starling_core::change::Change;
@@ -23,8 +26,6 @@ use crate::commands::cluster::init::{parse_replicas, parse_weight};
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
 use crate::failure::{Failure, Intent, Kind};
 use crate::output::Out;
-use crate::output::units::millis;
-use crate::probe::{STATUS_LIMIT, ask_moves};
 use crate::report::plan::{CommitReport, PlanReport, UnstageReport};
 
 const JOIN_EXAMPLES: &str = "\
@@ -262,7 +263,7 @@ async fn open_staged(global: &Global) -> Result<AdminSession, Failure> {
     }
     let Some(address) = staged_elsewhere(&session).await.map(|peer| peer.address.clone()) else { return Ok(session) };
     match ControlClient::connect_any([address], STATUS_LIMIT).await {
-        Ok((control, view)) => Ok(AdminSession { control, view, ..session }),
+        Ok((control, view)) => Ok(AdminSession(Survey { control, view, ..session.0 })),
         Err(_) => Ok(session),
     }
 }

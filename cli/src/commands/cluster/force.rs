@@ -5,6 +5,8 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use clap::Args;
+use starling_admin::probe::{STATUS_LIMIT, ask_moves};
+use starling_admin::units::millis;
 use starling_client::ring_change::{COMMIT_TIMEOUT, STAGE_TIMEOUT};
 use starling_core::ids::{ClusterId, InvalidId};
 use starling_core::name::NodeName;
@@ -16,8 +18,6 @@ use crate::args::Global;
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
 use crate::failure::{Failure, Intent, Kind};
 use crate::output::Out;
-use crate::output::units::millis;
-use crate::probe::{STATUS_LIMIT, ask_moves};
 use crate::report::force::{ForcePlanReport, ForceReport};
 
 const EXAMPLES: &str = "\

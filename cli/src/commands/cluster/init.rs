@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use starling_admin::names::Names;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::ring::RingReport;
+use starling_admin::survey::known_nodes;
 use starling_client::ControlClient;
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::{BucketName, NodeName};
@@ -13,13 +17,10 @@ use starling_core::token::PartitionCount;
 use starling_proto::control::{ClusterView, Init, PeerView};
 use starling_proto::deadline_in;
 
-use crate::admin::{connect, known_nodes};
+use crate::admin::connect;
 use crate::args::{Global, parse_duration};
 use crate::failure::{Failure, Intent, Kind};
-use crate::names::Names;
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
-use crate::report::ring::RingReport;
 
 /// Nodes that were just started find each other within this time.
 const GOSSIP_LIMIT: Duration = Duration::from_secs(5);

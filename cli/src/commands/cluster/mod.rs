@@ -10,21 +10,17 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use futures::future::join_all;
-use starling_core::ring::Phase;
-use starling_proto::control::PeerView;
+use starling_admin::names::Names;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::ring::RingReport;
+use starling_admin::status::StatusReport;
 
 use crate::admin::{AdminSession, connect};
-use crate::analysis::identity::ClusterIds;
 use crate::args::{Global, Timeout};
 use crate::commands::watch::{EVERY, watch};
 use crate::failure::{Failure, Intent};
-use crate::names::Names;
 use crate::output::Out;
-use crate::probe::{Answer, STATUS_LIMIT, ask_stats};
-use crate::report::cluster::StatusReport;
 use crate::report::history::HistoryReport;
-use crate::report::ring::RingReport;
 use crate::session::Session;
 
 pub use changes::run_stage;
@@ -147,27 +143,7 @@ pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCo
 }
 
 async fn status(global: &Global) -> Result<StatusReport, Failure> {
-    let session = AdminSession::open(global).await?;
-    let displaced = session.displaced().await;
-    let AdminSession { control, view, peers, strangers, ids } = session;
-    // The strangers may belong to any cluster.
-    let any = ClusterIds::default();
-    let (own, others) = tokio::join!(answers_of(peers, &ids), answers_of(strangers, &any));
-    let transition = control.transition(STATUS_LIMIT).await.ok();
-    let coming = transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
-    Ok(StatusReport::new(&view, coming, &own).with_strangers(&others).with_displaced(&displaced))
-}
-
-async fn answers_of(peers: Vec<PeerView>, ids: &ClusterIds) -> Vec<(PeerView, Answer)> {
-    let answers = join_all(peers.iter().map(|peer| answer_of(peer, ids))).await;
-    peers.into_iter().zip(answers).collect()
-}
-
-/// Another node may have taken the address.
-async fn answer_of(peer: &PeerView, ids: &ClusterIds) -> Answer {
-    let stats = ask_stats(&peer.address).await?;
-    ids.check(peer, &stats.status)?;
-    Ok(stats)
+    Ok(AdminSession::open(global).await?.status().await)
 }
 
 async fn history(global: &Global) -> Result<HistoryReport, Failure> {

@@ -1,6 +1,7 @@
 //! `starling cluster restore-copies`.
 
 use clap::Args;
+use starling_admin::probe::STATUS_LIMIT;
 use starling_client::ring_change::COMMIT_TIMEOUT;
 use starling_core::ids::ClusterId;
 use starling_core::name::NodeName;
@@ -11,7 +12,6 @@ use crate::args::Global;
 use crate::commands::cluster::force::confirm;
 use crate::failure::{Failure, Intent, Kind};
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
 use crate::report::restore::RestoreReport;
 
 const EXAMPLES: &str = "\

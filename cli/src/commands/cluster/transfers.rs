@@ -1,11 +1,10 @@
 //! `starling cluster transfers`.
 
 use clap::Args;
+use starling_admin::transfers::{RingChange, ring_change};
 
 use crate::admin::AdminSession;
-use crate::analysis::ring_change::RingChange;
 use crate::args::Global;
-use crate::commands::cluster::wait::ring_change;
 use crate::commands::watch::{EVERY, watch};
 use crate::failure::Failure;
 use crate::output::Out;

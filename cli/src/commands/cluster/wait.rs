@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use starling_admin::names::Names;
+use starling_admin::transfers::ring_change;
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
 use starling_proto::control::PeerView;
 use starling_proto::deadline_in;
 
-use crate::analysis::ring_change::RingChange;
 use crate::args::parse_duration;
 use crate::commands::watch::EVERY;
 use crate::failure::{Failure, Kind};
-use crate::names::Names;
 use crate::output::Out;
-use crate::probe::{ask_moves, ask_transition};
 
 /// Without a terminal, the progress is a line at this interval.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
@@ -80,10 +79,4 @@ async fn left_to_do(peers: &[PeerView], leavers: &BTreeSet<NodeId>, version: Lay
         Some(change) => change.left_to_do(version.0, &leavers),
         None => Some("no node answers".to_owned()),
     }
-}
-
-/// None if no node belongs to a cluster.
-pub async fn ring_change(peers: &[PeerView], names: Names) -> Option<RingChange> {
-    let moves = ask_moves(peers).await;
-    Some(RingChange::new(ask_transition(&moves).await?, &moves, names))
 }

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use starling_admin::names::Names;
+use starling_admin::probe::STATUS_LIMIT;
 use starling_core::wall::WallTime;
 
 use crate::admin::connect;
 use crate::args::Global;
 use crate::commands::import::job::may_pass;
 use crate::failure::{Failure, Intent};
-use crate::names::Names;
-use crate::probe::STATUS_LIMIT;
 
 /// Attempts to ask a node for the time.
 const ATTEMPTS: u32 = 4;

@@ -3,12 +3,13 @@
 //! A record that is taken for the header is lost, and its values become the names of the fields. So a first row with numbers is no
 //! header unless `--header` says so.
 
+use starling_admin::units::plural;
+
 use crate::commands::import::cells;
 use crate::commands::import::form::{
     Asked, Row, Table, check_names, column, is_declaration, is_spaced, no_field, trimmed, width,
 };
 use crate::failure::Failure;
-use crate::output::units::plural;
 
 /// `readings`: the first rows of the file, for each character that may separate its columns.
 ///

@@ -43,6 +43,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use futures::stream::{self, Stream, StreamExt as _};
+use starling_admin::units::{millis, plural};
 use starling_client::Many;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -64,7 +65,6 @@ use crate::commands::import::state::{Options, StateFile};
 use crate::commands::import::text::parse_encoding;
 use crate::failure::{Failure, Kind};
 use crate::output::Out;
-use crate::output::units::{millis, plural};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
 use crate::session::Session;
 

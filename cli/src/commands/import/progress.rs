@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-
-use crate::output::units::{age, count};
+use starling_admin::units::{age, count};
 
 /// Per second.
 const REDRAWS: u8 = 10;

@@ -9,6 +9,8 @@ use encoding_rs::Encoding;
 use serde::Serialize;
 use serde::ser::SerializeMap;
 use serde_json::value::RawValue;
+use starling_admin::blob::Blob;
+use starling_admin::units::{parse_moment, plural, size};
 use starling_core::coordinate::MAX_OBJECT_BYTES;
 use starling_core::name::{InvalidName, MAX_KEY_BYTES};
 use starling_core::wall::WallTime;
@@ -23,8 +25,6 @@ use crate::commands::import::scan::Scan;
 use crate::commands::import::text::Text;
 use crate::export_file::{self, Entry, ExportError, Lines, Packed};
 use crate::failure::Failure;
-use crate::output::bytes::Blob;
-use crate::output::units::{parse_moment, plural, size};
 
 /// For JSON.
 pub const MAX_LINE_BYTES: usize = 16 << 20;

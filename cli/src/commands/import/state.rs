@@ -205,12 +205,13 @@ fn load(path: &Path, input: &Fingerprint, options: &Options) -> Result<Checkpoin
 mod tests {
     use std::time::UNIX_EPOCH;
 
+    use starling_admin::blob::Blob;
+
     use super::*;
     use crate::commands::import::checkpoint::tests::failure;
     use crate::commands::import::fingerprint::Snapshot;
     use crate::commands::import::input::Input;
     use crate::commands::import::scan::Scan;
-    use crate::output::bytes::Blob;
 
     fn options() -> Options {
         let text = str::to_owned;

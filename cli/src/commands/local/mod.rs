@@ -9,20 +9,22 @@ mod start;
 mod up;
 mod wait;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::state::State;
+use starling_client::ControlClient;
 use starling_local::{ClusterView, LocalCluster, NodeRef, NodeStatus};
 
 use crate::args::parse_duration;
 use crate::failure::Failure;
 use crate::output::Out;
-use crate::probe::ask_status;
 use crate::report::local::{LocalNode, LocalStatusReport};
-use crate::report::state::State;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -165,14 +167,17 @@ async fn local_nodes(view: &ClusterView) -> Result<Vec<LocalNode>, Failure> {
     let processes = view.status()?;
     let states = join_all(processes.iter().map(state)).await;
     let now = SystemTime::now();
-    Ok(processes.into_iter().zip(states).map(|(process, state)| LocalNode::new(process, state, now)).collect())
+    let nodes = processes.into_iter().zip(states.into_iter().map(Option::unzip));
+    Ok(nodes.map(|(process, (state, http))| LocalNode::new(process, state, now).with_http(http.flatten())).collect())
 }
 
-async fn state(process: &NodeStatus) -> Option<State> {
+/// The state of a node, and its HTTP address.
+async fn state(process: &NodeStatus) -> Option<(State, Option<SocketAddr>)> {
     if !matches!(process.state, starling_local::NodeState::Running { .. }) {
         return None;
     }
-    let status = ask_status(&process.address.to_string()).await.ok()?;
+    let control = ControlClient::connect(&process.address.to_string()).await.ok()?;
     // A node of another cluster may have taken the port.
-    (status.name == process.name).then(|| State::of(&status).0)
+    let status = control.status(STATUS_LIMIT).await.ok().filter(|status| status.name == process.name)?;
+    Some((State::of(&status).0, control.http_address(STATUS_LIMIT).await.ok().flatten()))
 }

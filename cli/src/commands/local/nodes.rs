@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_client::ControlClient;
 use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
@@ -10,7 +11,6 @@ use starling_local::{LocalCluster, NodeState};
 use starling_proto::control::{ClusterView, NodeStatus};
 
 use crate::failure::{Failure, Kind};
-use crate::probe::{STATUS_LIMIT, ask_status};
 
 /// The answers of the nodes that run.
 pub async fn running(cluster: &LocalCluster) -> Result<Vec<NodeStatus>, Failure> {

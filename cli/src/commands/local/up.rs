@@ -8,6 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use starling_admin::names::Names;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::survey::known_nodes;
 use starling_client::{ClientError, ControlClient, ring_change};
 use starling_core::change::Change;
 use starling_core::layout::Layout;
@@ -15,16 +18,13 @@ use starling_core::name::NodeName;
 use starling_local::{Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
 use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfers};
 
-use crate::admin::known_nodes;
 use crate::args::parse_duration;
 use crate::commands::cluster::{Rules, init, wait_settled};
 use crate::commands::local::local_nodes;
 use crate::commands::local::nodes::{address_of, control_of, joined, newest_layout, one_cluster, running};
 use crate::commands::local::wait::{wait_connected, wait_until, wait_visible};
 use crate::failure::{Failure, Intent};
-use crate::names::Names;
 use crate::output::Out;
-use crate::probe::STATUS_LIMIT;
 use crate::report::local::UpReport;
 
 const EXAMPLES: &str = "\

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use starling_admin::probe::{STATUS_LIMIT, ask_status};
+use starling_admin::state::State;
 use starling_client::ControlClient;
 use starling_core::name::NodeName;
 use starling_local::LocalCluster;
@@ -10,8 +12,6 @@ use starling_proto::deadline_in;
 
 use crate::commands::local::nodes::{address_of, joined};
 use crate::failure::Failure;
-use crate::probe::{STATUS_LIMIT, ask_status};
-use crate::report::state::State;
 
 const POLL: Duration = Duration::from_millis(50);
 /// Lines of the log that an error shows.

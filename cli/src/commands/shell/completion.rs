@@ -8,6 +8,7 @@ use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
+use starling_admin::names::natural;
 use starling_local::{ClusterView, LocalCluster};
 use tokio::runtime::Handle;
 
@@ -15,7 +16,6 @@ use crate::admin::connect;
 use crate::args::{Cli, Global};
 use crate::failure::{Failure, Intent};
 use crate::mistakes::WITH_KEYS;
-use crate::names::natural;
 use crate::session::Session;
 
 /// A completion should not make the user wait.

@@ -16,15 +16,15 @@ use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;
 use rustyline::history::DefaultHistory;
 use rustyline::{Config, Editor};
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::units::plural;
 
 use crate::args::{Cli, Command, Global};
 use crate::commands;
 use crate::commands::shell::completion::Completer;
 use crate::commands::shell::settings::Settings;
 use crate::failure::{Failure, Kind};
-use crate::output::units::plural;
 use crate::output::{Format, Out};
-use crate::probe::STATUS_LIMIT;
 use crate::refuse;
 use crate::session::Session;
 

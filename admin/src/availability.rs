@@ -7,9 +7,9 @@ use starling_core::layout::Layout;
 use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView};
 
-use crate::analysis::diagnosis::NOTICED;
-use crate::output::units::plural;
+use crate::findings::NOTICED;
 use crate::probe::Answer;
+use crate::units::plural;
 
 /// Whether default writes succeed. A write needs a quorum of nodes that its coordinator reaches. Fallbacks replace missing
 /// primaries, so any members will do.
@@ -100,9 +100,9 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::examples::layout;
+    use crate::examples::{peer, status};
     use crate::probe::NodeStats;
-    use crate::report::cluster::tests::{peer, status};
-    use crate::report::tests::layout;
 
     /// A member that serves, and the members to which it is connected.
     fn serving(number: u64, connected: &[u64]) -> (PeerView, Answer) {

@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::Layout;
-use starling_core::report::ReplicaReport;
 use starling_core::ring::{Decree, Entry};
 use starling_proto::control::{ClusterView, PeerView};
-
-use crate::report::explain::ReplicaResult;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Names {
@@ -67,10 +64,6 @@ impl Names {
     /// The owner of a directory. A layout knows only the present directories of its members, the log knows all.
     pub fn directory(&self, directory: DirectoryId) -> Option<String> {
         self.directories.get(&directory).cloned()
-    }
-
-    pub fn lines(&self, reports: &[ReplicaReport]) -> Vec<ReplicaResult> {
-        reports.iter().map(|report| ReplicaResult::new(report, self)).collect()
     }
 }
 

@@ -101,7 +101,10 @@ fn escaped(bytes: &[u8], keep: impl Fn(char) -> bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::json_line;
+
+    fn json_line(blob: &Blob) -> String {
+        serde_json::to_string(blob).unwrap()
+    }
 
     fn blob(bytes: &'static [u8]) -> Blob {
         Blob(Bytes::from_static(bytes))

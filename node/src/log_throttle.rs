@@ -1,13 +1,14 @@
-//! Limits how often refused connections are logged, so that they cannot fill the disk: one line in [`INTERVAL`], with
-//! the number of lines that were left out.
+//! Limits how often something is logged, so that it cannot fill the disk: one line in an interval, with the number of lines
+//! that were left out.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const INTERVAL: Duration = Duration::from_secs(10);
-
-#[derive(Debug, Default)]
-pub struct LogThrottle(Mutex<State>);
+#[derive(Debug)]
+pub struct LogThrottle {
+    interval: Duration,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -16,10 +17,14 @@ struct State {
 }
 
 impl LogThrottle {
+    pub fn new(interval: Duration) -> LogThrottle {
+        LogThrottle { interval, state: Mutex::default() }
+    }
+
     /// Whether a line may be logged now, with how many were left out before it.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.last.is_some_and(|last| now.saturating_duration_since(last) < self.interval) {
             state.left_out += 1;
             return None;
         }
@@ -32,9 +37,11 @@ impl LogThrottle {
 mod tests {
     use super::*;
 
+    const INTERVAL: Duration = Duration::from_secs(10);
+
     #[test]
     fn one_line_is_logged_in_each_interval_and_the_others_are_counted() {
-        let (throttle, now) = (LogThrottle::default(), Instant::now());
+        let (throttle, now) = (LogThrottle::new(INTERVAL), Instant::now());
         assert_eq!(throttle.admit(now), Some(0));
         assert_eq!([throttle.admit(now), throttle.admit(now)], [None, None]);
         assert_eq!(throttle.admit(now + INTERVAL), Some(2));

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use starling_client::{ClientError, ControlClient};
-use starling_proto::control::{NodeMetrics, NodeStatus, PeerView, RebuildProgress, Transfers, Transition};
+use starling_proto::control::{
+    BusiestKeys, NodeMetrics, NodeStatus, PeerView, RebuildProgress, Tombstones, Transfers, Transition,
+};
 
 /// Time for a node to answer.
 pub const STATUS_LIMIT: Duration = Duration::from_secs(2);
@@ -41,6 +43,16 @@ pub async fn ask_stats(address: &str) -> Answer {
         let (status, metrics) = tokio::join!(control.status(STATUS_LIMIT), control.metrics(STATUS_LIMIT));
         Ok(NodeStats { status: status?, metrics: metrics.ok() })
     };
+    asked.await.map_err(reason)
+}
+
+pub async fn ask_tombstones(address: &str) -> Result<Tombstones, String> {
+    let asked = async { ControlClient::connect(address).await?.tombstones(STATUS_LIMIT).await };
+    asked.await.map_err(|error: ClientError| error.to_string())
+}
+
+pub async fn ask_busiest_keys(address: &str) -> Result<BusiestKeys, String> {
+    let asked = async { ControlClient::connect(address).await?.busiest_keys(STATUS_LIMIT).await };
     asked.await.map_err(reason)
 }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use starling_core::layout::{Layout, Member};
 use starling_core::name::{NodeName, Zone};
 
-use crate::output::units::{percent, plural};
+use crate::units::{percent, plural};
 
 /// A zone that gets a copy of every key, and whose members hold more than others.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -11,6 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
+/// A client connection may be closed in favour of a new one after this time without activity, or twice the longest
+/// request if that is longer. The client connects again when it needs to.
+const MIN_IDLE: Duration = Duration::from_secs(10);
+
 pub struct ConnectionLimit {
     max: usize,
     /// Connections that were active within this time are not evicted.
@@ -43,6 +47,10 @@ impl ConnectionLimit {
         Arc::new(ConnectionLimit { max, min_idle, open: Mutex::default() })
     }
 
+    pub fn of_clients(max: usize, request_timeout: Duration) -> Arc<ConnectionLimit> {
+        ConnectionLimit::new(max, MIN_IDLE.max(request_timeout * 2))
+    }
+
     /// None if the limit is reached and no connection is idle.
     pub fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let (mut open, now) = (self.open(), Instant::now());
@@ -59,6 +67,12 @@ impl ConnectionLimit {
         Some(ConnectionSlot { limit: Arc::clone(self), number, evicted })
     }
 
+    /// The number of open connections.
+    #[cfg(feature = "http")]
+    pub fn count(&self) -> usize {
+        self.open().by_number.len()
+    }
+
     fn open(&self) -> MutexGuard<'_, Open> {
         // A panic elsewhere cannot leave it half-changed.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
@@ -66,7 +80,7 @@ impl ConnectionLimit {
 }
 
 impl ConnectionSlot {
-    fn note_activity(&self) {
+    pub fn note_activity(&self) {
         if let Some(connection) = self.limit.open().by_number.get_mut(&self.number) {
             connection.last_active = Instant::now();
         }

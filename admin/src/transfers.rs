@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 use starling_core::ids::NodeId;
 use starling_core::ring::Phase;
 use starling_core::transition::WaitReason;
-use starling_proto::control::{CopyProgress, NodeStanding, Transition};
+use starling_proto::control::{CopyProgress, NodeStanding, PeerView, RebuildProgress, Transition};
 
+use crate::list;
 use crate::names::{Names, natural};
-use crate::output::units::age;
-use crate::probe::{NodeMoves, PeerMoves};
-use crate::report::state::State;
+use crate::probe::{NodeMoves, PeerMoves, ask_moves, ask_transition};
+use crate::state::State;
+use crate::units::{age, millis};
 
 pub struct RingChange {
     pub transition: Transition,
@@ -26,6 +29,12 @@ pub struct MovingNode {
     pub lack: Option<WaitReason>,
     pub moves: Option<NodeMoves>,
     is_behind: bool,
+}
+
+/// Asks these nodes. None if no node belongs to a cluster.
+pub async fn ring_change(peers: &[PeerView], names: Names) -> Option<RingChange> {
+    let moves = ask_moves(peers).await;
+    Some(RingChange::new(ask_transition(&moves).await?, &moves, names))
 }
 
 impl RingChange {
@@ -135,63 +144,73 @@ pub fn time_left(copying: &CopyProgress) -> Option<Duration> {
     is_known.then(|| copying.lasting.mul_f64(left as f64 / copying.finished.max(1) as f64))
 }
 
+impl Serialize for RingChange {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let node = |node: &MovingNode| {
+            let moves = node.moves.as_ref();
+            json!({
+                "node": node.name,
+                "state": node.state(),
+                "epoch": moves.and_then(|moves| moves.transfers.epoch).map(|epoch| epoch.0),
+                "waited_for": node.lack.map(|lack| lack.to_string()),
+                "copying": node.copying().map(|copying| copying_json(copying, &self.names)),
+                "filling": moves.filter(|_| node.is_rebuilding()).map(|moves| rebuild_json(&moves.rebuild, &self.names)),
+                "held": node.held(),
+            })
+        };
+        let phase = match self.transition.phase {
+            Phase::Settled => "settled",
+            Phase::Dual => "dual",
+            Phase::Switch => "switch",
+        };
+        json!({
+            "phase": phase,
+            "epoch": self.transition.epoch.0,
+            "read": self.transition.read.0,
+            "newest": self.transition.newest.0,
+            "nodes": list(&self.nodes, node),
+        })
+        .serialize(serializer)
+    }
+}
+
+fn copying_json(copying: &CopyProgress, names: &Names) -> Value {
+    json!({
+        "pulls_done": copying.done,
+        "pulls": copying.all,
+        "keys": copying.keys,
+        "bytes": copying.bytes,
+        "bytes_a_second": bytes_a_second(copying),
+        "left_ms": time_left(copying).map(millis),
+        "stalled": stalled_json(&copying.stalled, names),
+    })
+}
+
+fn rebuild_json(rebuild: &RebuildProgress, names: &Names) -> Value {
+    let left =
+        |(source, partitions): (&NodeId, &usize)| json!({ "source": names.node(*source), "partitions": partitions });
+    json!({
+        "partitions": rebuild.partitions,
+        "left": list(&rebuild.left, left),
+        "stalled": stalled_json(&rebuild.stalled, names),
+    })
+}
+
+fn stalled_json(stalled: &BTreeMap<NodeId, String>, names: &Names) -> Value {
+    list(stalled, |(source, reason)| json!({ "source": names.node(*source), "reason": reason }))
+}
+
+pub fn bytes_a_second(copying: &CopyProgress) -> u64 {
+    (copying.bytes as f64 / copying.lasting.max(Duration::from_millis(1)).as_secs_f64()) as u64
+}
+
 #[cfg(test)]
-pub mod tests {
-    use starling_core::layout::LayoutVersion;
+mod tests {
     use starling_core::ring::Epoch;
-    use starling_proto::control::{RebuildProgress, Transfers};
+    use starling_proto::control::Transfers;
 
     use super::*;
-    use crate::report::cluster::tests::{peer, status};
-
-    fn transition(phase: Phase, waiting: &[(u64, WaitReason)]) -> Transition {
-        let (read, newest) = (LayoutVersion(if phase == Phase::Dual { 1 } else { 2 }), LayoutVersion(2));
-        let waiting = waiting.iter().map(|(node, lack)| (NodeId(*node), *lack)).collect();
-        Transition { epoch: Epoch(2), phase, read, newest, waiting, pulled: (0, 0), held: 0 }
-    }
-
-    fn moves(number: u64, standing: NodeStanding, transfers: Transfers) -> PeerMoves {
-        let moves = NodeMoves { status: status(number, standing), transfers, rebuild: RebuildProgress::default() };
-        (peer(number, true), Some(moves))
-    }
-
-    /// It has lost its disk, and one of two sources does not answer.
-    fn rebuilding(number: u64) -> PeerMoves {
-        let left = [(NodeId(1), 3), (NodeId(2), 8)].into();
-        let stalled = [(NodeId(2), "could not be reached".to_owned())].into();
-        let (peer, moves) = moves(number, NodeStanding::Serving, holding(0));
-        (peer, moves.map(|moves| NodeMoves { rebuild: RebuildProgress { partitions: 8, left, stalled }, ..moves }))
-    }
-
-    fn holding(held: u64) -> Transfers {
-        Transfers { epoch: Some(Epoch(2)), copying: None, held, most_bytes_a_second: 1 << 20 }
-    }
-
-    fn copying() -> Transfers {
-        let copying = CopyProgress {
-            done: 30,
-            all: 120,
-            lasting: Duration::from_secs(10),
-            finished: 20,
-            keys: 12_345,
-            bytes: 20 << 20,
-            stalled: [(NodeId(2), "could not be reached".to_owned())].into(),
-        };
-        Transfers { copying: Some(copying), ..holding(0) }
-    }
-
-    pub fn dual() -> RingChange {
-        let peers = [
-            moves(1, NodeStanding::Serving, holding(7)),
-            (peer(2, false), None),
-            moves(3, NodeStanding::Serving, holding(0)),
-            moves(4, NodeStanding::Serving, copying()),
-            rebuilding(5),
-        ];
-        let views: Vec<_> = peers.iter().map(|(peer, _)| peer.clone()).collect();
-        let transition = transition(Phase::Dual, &[(2, WaitReason::NoAnswer), (4, WaitReason::NotCopied)]);
-        RingChange::new(transition, &peers, Names::of_peers(&views))
-    }
+    use crate::examples::{dual, holding, moves, peer, transition};
 
     fn settled(peers: &[PeerMoves]) -> RingChange {
         RingChange::new(transition(Phase::Settled, &[]), peers, Names::default())

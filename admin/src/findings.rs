@@ -1,0 +1,69 @@
+//! Findings about single nodes, which both the status of a cluster and its diagnosis report.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use starling_core::layout::Layout;
+use starling_proto::control::{NodeMetrics, PeerView};
+
+use crate::probe::{Answer, NodeStats};
+use crate::units::{latency, millis};
+
+/// By this time gossip has spread the start of a node: nodes that see others try further addresses every 2 s, and look up a
+/// name that did not resolve after 5 s.
+pub const NOTICED: Duration = Duration::from_secs(10);
+
+/// Advice for clusters whose nodes know each other.
+pub const SEPARATE_CLUSTERS: &str =
+    "give each cluster a `cluster_name` of its own, and remove the nodes of the other one from its `seeds`";
+
+/// Positive if the clock is ahead of its peers'.
+pub fn clock_ms(metrics: &NodeMetrics) -> Option<i64> {
+    let signed = |duration| i64::try_from(millis(duration)).unwrap_or(i64::MAX);
+    metrics.clock.map(|skew| signed(skew.ahead) - signed(skew.behind))
+}
+
+pub fn clock_finding(node: &str, ms: i64) -> String {
+    let by = latency(Duration::from_millis(ms.unsigned_abs()));
+    format!("the clock of {node} is {by} {}", if ms > 0 { "ahead" } else { "behind" })
+}
+
+/// None while all nodes have the same build. Takes the build and the name of each node.
+pub fn mixed_builds<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let mut builds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (build, node) in nodes {
+        builds.entry(build).or_default().push(node);
+    }
+    let each: Vec<String> = builds.iter().map(|(build, nodes)| format!("{build} on {}", nodes.join(", "))).collect();
+    (each.len() > 1).then(|| format!("builds are mixed: {}", each.join("; ")))
+}
+
+/// Whether a node belongs to a cluster, or has peers or seeds that do. A member that is down counts too: its cluster still
+/// exists.
+pub fn sees_cluster(peer: &PeerView, answer: &Answer) -> bool {
+    let says_so = |stats: &NodeStats| stats.status.cluster.is_some() || stats.status.conditions().sees_cluster;
+    peer.cluster.is_some() || answer.as_ref().is_ok_and(says_so)
+}
+
+/// The finding and the advice for a node that has lost its place to another directory.
+pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) {
+    let advice = format!(
+        "if it is the real {name}, `starling node replace-disk {address}` gives it its place back, with its data; if not, \
+         stop it"
+    );
+    (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
+}
+
+/// A member whose setting `zone` is not the zone for which the layout places its copies. The setting counts only when the
+/// node joins. With advice.
+pub fn misplaced(peer: &PeerView, layout: &Layout) -> Option<(String, String)> {
+    let PeerView { name, zone, .. } = peer;
+    let placed = &layout.member(peer.node)?.zone;
+    (zone != placed).then(|| {
+        let advice = format!(
+            "if it has moved, `starling cluster zone {name}={zone}` and a commit move the data; otherwise correct its setting \
+             `zone`"
+        );
+        (format!("{name} was started in zone {zone}, but its copies are placed for zone {placed}"), advice)
+    })
+}

@@ -1,0 +1,59 @@
+//! The state of a node in one word, with the reason for it.
+
+use std::fmt;
+
+use serde::Serialize;
+use starling_proto::control::{NodeStanding, NodeStatus};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Uninitialised,
+    Serving,
+    /// Its disk is full: it serves reads only.
+    Full,
+    /// It coordinates no requests.
+    Drained,
+    /// It recovers data, and counts for reads only where it has all of it.
+    Filling,
+    Excluded,
+    Failed,
+    Stopping,
+    Left,
+    /// It does not answer.
+    Silent,
+}
+
+const RESTORED: &str = "its data was damaged or outdated, so it is rebuilt from its peers. `db.old` in its data directory \
+                        keeps the previous data: delete it once nothing is missing";
+const DISK_FULL: &str =
+    "less than `disk_reserve` is free on its disk: it answers reads, and takes no writes until there is room";
+
+impl State {
+    /// The state, and the reason where there is one.
+    pub fn of(status: &NodeStatus) -> (State, Option<String>) {
+        let conditions = status.conditions();
+        let restored = conditions.has_earlier_store.then(|| RESTORED.to_owned());
+        match &status.standing {
+            NodeStanding::Uninitialised => (State::Uninitialised, None),
+            NodeStanding::Serving if conditions.is_disk_full => (State::Full, Some(DISK_FULL.to_owned())),
+            NodeStanding::Serving if conditions.is_drained => (State::Drained, restored),
+            NodeStanding::Serving if conditions.rebuilding_partitions > 0 => (State::Filling, restored),
+            NodeStanding::Serving => (State::Serving, restored),
+            NodeStanding::Excluded(reason) => (State::Excluded, Some(reason.clone())),
+            NodeStanding::Failed(reason) => (State::Failed, Some(reason.clone())),
+            NodeStanding::Stopping => (State::Stopping, None),
+            NodeStanding::Left => (State::Left, None),
+        }
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            State::Uninitialised => f.write_str("new"),
+            // The same word as in JSON.
+            _ => self.serialize(f),
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! The state of a cluster, node by node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Serialize;
+use starling_core::ids::NodeId;
+use starling_core::layout::{Layout, LayoutVersion};
+use starling_proto::conditions::ChaosMode;
+use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, PeerView};
+
+use crate::availability::{Writes, unconnected, unreadable};
+use crate::findings::{
+    NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
+};
+use crate::hints::hint_count;
+use crate::names::{Names, natural};
+use crate::probe::Answer;
+use crate::ring::share_of;
+use crate::state::State;
+use crate::units::{age, millis, plural, size};
+
+#[derive(Serialize)]
+pub struct StatusReport {
+    pub seen_by: String,
+    /// None before `cluster init`. The same holds for the other facts about the layout.
+    pub cluster: Option<String>,
+    pub layout: Option<u64>,
+    /// The layout that takes over, during a change of the ring.
+    pub coming: Option<u64>,
+    pub members: Option<usize>,
+    pub partitions: Option<u32>,
+    pub replicas: Option<usize>,
+    pub unreadable: Option<f64>,
+    #[serde(skip)]
+    pub writes: Option<Writes>,
+    pub nodes: Vec<Node>,
+    pub kept: Vec<PendingHints>,
+    /// Nodes that were started in another zone than the layout has, or beside another directory of the same member.
+    #[serde(skip)]
+    pub misplaced: Vec<String>,
+    /// A node belongs to a cluster, or has peers or seeds that do.
+    #[serde(skip)]
+    pub sees_cluster: bool,
+}
+
+#[derive(Serialize)]
+pub struct Node {
+    pub node: String,
+    pub id: String,
+    pub zone: String,
+    pub address: String,
+    pub member: bool,
+    /// Gossip considers it alive.
+    pub alive: bool,
+    /// How long other nodes have not heard from it, at least.
+    pub away_ms: Option<u64>,
+    pub state: State,
+    pub reason: Option<String>,
+    pub share: Option<f64>,
+    pub partitions: Option<usize>,
+    pub hints: Option<u64>,
+    pub disk_used_bytes: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+    pub resident_bytes: Option<u64>,
+    pub requests: Option<u64>,
+    pub changes: Option<u64>,
+    pub clock_ms: Option<i64>,
+    pub uptime_ms: Option<u64>,
+    pub build: Option<String>,
+    pub layout: Option<u64>,
+    /// Of a node that was started with `--chaos`: `troubled` while it injects faults, else `possible`.
+    pub chaos: Option<&'static str>,
+    /// Members that serve, and that its requests do not reach.
+    pub unconnected: Option<Vec<String>>,
+    /// The cluster that it belongs to, if it is another one.
+    pub other_cluster: Option<String>,
+}
+
+/// The hints that all nodes together hold for one node.
+#[derive(Default, Serialize)]
+pub struct PendingHints {
+    pub target: String,
+    pub hints: u64,
+    pub bytes: u64,
+    /// The target can receive them now.
+    pub alive: bool,
+    /// How long there have been hints for it without a break.
+    pub lasting_ms: u64,
+    pub left_ms: Option<u64>,
+}
+
+/// Clocks that are further apart are mentioned.
+const CLOCK_SKEW_MS: u64 = 1_000;
+
+impl StatusReport {
+    /// `answers`: one for each peer in the view, and for each member that the view lacks, by name.
+    pub fn new(view: &ClusterView, coming: Option<LayoutVersion>, answers: &[(PeerView, Answer)]) -> StatusReport {
+        let layout = view.layout.as_ref();
+        // During a removal by force, the layout that is read still has the old id.
+        let asked = answers.iter().find(|(peer, _)| peer.name == view.seen_by);
+        let own = asked.and_then(|(_, answer)| answer.as_ref().ok()?.status.cluster);
+        let mut nodes: Vec<Node> = answers.iter().map(|answer| Node::new(answer, answers, layout)).collect();
+        // A node that came back with a new directory has a new id, and the same name.
+        let present: BTreeSet<String> =
+            nodes.iter().filter(|node| !node.is_gone()).map(|node| node.node.clone()).collect();
+        nodes.retain(|node| !node.is_gone() || !present.contains(&node.node));
+        StatusReport {
+            seen_by: view.seen_by.to_string(),
+            cluster: layout.map(|layout| own.unwrap_or(layout.cluster()).to_string()),
+            layout: layout.map(|layout| layout.version().0),
+            coming: coming.map(|version| version.0),
+            members: layout.map(|layout| layout.members().len()),
+            partitions: layout.map(|layout| layout.partitions().get()),
+            replicas: layout.map(|layout| layout.replicas().get()),
+            unreadable: layout.map(|layout| unreadable(layout, answers)),
+            writes: layout.map(|layout| Writes::new(layout, answers)),
+            nodes,
+            kept: pending_hints(answers, &Names::of_view(view)),
+            misplaced: answers
+                .iter()
+                .filter_map(|(peer, _)| misplaced(peer, layout?))
+                .map(|(finding, advice)| format!("{finding}: {advice}"))
+                .collect(),
+            sees_cluster: answers.iter().any(|(peer, answer)| sees_cluster(peer, answer)),
+        }
+    }
+
+    pub fn with_displaced(mut self, nodes: &[PeerView]) -> StatusReport {
+        self.misplaced.extend(nodes.iter().map(displaced).map(|(finding, advice)| format!("{finding}: {advice}")));
+        self
+    }
+
+    /// Adds nodes of other clusters. They count for nothing but the list of nodes.
+    pub fn with_strangers(mut self, answers: &[(PeerView, Answer)]) -> StatusReport {
+        let stranger = |answer: &(PeerView, Answer)| Node {
+            other_cluster: answer.0.cluster.map(|cluster| cluster.to_string()),
+            ..Node::new(answer, &[], None)
+        };
+        let names: BTreeSet<String> = self.nodes.iter().map(|node| node.node.clone()).collect();
+        let strangers = answers.iter().map(stranger).filter(|node| !node.is_gone() || !names.contains(&node.node));
+        self.nodes.extend(strangers);
+        self.nodes.sort_by_key(|node| (natural(&node.node), node.address.clone()));
+        self
+    }
+}
+
+impl Node {
+    fn new((peer, answer): &(PeerView, Answer), all: &[(PeerView, Answer)], layout: Option<&Layout>) -> Node {
+        let (state, reason) = match answer {
+            Ok(stats) => State::of(&stats.status),
+            Err(reason) => (State::Silent, Some(reason.clone())),
+        };
+        let status = answer.as_ref().ok().map(|stats| &stats.status);
+        let metrics = answer.as_ref().ok().and_then(|stats| stats.metrics.as_ref());
+        let away = metrics_of(all).filter_map(|metrics| metrics.absent.get(&peer.node)).max();
+        let share = layout.and_then(|layout| share_of(peer.node, layout));
+        let chaos = match status.map(|status| status.conditions().chaos) {
+            None | Some(ChaosMode::Disabled) => None,
+            Some(ChaosMode::NoFaults) => Some("possible"),
+            Some(ChaosMode::HasFaults) => Some("troubled"),
+        };
+        Node {
+            node: peer.name.to_string(),
+            id: peer.node.to_string(),
+            zone: peer.zone.to_string(),
+            address: peer.address.clone(),
+            member: share.is_some(),
+            alive: peer.alive,
+            away_ms: away.filter(|_| !peer.alive).copied().map(millis),
+            state,
+            reason,
+            share,
+            partitions: status.map(|status| status.partitions),
+            hints: status.map(hint_count),
+            disk_used_bytes: status.map(|status| status.disk_used_bytes),
+            disk_free_bytes: status.and_then(|status| status.disk_free_bytes),
+            resident_bytes: status.and_then(|status| status.resident_bytes),
+            requests: metrics.map(|metrics| metrics.requests.now),
+            changes: metrics.map(|metrics| metrics.changes.now),
+            clock_ms: metrics.and_then(clock_ms),
+            uptime_ms: status.map(|status| millis(status.uptime)),
+            build: status.map(|status| status.build.clone()),
+            layout: status.map_or(peer.layout, |status| status.layout).map(|version| version.0),
+            chaos,
+            unconnected: status
+                .map(|status| unconnected(status, all, layout).iter().map(|other| other.name.to_string()).collect()),
+            other_cluster: None,
+        }
+    }
+
+    /// It is no member, and does not run: usually because it has left.
+    pub fn is_gone(&self) -> bool {
+        self.state == State::Silent && !self.alive && !self.member
+    }
+
+    /// Whether gossip has had the time to find this node, and to tell it of others.
+    pub fn is_settled(&self) -> bool {
+        self.uptime_ms > Some(millis(NOTICED))
+    }
+}
+
+fn pending_hints(answers: &[(PeerView, Answer)], names: &Names) -> Vec<PendingHints> {
+    let mut hints: BTreeMap<NodeId, PendingHints> = BTreeMap::new();
+    for held in metrics_of(answers).flat_map(|metrics| &metrics.held) {
+        let target = hints.entry(held.target).or_default();
+        target.hints += held.count;
+        target.bytes += held.bytes;
+        target.lasting_ms = target.lasting_ms.max(millis(held.lasting));
+        target.left_ms = target.left_ms.max(held.left.map(millis));
+    }
+    for (node, pending) in &mut hints {
+        let is_up = |(peer, answer): &(PeerView, Answer)| peer.node == *node && peer.alive && takes_hints(answer);
+        (pending.target, pending.alive) = (names.node(*node), answers.iter().any(is_up));
+    }
+    let mut hints: Vec<PendingHints> = hints.into_values().collect();
+    hints.sort_by_key(|pending| natural(&pending.target));
+    hints
+}
+
+fn takes_hints(answer: &Answer) -> bool {
+    let standing = answer.as_ref().ok().map(|stats| &stats.status.standing);
+    standing.is_some_and(|standing| !matches!(standing, NodeStanding::Excluded(_) | NodeStanding::Failed(_)))
+}
+
+fn metrics_of(answers: &[(PeerView, Answer)]) -> impl Iterator<Item = &NodeMetrics> {
+    answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()?.metrics.as_ref())
+}
+
+impl PendingHints {
+    pub fn describe(&self) -> String {
+        let delivery = match (self.left_ms, self.alive) {
+            (Some(left), _) => format!("being delivered, about {} left", age(Duration::from_millis(left))),
+            (None, true) => "being delivered".to_owned(),
+            (None, false) => "delivered when it serves again".to_owned(),
+        };
+        let (hints, lasting) = (plural(self.hints, "hint"), age(Duration::from_millis(self.lasting_ms)));
+        format!("{hints} for {} ({}, for {lasting}): {delivery}", self.target, size(self.bytes))
+    }
+}
+
+impl StatusReport {
+    /// What an operator should know, in sentences.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks: Vec<String> = self.failing_reads().into_iter().collect();
+        remarks.extend(self.writes.as_ref().and_then(Writes::problem));
+        if let Some(version) = self.coming {
+            remarks.push(format!("layout {version} is coming: `starling cluster transfers` shows the progress"));
+        }
+        if !self.kept.is_empty() {
+            remarks.push(self.kept.iter().map(PendingHints::describe).collect::<Vec<_>>().join("\n"));
+        }
+        remarks.extend(self.misplaced.iter().cloned());
+        remarks.extend(self.other_clusters());
+        let own = || self.nodes.iter().filter(|node| node.other_cluster.is_none());
+        for Node { node, clock_ms, .. } in own() {
+            let skew = clock_ms.filter(|ms| ms.unsigned_abs() > CLOCK_SKEW_MS);
+            remarks.extend(skew.map(|ms| clock_finding(node, ms)));
+        }
+        for Node { node, unconnected, .. } in &self.nodes {
+            let others = unconnected.as_ref().filter(|others| !others.is_empty());
+            remarks.extend(others.map(|others| {
+                format!("requests of {node} do not reach {}: `starling doctor` says why", others.join(", "))
+            }));
+        }
+        let builds = own().filter_map(|node| Some((node.build.as_deref()?, node.node.as_str())));
+        remarks.extend(mixed_builds(builds));
+        for (chaos, what) in [
+            ("possible", "started with --chaos, so faults can be injected"),
+            ("troubled", "with injected faults at the moment"),
+        ] {
+            let nodes: Vec<&Node> = own().filter(|node| node.chaos == Some(chaos)).collect();
+            remarks.extend((!nodes.is_empty()).then(|| format!("{what}: {}", names(nodes))));
+        }
+        for node in own().filter(|node| !node.is_gone()) {
+            remarks.extend(node.reason.as_ref().map(|reason| format!("{}: {reason}", node.node)));
+        }
+        remarks
+    }
+
+    fn failing_reads(&self) -> Option<String> {
+        let part = self.unreadable.filter(|part| *part > 0.0)?;
+        let (except, writes) = match self.writes.as_ref()? {
+            Writes::Succeed => (", except those written during the outage", ", writes succeed"),
+            Writes::FailThrough(_) => (", except those written during the outage", ""),
+            Writes::Fail { .. } => ("", ""),
+        };
+        Some(format!(
+            "reads fail for {:.0}% of the keys until more nodes are up{except}; listings fail too{writes}. `--r one` reads \
+             what one replica has, which may be old",
+            (part * 100.0).max(1.0)
+        ))
+    }
+
+    /// Names the nodes of other clusters.
+    fn other_clusters(&self) -> Option<String> {
+        let is_shown = |node: &&Node| !node.is_gone();
+        let name = |node: &Node| Some(format!("{} at {} ({})", node.node, node.address, node.other_cluster.as_ref()?));
+        let strangers: Vec<String> = self.nodes.iter().filter(is_shown).filter_map(name).collect();
+        let found = || {
+            let strangers = strangers.join(", ");
+            format!(
+                "of another cluster, with which no data is exchanged: {strangers}. To separate them, {SEPARATE_CLUSTERS}"
+            )
+        };
+        (!strangers.is_empty()).then(found)
+    }
+}
+
+pub fn names(nodes: Vec<&Node>) -> String {
+    nodes.into_iter().map(|node| node.node.as_str()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,261 @@
+//! The nodes of a cluster as one of them sees them, and questions to all of them.
+
+use futures::future::join_all;
+use starling_client::ControlClient;
+use starling_core::layout::{Layout, Member};
+use starling_core::ring::Phase;
+use starling_proto::control::{ClusterView, NodeStatus, PeerView};
+
+use crate::SilentNode;
+use crate::identity::ClusterIds;
+use crate::names::{Names, natural};
+use crate::probe::{Answer, STATUS_LIMIT, ask_stats, ask_status, ask_tombstones};
+use crate::status::StatusReport;
+use crate::tombstones::TombstonesReport;
+use crate::top::Sample;
+
+pub struct Survey {
+    pub control: ControlClient,
+    pub view: ClusterView,
+    /// Members, and nodes that belong to no other cluster, by name.
+    pub peers: Vec<PeerView>,
+    /// Nodes of other clusters that gossip knows, because they have the same `cluster_name`.
+    pub strangers: Vec<PeerView>,
+    pub ids: ClusterIds,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAddress {
+    pub name: String,
+    pub address: String,
+    /// The node that has to answer there. None if the user gave the address: then any node may answer.
+    meant: Option<PeerView>,
+}
+
+impl NodeAddress {
+    /// Any node that answers at this address.
+    pub fn at(address: &str) -> NodeAddress {
+        NodeAddress { name: address.to_owned(), address: address.to_owned(), meant: None }
+    }
+
+    pub fn of(peer: &PeerView) -> NodeAddress {
+        NodeAddress { name: peer.name.to_string(), address: peer.address.clone(), meant: Some(peer.clone()) }
+    }
+}
+
+impl Survey {
+    pub async fn over(control: ControlClient, view: ClusterView) -> Survey {
+        let ids = cluster_ids(&control, &view).await;
+        let (strangers, own) = tell_apart(&view, &ids);
+        let peers = complete(own, &control, &view).await;
+        Survey { control, view, peers, strangers, ids }
+    }
+
+    /// Running nodes of this cluster that have lost their place to another directory. Earlier builds report none.
+    pub async fn displaced(&self) -> Vec<PeerView> {
+        let mut displaced = self.control.displaced_nodes(STATUS_LIMIT).await.unwrap_or_default();
+        displaced.retain(|peer| !self.ids.is_stranger(peer, self.view.layout.as_ref()));
+        displaced
+    }
+
+    pub fn names(&self) -> Names {
+        Names::of_view(&self.view)
+    }
+
+    /// None before `cluster init`.
+    pub fn members(&self) -> Vec<NodeAddress> {
+        let is_member =
+            |peer: &&PeerView| self.view.layout.as_ref().is_some_and(|layout| layout.member(peer.node).is_some());
+        self.peers.iter().filter(is_member).map(NodeAddress::of).collect()
+    }
+
+    pub async fn status(&self) -> StatusReport {
+        let displaced = self.displaced().await;
+        // The strangers may belong to any cluster.
+        let any = ClusterIds::default();
+        let (own, others) = tokio::join!(answers_of(&self.peers, &self.ids), answers_of(&self.strangers, &any));
+        let transition = self.control.transition(STATUS_LIMIT).await.ok();
+        let coming =
+            transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
+        StatusReport::new(&self.view, coming, &own).with_strangers(&others).with_displaced(&displaced)
+    }
+
+    pub async fn tombstones(&self) -> TombstonesReport {
+        let (nodes, silent) = self.ask_each(self.members(), ask_tombstones).await;
+        TombstonesReport { nodes, silent, names: self.names() }
+    }
+
+    /// The counters of these nodes, for a [`TopReport`](crate::top::TopReport).
+    pub async fn sample(&self, nodes: &[NodeAddress]) -> Vec<Sample> {
+        let ask = async |node: &NodeAddress| {
+            let answer = match self.check_identity(node).await {
+                Ok(()) => ask_stats(&node.address).await,
+                Err(other) => Err(other),
+            };
+            Sample { node: node.name.clone(), answer }
+        };
+        join_all(nodes.iter().map(ask)).await
+    }
+
+    /// Asks several nodes at once. Returns the answers by name, and the nodes that gave none. A node is
+    /// skipped if another one answers at its address.
+    pub async fn ask_each<T>(
+        &self,
+        nodes: Vec<NodeAddress>,
+        ask: impl AsyncFn(&str) -> Result<T, String>,
+    ) -> (Vec<(String, T)>, Vec<SilentNode>) {
+        let ask = &ask;
+        let answers = nodes.iter().map(|node| async move {
+            self.check_identity(node).await?;
+            ask(node.address.as_str()).await
+        });
+        let all = join_all(answers).await;
+        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        for (NodeAddress { name, .. }, answer) in nodes.into_iter().zip(all) {
+            match answer {
+                Ok(answer) => answers.push((name, answer)),
+                Err(reason) => silent.push(SilentNode { node: name, reason }),
+            }
+        }
+        (answers, silent)
+    }
+
+    /// # Errors
+    /// The node does not answer, or another one does at its address.
+    pub async fn check_identity(&self, node: &NodeAddress) -> Result<(), String> {
+        match &node.meant {
+            Some(meant) => self.ids.check(meant, &ask_status(&node.address).await?),
+            None => Ok(()),
+        }
+    }
+}
+
+/// All nodes, except those that have left and do not run.
+pub fn present_nodes(peers: &[PeerView], layout: Option<&Layout>) -> Vec<NodeAddress> {
+    let is_member = |peer: &PeerView| layout.is_none_or(|layout| layout.member(peer.node).is_some());
+    peers.iter().filter(|peer| peer.alive || is_member(peer)).map(NodeAddress::of).collect()
+}
+
+async fn answers_of(peers: &[PeerView], ids: &ClusterIds) -> Vec<(PeerView, Answer)> {
+    let answers = join_all(peers.iter().map(|peer| answer_of(peer, ids))).await;
+    peers.iter().cloned().zip(answers).collect()
+}
+
+/// Another node may have taken the address.
+async fn answer_of(peer: &PeerView, ids: &ClusterIds) -> Answer {
+    let stats = ask_stats(&peer.address).await?;
+    ids.check(peer, &stats.status)?;
+    Ok(stats)
+}
+
+/// The peers of a node, the node itself, and the members that it does not see. Without nodes of other clusters.
+pub async fn known_nodes(control: &ControlClient, view: &ClusterView) -> Vec<PeerView> {
+    let (_, own) = tell_apart(view, &cluster_ids(control, view).await);
+    complete(own, control, view).await
+}
+
+/// The layout log is read only if gossip shows another id than the present one.
+async fn cluster_ids(control: &ControlClient, view: &ClusterView) -> ClusterIds {
+    let Some(layout) = &view.layout else { return ClusterIds::default() };
+    let present = ClusterIds::new(layout, &[]);
+    if view.peers.iter().all(|peer| present.other(peer.cluster).is_none()) {
+        return present;
+    }
+    ClusterIds::new(layout, &control.log(STATUS_LIMIT).await.unwrap_or_default())
+}
+
+/// The nodes of other clusters, and all others.
+fn tell_apart(view: &ClusterView, ids: &ClusterIds) -> (Vec<PeerView>, Vec<PeerView>) {
+    view.peers.iter().cloned().partition(|peer| ids.is_stranger(peer, view.layout.as_ref()))
+}
+
+async fn complete(mut peers: Vec<PeerView>, control: &ControlClient, view: &ClusterView) -> Vec<PeerView> {
+    if !peers.iter().any(|peer| peer.name == view.seen_by) {
+        peers.extend(control.status(STATUS_LIMIT).await.ok().map(as_peer));
+    }
+    add_members(&mut peers, view.layout.as_ref());
+    one_per_address(peers, view.layout.as_ref())
+}
+
+/// Adds the members that are not seen.
+fn add_members(peers: &mut Vec<PeerView>, layout: Option<&Layout>) {
+    for member in layout.into_iter().flat_map(|layout| layout.members()) {
+        let is_it = |peer: &PeerView| {
+            // A node with a new disk has a new id. Another node with the same name has another address.
+            let has_name = peer.name == member.name && (peer.node == member.node || peer.address == member.address);
+            // A member that was renamed has its old name until it is started again.
+            has_name || (peer.node == member.node && peer.alive)
+        };
+        if !peers.iter().any(is_it) {
+            peers.push(unseen(member));
+        }
+    }
+}
+
+/// A node whose disk was wiped has a new id under the same name and address. Only the present one is kept.
+fn one_per_address(mut peers: Vec<PeerView>, layout: Option<&Layout>) -> Vec<PeerView> {
+    let is_member = |peer: &PeerView| layout.is_some_and(|layout| layout.member(peer.node).is_some());
+    peers.sort_by_key(|peer| (natural(peer.name.as_str()), peer.address.clone(), !is_member(peer), !peer.alive));
+    peers.dedup_by(|later, first| later.name == first.name && later.address == first.address);
+    peers
+}
+
+fn as_peer(status: NodeStatus) -> PeerView {
+    PeerView {
+        name: status.name,
+        node: status.node,
+        zone: status.zone,
+        address: status.address,
+        alive: true,
+        standing: String::new(),
+        cluster: status.cluster,
+        layout: status.layout,
+        build: status.build,
+        hints_for: Vec::new(),
+    }
+}
+
+fn unseen(member: &Member) -> PeerView {
+    PeerView {
+        name: member.name.clone(),
+        node: member.node,
+        zone: member.zone.clone(),
+        address: member.address.clone(),
+        alive: false,
+        standing: String::new(),
+        cluster: None,
+        layout: None,
+        build: String::new(),
+        hints_for: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_core::ids::NodeId;
+
+    use super::*;
+    use crate::examples::{layout, peer};
+
+    #[test]
+    fn a_node_that_was_wiped_is_listed_once() {
+        let wiped = |id, alive| PeerView { node: NodeId(id), alive, ..peer(2, alive) };
+        let listed = |peers: Vec<PeerView>| {
+            let peers = one_per_address(peers, Some(&layout()));
+            peers.iter().map(|peer| (peer.name.to_string(), peer.node.0)).collect::<Vec<_>>()
+        };
+        let members = listed(vec![wiped(91, true), peer(10, true), wiped(2, false), peer(1, true)]);
+        assert_eq!(members, [("n1".to_owned(), 1), ("n2".to_owned(), 2), ("n10".to_owned(), 10)]);
+        let others = listed(vec![wiped(91, false), wiped(92, true), wiped(93, false)]);
+        assert_eq!(others, [("n2".to_owned(), 92)], "the one that runs");
+    }
+
+    #[test]
+    fn a_member_is_listed_beside_a_node_that_was_started_with_its_name() {
+        let namesake = PeerView { node: NodeId(91), address: "10.0.0.1:7401".to_owned(), ..peer(2, true) };
+        let mut peers = vec![peer(1, true), namesake, peer(3, true), peer(4, true), peer(5, true)];
+        add_members(&mut peers, Some(&layout()));
+        let added: Vec<u64> = peers[5..].iter().map(|peer| peer.node.0).collect();
+        assert_eq!(added, [2]);
+    }
+}

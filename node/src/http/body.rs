@@ -1,0 +1,147 @@
+//! The bodies of requests and responses, bounded in size, in time, and in the memory of all of them together.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use hyper::StatusCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::http::error::HttpError;
+
+/// Of all bodies in one direction.
+const BUDGET_BYTES: usize = 256 << 20;
+/// The kernel takes a response up to this size at once, so it needs no part of the budget.
+const SMALL_BYTES: usize = 16 << 10;
+/// A body may pause for this long.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// Beyond one such pause, it has to arrive at this many bytes a second.
+const MIN_RATE: f64 = 32_768.0;
+
+pub struct BodyBudget(Arc<Semaphore>);
+
+/// The most bytes of a body, and the name of that limit.
+#[derive(Debug, Clone, Copy)]
+pub struct Limit {
+    pub bytes: usize,
+    pub name: &'static str,
+}
+
+/// A body that counts towards the budget until its last byte has left.
+struct Held {
+    bytes: Bytes,
+    _share: OwnedSemaphorePermit,
+}
+
+impl Default for BodyBudget {
+    fn default() -> BodyBudget {
+        BodyBudget(Arc::new(Semaphore::new(BUDGET_BYTES)))
+    }
+}
+
+impl BodyBudget {
+    /// Reads the body of a request. Memory is taken for the bytes that arrive, not for those that were announced.
+    ///
+    /// # Errors
+    /// 413, before anything is read if the length was announced. 408 if it is too slow, 400 if it is incomplete, and 503 if
+    /// the budget is used up.
+    pub async fn receive(&self, mut body: Body, limit: Limit) -> Result<Bytes, HttpError> {
+        let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+        limit.check(announced)?;
+        let (began, mut share) = (Instant::now(), self.take(0)?);
+        // A copy, because a small value would keep the buffer of the connection alive.
+        let mut received = Vec::with_capacity(announced.min(SMALL_BYTES));
+        while !body.is_end_stream() {
+            let due =
+                (began + Duration::from_secs_f64(received.len() as f64 / MIN_RATE)).min(Instant::now()) + MAX_PAUSE;
+            let Some(frame) = timeout_at(due, body.frame()).await.map_err(|_elapsed| too_slow())? else { break };
+            let Ok(bytes) = frame.map_err(|_| incomplete())?.into_data() else { continue };
+            limit.check(received.len() + bytes.len())?;
+            share.merge(self.take(bytes.len())?);
+            received.extend_from_slice(&bytes);
+        }
+        Ok(received.into_boxed_slice().into())
+    }
+
+    /// The body of a response.
+    ///
+    /// # Errors
+    /// 503 if slow readers have used up the budget.
+    pub fn send(&self, bytes: Bytes) -> Result<Body, HttpError> {
+        if bytes.len() <= SMALL_BYTES {
+            return Ok(bytes.into());
+        }
+        Ok(Bytes::from_owner(Held { _share: self.take(bytes.len().min(BUDGET_BYTES))?, bytes }).into())
+    }
+
+    fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, HttpError> {
+        let share = u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.0).try_acquire_many_owned(bytes).ok());
+        share.ok_or_else(|| HttpError::overloaded(Duration::ZERO))
+    }
+}
+
+impl Limit {
+    fn check(self, bytes: usize) -> Result<(), HttpError> {
+        if bytes <= self.bytes {
+            return Ok(());
+        }
+        let message = format!("the body is longer than {} bytes ({}): send a smaller one", self.bytes, self.name);
+        Err(HttpError::refused(StatusCode::PAYLOAD_TOO_LARGE, message).closing())
+    }
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn too_slow() -> HttpError {
+    let message = "the body arrives too slowly, and nothing was written: check Content-Length, and send it again";
+    HttpError::refused(StatusCode::REQUEST_TIMEOUT, message).closing()
+}
+
+fn incomplete() -> HttpError {
+    HttpError::invalid("the body is incomplete or its chunks are malformed, and nothing was written: send it again")
+        .closing()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::response::IntoResponse as _;
+    use futures::StreamExt as _;
+
+    use super::*;
+
+    const LIMIT: Limit = Limit { bytes: 1 << 20, name: "a limit" };
+
+    /// The status for a body of 30 parts of this size, one each second.
+    async fn status_of(part: usize) -> Option<StatusCode> {
+        let parts = futures::stream::iter(0..30).then(move |_| async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Ok::<_, std::io::Error>(vec![0; part])
+        });
+        let received = BodyBudget::default().receive(Body::from_stream(parts), LIMIT).await;
+        received.err().map(|error| error.into_response().status())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_has_to_arrive_at_a_least_rate_and_end_at_the_limit() {
+        assert_eq!(status_of(1).await, Some(StatusCode::REQUEST_TIMEOUT));
+        assert_eq!(status_of(MIN_RATE as usize).await, None);
+        assert_eq!(status_of(LIMIT.bytes / 29).await, Some(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+
+    #[test]
+    fn large_responses_are_refused_while_others_have_not_left() {
+        let (budget, large) = (BodyBudget::default(), Bytes::from(vec![0; BUDGET_BYTES / 2]));
+        let waiting = [budget.send(large.clone()).unwrap(), budget.send(large.clone()).unwrap()];
+        assert!(budget.send(large.clone()).is_err() && budget.send(large.slice(..SMALL_BYTES)).is_ok());
+        drop(waiting);
+        assert!(budget.send(large).is_ok());
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps foreign sites from using a visitor's browser.
+//!
+//! 1. A foreign page can send a form or a simple POST to any address. Browsers say where a request comes from, so writes from
+//!    another origin are refused. No response allows another origin to read it.
+//! 2. A foreign site can point its own name at this node, and so become the same origin (DNS rebinding). So a browser has to use
+//!    an IP address or a name that the operator has listed.
+//!
+//! Other programs send none of these headers, and are not checked.
+
+use std::net::IpAddr;
+
+use hyper::header::{HOST, ORIGIN, USER_AGENT};
+use hyper::http::uri::Authority;
+use hyper::{Request, StatusCode};
+
+use crate::config::Config;
+use crate::http::error::HttpError;
+
+/// # Errors
+/// 403 with the reason.
+pub fn check<B>(config: &Config, request: &Request<B>) -> Result<(), HttpError> {
+    let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
+    let (origin, site) = (header(ORIGIN.as_str()), header("sec-fetch-site"));
+    let is_browser = header(USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/"));
+    if origin.is_none() && site.is_none() && !is_browser {
+        return Ok(());
+    }
+    let host = request.uri().authority().map(Authority::as_str).or(header(HOST.as_str())).unwrap_or_default();
+    if !is_known(config, host) {
+        let message = "browsers may use this node only by its IP address, as localhost, or under a name in its setting http_hosts";
+        return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
+    }
+    if !request.method().is_safe() && !is_same_origin(site, origin, host) {
+        let message = "a page of another site may not change data: send the request from your server";
+        return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
+    }
+    Ok(())
+}
+
+fn is_known(config: &Config, authority: &str) -> bool {
+    let Some(host) = host_of(authority) else { return false };
+    let mut listed = config.http.iter().flat_map(|http| &http.hosts);
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || host == "localhost"
+        || host_of(&config.advertise).is_some_and(|own| own == host)
+        || listed.any(|listed| listed == "*" || *listed == host)
+}
+
+fn host_of(authority: &str) -> Option<String> {
+    Some(authority.parse::<Authority>().ok()?.host().to_ascii_lowercase())
+}
+
+/// Browsers send `Sec-Fetch-Site` only to localhost and over TLS. It stays correct behind a proxy that changes the host.
+fn is_same_origin(site: Option<&str>, origin: Option<&str>, host: &str) -> bool {
+    match (site, origin) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host)),
+        (None, None) => true,
+    }
+}

@@ -1,0 +1,87 @@
+//! Hands an HTTP request to the coordinator: under a deadline, in a trace, and counted.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use starling_core::name::ObjectKey;
+use starling_core::quorum::Level;
+use starling_core::report::ReplicaReport;
+use starling_proto::data::{Get, RequestError};
+use starling_proto::trace::Trace;
+use tracing::Instrument as _;
+
+use crate::coordinator::Request;
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::parameters::Defaults;
+use crate::http::representation::Snapshot;
+use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
+
+/// The coordinator answers by the deadline, and names the replicas that are to blame. The request is given up this much later.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// What the client has asked for.
+pub struct Call<'a> {
+    pub verb: Verb,
+    pub level: Level,
+    pub key: Option<&'a ObjectKey>,
+    pub trace: Trace,
+    /// At most the node's `request_timeout`, which is also the default.
+    pub timeout: Option<Duration>,
+}
+
+/// A result, and what each replica did for it.
+pub type Done<T> = (T, Vec<ReplicaReport>);
+
+impl Api {
+    pub async fn call<T, F>(&self, call: Call<'_>, work: impl FnOnce(Request) -> F) -> Result<T, HttpError>
+    where
+        F: Future<Output = Result<Done<T>, HttpError>>,
+    {
+        let Call { verb, level, key, trace, timeout } = call;
+        let observation = self.node.telemetry.observe(RequestLabels::new(Protocol::Http, verb, level), trace, key);
+        let (trace, longest) = (observation.trace(), self.node.cluster.config.request_timeout);
+        let timeout = timeout.map_or(longest, |timeout| timeout.min(longest));
+        let deadline = Instant::now() + timeout;
+        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "http", verb = verb.as_str(), %trace);
+        let done = match self.node.coordinator.request(trace, deadline) {
+            Ok(request) => {
+                let done = tokio::time::timeout_at((deadline + GRACE).into(), work(request).instrument(span)).await;
+                done.unwrap_or_else(|_elapsed| Err(timed_out(verb, timeout)))
+            }
+            Err(not_serving) => Err(self.error(not_serving.into())),
+        };
+        match &done {
+            Ok((_, replicas)) => observation.end(Outcome::Ok, replicas),
+            Err(error) => observation.end(error.outcome(), error.replicas()),
+        }
+        done.map(|(result, _)| result)
+    }
+
+    pub fn error(&self, error: RequestError) -> HttpError {
+        HttpError::of(&self.node, error)
+    }
+
+    pub fn defaults(&self, request: &Request, key: &ObjectKey) -> Defaults {
+        Defaults {
+            settings: self.node.cluster.store.bucket_settings(key),
+            replicas: request.ring.read().replicas_of(key.bucket()),
+        }
+    }
+
+    /// A read that is only a step of a client's request.
+    pub async fn read(&self, request: &Request, key: &ObjectKey, r: Level, pr: Level) -> Result<Snapshot, HttpError> {
+        let get = Get { key: key.clone(), r, pr, wait_for_repair: false };
+        let found = Box::pin(Arc::clone(&self.node.coordinator).read(request.clone(), get)).await;
+        Ok(Snapshot::new(key, found.map_err(|error| self.error(error))?, self.node.cluster.expiry_time()))
+    }
+}
+
+fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
+    let message = format!("request timed out after {} ms", timeout.as_millis());
+    match verb {
+        Verb::Put | Verb::Delete => HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message),
+        Verb::Get | Verb::ListKeys | Verb::ListBuckets => HttpError::unavailable(message),
+    }
+}

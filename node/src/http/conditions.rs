@@ -1,0 +1,156 @@
+//! The conditional headers of HTTP (RFC 9110, section 13).
+
+use std::time::SystemTime;
+
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+
+use crate::http::error::HttpError;
+use crate::http::headers::{single, utf8};
+
+/// What identifies the present values of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Validators {
+    pub tag: String,
+    pub modified: SystemTime,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Preconditions {
+    pub if_match: Option<Tags>,
+    pub if_none_match: Option<Tags>,
+    if_unmodified_since: Option<SystemTime>,
+    if_modified_since: Option<SystemTime>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Tags {
+    /// `*`.
+    Any,
+    /// Without quotes. A weak tag keeps its `W/`.
+    Listed(Vec<String>),
+}
+
+impl Preconditions {
+    pub fn of(headers: &HeaderMap) -> Result<Preconditions, HttpError> {
+        // An invalid date must not turn a conditional write into a plain one. For a read, it only costs the body.
+        let invalid =
+            |_| HttpError::invalid("If-Unmodified-Since is a date as in Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT");
+        let unmodified =
+            single(headers, &IF_UNMODIFIED_SINCE)?.map(httpdate::parse_http_date).transpose().map_err(invalid)?;
+        let modified =
+            headers.get(IF_MODIFIED_SINCE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+        Ok(Preconditions {
+            if_match: Tags::of(headers, &IF_MATCH)?,
+            if_none_match: Tags::of(headers, &IF_NONE_MATCH)?,
+            if_unmodified_since: unmodified,
+            if_modified_since: modified,
+        })
+    }
+
+    /// Whether they can only be checked by reading the key. The coordinator checks `If-None-Match: *` itself.
+    pub fn need_a_read(&self) -> bool {
+        self.if_match.is_some()
+            || self.if_unmodified_since.is_some()
+            || matches!(self.if_none_match, Some(Tags::Listed(_)))
+    }
+
+    /// # Errors
+    /// 412. `present` is none if the key has no value.
+    pub fn check_write(&self, present: Option<&Validators>) -> Result<(), HttpError> {
+        self.check_unchanged(present)?;
+        match (&self.if_none_match, present) {
+            (Some(tags), Some(present)) if tags.match_weakly(&present.tag) => {
+                Err(HttpError::condition_not_met("If-None-Match: the key has such a value"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the reader has the present values already.
+    ///
+    /// # Errors
+    /// 412.
+    pub fn is_not_modified(&self, present: &Validators) -> Result<bool, HttpError> {
+        self.check_unchanged(Some(present))?;
+        Ok(match &self.if_none_match {
+            Some(tags) => tags.match_weakly(&present.tag),
+            None => self.if_modified_since.is_some_and(|since| present.modified <= since),
+        })
+    }
+
+    fn check_unchanged(&self, present: Option<&Validators>) -> Result<(), HttpError> {
+        let reason = match (&self.if_match, self.if_unmodified_since, present) {
+            (Some(_), _, None) => "If-Match: the key has no value",
+            (Some(Tags::Listed(tags)), _, Some(present)) if !tags.contains(&present.tag) => {
+                "If-Match: the key has another ETag"
+            }
+            (None, Some(since), Some(present)) if present.modified > since => {
+                "If-Unmodified-Since: the key was written later"
+            }
+            _ => return Ok(()),
+        };
+        Err(HttpError::condition_not_met(reason))
+    }
+}
+
+impl Tags {
+    /// Quotes may be missing, as in the parts of a multipart response.
+    fn of(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, HttpError> {
+        let mut tags = Vec::new();
+        for value in headers.get_all(name) {
+            tags.extend(utf8(name, value)?.split(',').map(str::trim));
+        }
+        Ok(match tags[..] {
+            [] => None,
+            ["*"] => Some(Tags::Any),
+            _ => Some(Tags::Listed(tags.iter().map(|tag| tag.replace('"', "")).collect())),
+        })
+    }
+
+    fn match_weakly(&self, present: &str) -> bool {
+        match self {
+            Tags::Any => true,
+            Tags::Listed(tags) => tags.iter().any(|tag| tag.strip_prefix("W/").unwrap_or(tag) == present),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOON: &str = "Sun, 06 Nov 1994 12:00:00 GMT";
+    const MORNING: &str = "Sun, 06 Nov 1994 08:00:00 GMT";
+
+    fn conditions(headers: &[(&'static str, &str)]) -> Preconditions {
+        let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
+        Preconditions::of(&headers.collect()).unwrap()
+    }
+
+    fn present() -> Validators {
+        Validators { tag: "b".to_owned(), modified: httpdate::parse_http_date(NOON).unwrap() }
+    }
+
+    #[test]
+    fn a_weak_tag_counts_for_a_read_and_not_for_if_match() {
+        assert!(conditions(&[("if-none-match", r#""a", W/"b""#)]).is_not_modified(&present()).unwrap());
+        assert!(conditions(&[("if-match", r#"W/"b""#)]).check_write(Some(&present())).is_err());
+        assert!(conditions(&[("if-match", r#""a", b"#)]).check_write(Some(&present())).is_ok());
+    }
+
+    #[test]
+    fn a_tag_overrides_a_date() {
+        assert!(
+            !conditions(&[("if-none-match", "a"), ("if-modified-since", NOON)]).is_not_modified(&present()).unwrap()
+        );
+        assert!(
+            conditions(&[("if-match", "b"), ("if-unmodified-since", MORNING)]).check_write(Some(&present())).is_ok()
+        );
+    }
+
+    #[test]
+    fn an_empty_if_match_matches_nothing() {
+        assert!(conditions(&[("if-match", "")]).check_write(Some(&present())).is_err());
+    }
+}

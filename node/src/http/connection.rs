@@ -1,0 +1,181 @@
+//! Serves one connection: HTTP/1.1, or HTTP/2 for a client that begins with its preface.
+
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use http_body::{Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use starling_proto::network::BoxedStream;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
+use tower_service::Service as _;
+
+use crate::http::error::HttpError;
+use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswered, Version, WatchedStream};
+use crate::http::{Api, browsers};
+use crate::telemetry::labels::Outcome;
+
+/// The request line and all headers. A context of 2,000 histories fits.
+const MAX_HEAD_BYTES: usize = 64 << 10;
+/// Requests at once on one connection of HTTP/2.
+const MAX_STREAMS: u32 = 256;
+/// When the node stops, its last answers get this long to leave.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// After the last answer, input is discarded for this long. Closing with unread input resets the connection, and the client
+/// could lose the answer.
+const LINGER: Duration = Duration::from_secs(2);
+/// The same for a connection above the limit, which holds a file descriptor that was not planned for.
+const LINGER_REFUSED: Duration = Duration::from_millis(50);
+
+pub async fn serve(api: Arc<Api>, router: Router, stream: BoxedStream) {
+    let Some(slot) = api.connections.acquire() else {
+        let message = "this node has as many HTTP connections as it takes (max_http_connections): try another node";
+        let refusal = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Overloaded, message);
+        api.responses.note(StatusCode::SERVICE_UNAVAILABLE);
+        return close(stream, Some(refusal), LINGER_REFUSED).await;
+    };
+    let (evicted, stopping) = (slot.evicted.clone(), api.node.cluster.tasks.stopping.clone());
+    let mut stream = WatchedStream::new(stream, slot);
+    let served = async {
+        // Boxed, so that a connection that has sent nothing costs little memory.
+        match stopping.run_until_cancelled(stream.version()).await {
+            Some(Ok(Version::Http1)) => Box::pin(serve_http1(&api, &router, &mut stream)).await,
+            Some(Ok(Version::Http2)) => Box::pin(serve_http2(&api, &router, &mut stream)).await,
+            Some(Err(_)) | None => {}
+        }
+    };
+    if evicted.run_until_cancelled(served).await.is_some() {
+        let (stream, unanswered, _slot) = stream.into_parts();
+        let answer = unanswered.map(|unanswered| explain(&api, unanswered));
+        stopping.run_until_cancelled(Box::pin(close(stream, answer, LINGER))).await;
+    }
+}
+
+async fn serve_http1(api: &Arc<Api>, router: &Router, stream: &mut WatchedStream) {
+    let activity = stream.activity();
+    let service =
+        service_fn(|request| answer(Arc::clone(api), router.clone(), Activity::begin_request(&activity), request));
+    let mut builder = http1::Builder::new();
+    // The stream has the timeouts. A client may close its side of the connection before the answer.
+    builder.header_read_timeout(None).half_close(true).max_buf_size(MAX_HEAD_BYTES).title_case_headers(true);
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    until_stopped(api, connection, http1::Connection::graceful_shutdown).await;
+}
+
+async fn serve_http2(api: &Arc<Api>, router: &Router, stream: &mut WatchedStream) {
+    let activity = stream.activity();
+    let service =
+        service_fn(|request| answer(Arc::clone(api), router.clone(), Activity::begin_request(&activity), request));
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    until_stopped(api, connection, http2::Connection::graceful_shutdown).await;
+}
+
+async fn until_stopped<C: Future<Output = hyper::Result<()>>>(api: &Api, connection: C, shut_down: fn(Pin<&mut C>)) {
+    let mut connection = pin!(connection);
+    match api.node.cluster.tasks.stopping.run_until_cancelled(connection.as_mut()).await {
+        Some(Ok(())) => {}
+        Some(Err(error)) => tracing::debug!(%error, "an HTTP connection has failed"),
+        None => {
+            shut_down(connection.as_mut());
+            drop(timeout(STOP_GRACE, connection).await);
+        }
+    }
+}
+
+async fn answer(
+    api: Arc<Api>,
+    mut router: Router,
+    open: OpenRequest,
+    request: Request<Incoming>,
+) -> Result<Response<AnswerBody>, Infallible> {
+    let response = match browsers::check(&api.node.cluster.config, &request) {
+        Ok(()) => match AssertUnwindSafe(router.call(request)).catch_unwind().await {
+            Ok(Ok(response)) => response,
+            Err(_panic) => {
+                let message = "this node has a fault: its log has the details";
+                HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Internal, message).into_response()
+            }
+        },
+        Err(refusal) => refusal.into_response(),
+    };
+    api.responses.note(response.status());
+    Ok(response.map(|body| AnswerBody { body, open }))
+}
+
+/// hyper answers a request that it cannot parse without a text, and a slow one not at all.
+fn explain(api: &Api, unanswered: Unanswered) -> HttpError {
+    let (status, message) = match unanswered {
+        Unanswered::Slow => {
+            let seconds = HEAD_TIMEOUT.as_secs();
+            (
+                StatusCode::REQUEST_TIMEOUT,
+                format!("the headers did not arrive within {seconds} s: end them with an empty line"),
+            )
+        }
+        Unanswered::Truncated => {
+            (StatusCode::BAD_REQUEST, "the request ends within its headers: end them with an empty line".to_owned())
+        }
+        Unanswered::Rejected(status @ (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE | StatusCode::URI_TOO_LONG)) => (
+            status,
+            format!("the URL and the headers may have {MAX_HEAD_BYTES} bytes together, and there may be 100 headers"),
+        ),
+        Unanswered::Rejected(status) => {
+            let message = "this is not a valid HTTP request: percent-encode spaces and other special bytes in the URL, and check \
+                           the headers and the length of the previous body. This port takes neither TLS nor the native protocol";
+            (status, message.to_owned())
+        }
+    };
+    api.responses.note(status);
+    HttpError::refused(status, message)
+}
+
+async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: Option<HttpError>, linger: Duration) {
+    let closed = async {
+        stream.write_all(answer.map(HttpError::into_http1).unwrap_or_default().as_bytes()).await?;
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    drop(timeout(linger, closed).await);
+}
+
+/// The body of a response. Its request is open until hyper has taken all of it.
+struct AnswerBody {
+    body: Body,
+    open: OpenRequest,
+}
+
+impl http_body::Body for AnswerBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if !self.body.is_end_stream() {
+            self.open.note_progress();
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

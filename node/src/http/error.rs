@@ -1,0 +1,173 @@
+//! Failed requests.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use hyper::StatusCode;
+use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
+use starling_core::quorum::{Quorum, Tally};
+use starling_core::report::ReplicaReport;
+use starling_proto::data::RequestError;
+
+use crate::coordinator::replicas_of;
+use crate::http::text;
+use crate::node::Node;
+use crate::telemetry::labels::Outcome;
+use crate::telemetry::slow_requests::describe_legs;
+
+/// The [`Outcome`] of a failed request, for programs.
+pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
+
+/// Boxed, so that results stay small.
+#[derive(Debug)]
+pub struct HttpError(Box<Parts>);
+
+#[derive(Debug)]
+struct Parts {
+    status: StatusCode,
+    outcome: Outcome,
+    /// What is wrong, and what to do.
+    message: String,
+    headers: Vec<(HeaderName, HeaderValue)>,
+    replicas: Vec<ReplicaReport>,
+}
+
+impl HttpError {
+    pub fn new(status: StatusCode, outcome: Outcome, message: impl Display) -> HttpError {
+        HttpError(Box::new(Parts {
+            status,
+            outcome,
+            message: message.to_string(),
+            headers: Vec::new(),
+            replicas: Vec::new(),
+        }))
+    }
+
+    pub fn invalid(message: impl Display) -> HttpError {
+        HttpError::refused(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// The request has to be changed.
+    pub fn refused(status: StatusCode, message: impl Display) -> HttpError {
+        HttpError::new(status, Outcome::Invalid, message)
+    }
+
+    pub fn not_found() -> HttpError {
+        HttpError::new(StatusCode::NOT_FOUND, Outcome::NotFound, "not found")
+    }
+
+    /// Nothing was done. The connection is closed, so that a load balancer chooses a node again.
+    pub fn unavailable(reason: impl Display) -> HttpError {
+        let message = format!("{reason}\nNothing was done: try another node, or try again later.");
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unavailable, message).closing()
+    }
+
+    pub fn overloaded(retry_after: Duration) -> HttpError {
+        let message = "this node is overloaded\nNothing was done: try another node, or try again later.";
+        let seconds = retry_after.as_secs_f64().ceil().max(1.0) as u64;
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Overloaded, message)
+            .with_header(RETRY_AFTER, seconds.into())
+    }
+
+    /// The answer to an error of the coordinator.
+    pub fn of(node: &Node, error: RequestError) -> HttpError {
+        node.counters.note_error(&error);
+        let (outcome, replicas) = (Outcome::of(&error), replicas_of(&error).to_vec());
+        let legs = describe_legs(&node.cluster, &replicas);
+        let (status, message) = match &error {
+            RequestError::Invalid(_) => (StatusCode::BAD_REQUEST, error.to_string()),
+            RequestError::ConditionNotMet(_) => return HttpError::condition_not_met(error),
+            _ if outcome == Outcome::Overloaded => return HttpError::overloaded(node.admission.retry_after()),
+            RequestError::Refused(_) | RequestError::NotServing(_) | RequestError::Overloaded { .. } => {
+                return HttpError::unavailable(error);
+            }
+            RequestError::ReadQuorumNotMet { quorum, counted, .. } => {
+                let missed = missed("r", quorum, *counted);
+                (
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("{missed}\n{legs}\nNothing was done: try again, or ask for fewer replicas."),
+                )
+            }
+            RequestError::WriteOutcomeUnknown { quorum, acknowledged, .. } => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n{legs}", missed("w", quorum, *acknowledged)))
+            }
+            RequestError::Incomplete(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\nTry again when more nodes are up."))
+            }
+            RequestError::Internal(_) => {
+                (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
+            }
+        };
+        let mut error = HttpError::new(status, outcome, message.trim_end());
+        error.0.replicas = replicas;
+        error
+    }
+
+    pub fn condition_not_met(reason: impl Display) -> HttpError {
+        let message = format!("{reason}\nNothing was written: read the key again, and decide again.");
+        HttpError::new(StatusCode::PRECONDITION_FAILED, Outcome::ConditionNotMet, message)
+    }
+
+    pub fn with_status(mut self, status: StatusCode) -> HttpError {
+        self.0.status = status;
+        self
+    }
+
+    pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> HttpError {
+        self.0.headers.push((name, value));
+        self
+    }
+
+    /// Adds a line to the message.
+    pub fn with_advice(mut self, advice: &str) -> HttpError {
+        self.0.message.extend(["\n", advice]);
+        self
+    }
+
+    pub fn closing(self) -> HttpError {
+        self.with_header(CONNECTION, HeaderValue::from_static("close"))
+    }
+
+    pub fn outcome(&self) -> Outcome {
+        self.0.outcome
+    }
+
+    pub fn replicas(&self) -> &[ReplicaReport] {
+        &self.0.replicas
+    }
+
+    /// The whole response, for a connection that has no request to answer.
+    pub fn into_http1(self) -> String {
+        let Parts { status, outcome, message, .. } = *self.0;
+        format!(
+            "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\n{ERROR_KIND}: {}\r\nconnection: close\r\n\
+             content-length: {}\r\n\r\n{message}\n",
+            outcome.as_str(),
+            message.len() + 1
+        )
+    }
+}
+
+impl IntoResponse for HttpError {
+    fn into_response(self) -> Response {
+        let Parts { status, outcome, message, headers, .. } = *self.0;
+        let mut response = text(message + "\n");
+        *response.status_mut() = status;
+        response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(outcome.as_str()));
+        // A message can repeat parts of the request.
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        response.headers_mut().extend(headers);
+        response
+    }
+}
+
+/// `w unsatisfied: got 1, wanted 2`.
+fn missed(name: &str, quorum: &Quorum, tally: Tally) -> String {
+    let all = tally.primaries + tally.fallbacks;
+    if all >= quorum.replicas() && tally.primaries < quorum.primaries() {
+        format!("p{name} unsatisfied: got {}, wanted {}", tally.primaries, quorum.primaries())
+    } else {
+        format!("{name} unsatisfied: got {all}, wanted {}", quorum.replicas())
+    }
+}

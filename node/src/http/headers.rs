@@ -1,0 +1,162 @@
+//! Headers that stand for parts of an object or of a request: metadata, contexts, request ids, traces.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, LINK};
+use hyper::{HeaderMap, StatusCode};
+use starling_core::ids::RequestId;
+use starling_core::metadata::{self, INDEX_PREFIX, InvalidMetadata, Metadata, USER_PREFIX};
+use starling_proto::trace::Trace;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::http::error::HttpError;
+
+pub const VCLOCK: HeaderName = HeaderName::from_static("x-riak-vclock");
+pub const IF_NOT_MODIFIED: HeaderName = HeaderName::from_static("x-riak-if-not-modified");
+pub const DELETED: HeaderName = HeaderName::from_static("x-riak-deleted");
+pub const EXPIRES_AT: HeaderName = HeaderName::from_static("x-starling-expires-at");
+pub const SIBLINGS: HeaderName = HeaderName::from_static("x-starling-siblings");
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// The header of a user's field or of an index entry is its name with this prefix.
+const RIAK_PREFIX: &str = "x-riak-";
+const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
+
+/// The value of a header that may be given once.
+pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, HttpError> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(value), None) => utf8(name, value).map(Some),
+        (Some(_), Some(_)) => Err(HttpError::invalid(format!("the header {name} is given twice: leave one out"))),
+    }
+}
+
+pub fn utf8<'a>(name: &HeaderName, value: &'a HeaderValue) -> Result<&'a str, HttpError> {
+    std::str::from_utf8(value.as_bytes())
+        .map_err(|_| HttpError::invalid(format!("the header {name} is not UTF-8: encode it so")))
+}
+
+/// Whether the client names this media type. Wildcards do not count.
+pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    let ranges =
+        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(','));
+    let is_refusal = |parameter: &str| parameter.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0_f32));
+    ranges.map(|range| range.split(';').map(str::trim)).any(|mut parts| {
+        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(media_type)) && !parts.any(is_refusal)
+    })
+}
+
+/// A context in either alphabet of base64, so that those of the command line work too. An empty header stands for none.
+pub fn context(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Bytes>, HttpError> {
+    let Some(text) = single(headers, name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
+    let decoded = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
+    let invalid =
+        |_| HttpError::invalid(format!("the header {name} is not base64: copy it from the X-Riak-Vclock of a read"));
+    decoded.map(|bytes| Some(bytes.into())).map_err(invalid)
+}
+
+pub fn context_value(context: &[u8]) -> HeaderValue {
+    value_of(STANDARD.encode(context))
+}
+
+/// For text that contains no control characters.
+pub fn value_of(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).expect("it has no control characters")
+}
+
+/// The id of a write: random, or from its `Idempotency-Key`. A key of 32 hexadecimal digits is the id itself, so a write can be
+/// repeated under the id that an error has named.
+pub fn request_id(headers: &HeaderMap) -> Result<RequestId, HttpError> {
+    let Some(key) = single(headers, &IDEMPOTENCY_KEY)? else { return Ok(RequestId(rand::random())) };
+    let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
+    if !(1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
+        return Err(HttpError::invalid(format!(
+            "an Idempotency-Key has 1 to {MAX_IDEMPOTENCY_KEY_BYTES} bytes: use a UUID"
+        )));
+    }
+    let id = key.parse().ok().filter(|id: &RequestId| id.to_string() == key);
+    Ok(id.unwrap_or_else(|| RequestId(xxh3_128(key.as_bytes()))))
+}
+
+/// An invalid `traceparent` begins a new trace, as W3C Trace Context demands.
+pub fn trace(headers: &HeaderMap) -> Trace {
+    headers.get(TRACEPARENT).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_else(Trace::random)
+}
+
+/// What a write stores beside its value.
+pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
+    let mut fields: BTreeMap<&str, String> = BTreeMap::new();
+    for (header, value) in headers {
+        let Some(name) = field_name(header) else { continue };
+        let (field, value) = (fields.entry(name).or_default(), utf8(header, value)?);
+        field.extend([if field.is_empty() { "" } else { ", " }, value]);
+    }
+    if let Some(links) = fields.get_mut(metadata::LINK) {
+        *links = without_link_to_bucket(links);
+    }
+    fields.retain(|name, value| !value.is_empty() || name.starts_with(USER_PREFIX));
+    fields.iter().try_for_each(|(name, value)| check_field(name, value).map_err(HttpError::invalid))?;
+    Metadata::new(fields).map_err(|error| match error {
+        InvalidMetadata::TooLong(_) | InvalidMetadata::TooManyFields(_) => {
+            HttpError::refused(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, error)
+        }
+        InvalidMetadata::Name | InvalidMetadata::Value => HttpError::invalid(error),
+    })
+}
+
+/// The headers for the metadata of a value, without its content type and its links. Other clients can store any names, so only
+/// the known ones become headers.
+pub fn of_metadata(metadata: &Metadata) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+    metadata.fields().filter_map(|(name, value)| {
+        let header = match name {
+            metadata::CONTENT_ENCODING => CONTENT_ENCODING,
+            _ if is_riak_field(name) => HeaderName::try_from([RIAK_PREFIX, name].concat()).ok()?,
+            _ => return None,
+        };
+        Some((header, HeaderValue::from_bytes(value.as_bytes()).ok()?))
+    })
+}
+
+fn field_name(header: &HeaderName) -> Option<&str> {
+    if [CONTENT_TYPE, CONTENT_ENCODING, LINK].contains(header) {
+        return Some(header.as_str());
+    }
+    header.as_str().strip_prefix(RIAK_PREFIX).filter(|name| is_riak_field(name))
+}
+
+fn is_riak_field(name: &str) -> bool {
+    name.starts_with(USER_PREFIX) || name.starts_with(INDEX_PREFIX)
+}
+
+/// Each read adds this link, and clients send back what they have read.
+fn without_link_to_bucket(links: &str) -> String {
+    let others: Vec<&str> = links.split(',').filter(|link| !link.trim_end().ends_with("rel=\"up\"")).collect();
+    others.join(",").trim().to_owned()
+}
+
+fn check_field(name: &str, value: &str) -> Result<(), String> {
+    let is_word =
+        |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic() && !b"/,\"".contains(&byte));
+    let is_media_type = || {
+        let essence = value.split(';').next().unwrap_or_default().trim_end();
+        essence.split_once('/').is_some_and(|(kind, subtype)| is_word(kind) && is_word(subtype))
+    };
+    let are_integers = || value.split(',').all(|number| number.trim().parse::<i128>().is_ok());
+    match name.strip_prefix(INDEX_PREFIX) {
+        None if name == metadata::CONTENT_TYPE && !is_media_type() => {
+            Err("Content-Type is one media type, such as application/json".to_owned())
+        }
+        Some(index) if index.ends_with("_int") && !are_integers() => {
+            Err(format!("the index {index} takes integers, separated by commas"))
+        }
+        Some(index) if !index.ends_with("_int") && !index.ends_with("_bin") => {
+            Err(format!("the name of the index {index} has to end in _bin or _int"))
+        }
+        Some(_) | None => Ok(()),
+    }
+}

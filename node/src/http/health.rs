@@ -1,0 +1,88 @@
+//! Probes for supervisors and load balancers, and Riak's `/ping` and `/stats`. They ask no other node and no disk.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use hyper::{StatusCode, Uri};
+use serde_json::{Map, json};
+use starling_proto::BUILD;
+use starling_proto::control::NodeStanding;
+
+use crate::http::error::HttpError;
+use crate::http::{Api, json, text};
+use crate::node::Node;
+
+/// Riak's clients choose their requests by this version.
+const RIAK_VERSION: &str = "2.2.3";
+
+/// The name of a condition for serving, and why it is not met.
+type Check = (&'static str, Option<String>);
+
+pub async fn ping() -> Response {
+    text("OK")
+}
+
+pub async fn live() -> Response {
+    text("ok\n")
+}
+
+pub async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
+    let is_verbose =
+        uri.query().is_some_and(|query| query.split('&').any(|pair| pair.split('=').next() == Some("verbose")));
+    readiness(&checks(&api.node), is_verbose)
+}
+
+/// The answer to any request before the store is open.
+pub fn while_starting(path: &str) -> Response {
+    match path {
+        "/livez" => text("ok\n"),
+        "/readyz" => readiness(&[("store", Some("it is being opened".to_owned()))], false),
+        _ => HttpError::unavailable("this node does not serve: its store is being opened").into_response(),
+    }
+}
+
+pub async fn stats(State(api): State<Arc<Api>>) -> Response {
+    let (cluster, counters) = (&api.node.cluster, &api.node.counters);
+    let ring = cluster.store.ring();
+    let members = ring.as_ref().map(|ring| cluster.names_in(ring, ring.members().keys())).unwrap_or_default();
+    let facts = [
+        ("riak_kv_version", json!(RIAK_VERSION)),
+        ("starling_version", json!(BUILD)),
+        ("nodename", json!(cluster.config.name)),
+        ("ring_members", json!(members)),
+        ("ring_num_partitions", json!(ring.map(|ring| ring.read().partitions().get()))),
+        ("node_gets_total", json!(counters.reads_coordinated.get())),
+        ("node_puts_total", json!(counters.writes_coordinated.get())),
+    ];
+    let counters = counters.described().into_iter().map(|(name, _, count)| (name, json!(count)));
+    json(&facts.into_iter().chain(counters).map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>())
+}
+
+pub fn is_ready(node: &Node) -> bool {
+    checks(node).iter().all(|(_, problem)| problem.is_none())
+}
+
+fn checks(node: &Node) -> [Check; 3] {
+    let not_serving = node.cluster.serving_ring().err().map(|not| not.reason);
+    let drained = node.coordinator.is_drained().then(|| "it is being drained".to_owned());
+    let (store, member, requests) = match node.cluster.standing() {
+        NodeStanding::Failed(_) => (not_serving, None, drained),
+        NodeStanding::Uninitialised | NodeStanding::Excluded(_) | NodeStanding::Left => (None, not_serving, drained),
+        NodeStanding::Serving | NodeStanding::Stopping => (None, None, not_serving.or(drained)),
+    };
+    [("store", store), ("member", member), ("requests", requests)]
+}
+
+/// In the form of Kubernetes' own probes.
+fn readiness(checks: &[Check], is_verbose: bool) -> Response {
+    let is_ready = checks.iter().all(|(_, problem)| problem.is_none());
+    let line = |(name, problem): &Check| match problem {
+        None => format!("[+] {name} ok\n"),
+        Some(problem) => format!("[-] {name}: {problem}\n"),
+    };
+    let lines: String = checks.iter().filter(|_| is_verbose || !is_ready).map(line).collect();
+    let (status, verdict) =
+        if is_ready { (StatusCode::OK, "ok\n") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready\n") };
+    (status, text(lines + verdict)).into_response()
+}

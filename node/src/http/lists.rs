@@ -1,0 +1,236 @@
+//! Lists of buckets and keys. Keys are sent page by page as they are found, and each page has a deadline of its own.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use serde_json::json;
+use starling_admin::blob::Blob;
+use starling_core::name::BucketName;
+use starling_core::quorum::Level;
+use starling_proto::data::{Keys, KeysPage, MAX_PAGE};
+use starling_proto::trace::Trace;
+
+use crate::http::call::Call;
+use crate::http::error::HttpError;
+use crate::http::parameters::timeout;
+use crate::http::target::{Query, bucket_of, check_bucket_type};
+use crate::http::{Answer, Api, JSON, headers, json, json_line, response};
+use crate::telemetry::labels::Verb;
+
+/// Riak's two forms of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// One JSON object.
+    Whole,
+    /// One object for each page, and an empty list at the end.
+    Stream,
+}
+
+/// The keys of a bucket with a prefix.
+struct Listing {
+    api: Arc<Api>,
+    bucket: BucketName,
+    prefix: Bytes,
+    trace: Trace,
+    timeout: Option<Duration>,
+}
+
+pub async fn buckets(State(api): State<Arc<Api>>, request: Request) -> Answer {
+    let (head, _body) = request.into_parts();
+    check_bucket_type(head.uri.path())?;
+    let mut query = Query::of(&head.uri);
+    let (form, timeout) = (Form::of(&mut query, "buckets")?, timeout(&mut query)?);
+    query.finish("buckets and timeout")?;
+    let call = Call {
+        verb: Verb::ListBuckets,
+        level: Level::Default,
+        key: None,
+        trace: headers::trace(&head.headers),
+        timeout,
+    };
+    let list = async |request| {
+        let buckets = Arc::clone(&api.node.coordinator).list_buckets(request).await;
+        Ok((buckets.map_err(|error| api.error(error))?, Vec::new()))
+    };
+    let buckets = api.call(call, list).await?;
+    if form == Form::Whole {
+        return Ok(json(&json!({ "buckets": buckets })));
+    }
+    let chunks =
+        buckets.chunks(MAX_PAGE).chain([&[][..]]).map(|chunk| io::Result::Ok(json!({ "buckets": chunk }).to_string()));
+    Ok(response(JSON, Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()))))
+}
+
+pub async fn keys(State(api): State<Arc<Api>>, request: Request) -> Answer {
+    let (head, _body) = request.into_parts();
+    let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
+    let form = Form::of(&mut query, "keys")?;
+    let listing = Listing::of(api, bucket, &mut query, headers::trace(&head.headers))?;
+    // Riak's clients send `props=false`.
+    query.switch("props")?;
+    query.finish("keys, prefix and timeout")?;
+    let mut writer = ListWriter::new(form);
+    // Before the status, so that most failures get their own.
+    let first = writer.write(listing.page(None, MAX_PAGE).await?);
+    let rest = stream::try_unfold((listing, writer), async |(listing, mut writer)| {
+        let Some(after) = writer.next.take() else { return Ok(None) };
+        // The response ends without its last chunk, so no client takes the list for complete.
+        let page = listing.page(after, MAX_PAGE).await.map_err(|_| io::Error::other("a page of a list has failed"))?;
+        io::Result::Ok(Some((writer.write(page), (listing, writer))))
+    });
+    Ok(response(JSON, Body::from_stream(stream::iter([Ok(first)]).chain(rest))))
+}
+
+/// `/v1/keys`: one page, in the shape of `starling keys`.
+pub async fn page(State(api): State<Arc<Api>>, request: Request) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let listing = Listing::of(Arc::clone(&api), query.bucket()?, &mut query, headers::trace(&head.headers))?;
+    let after = query.bytes("after")?.map(|after| after.into_owned().into());
+    let is_possible = |limit: &usize| (1..=MAX_PAGE).contains(limit);
+    let limit = query
+        .parsed("limit", &format!("a number from 1 to {MAX_PAGE}"), |text| text.parse().ok().filter(is_possible))?;
+    query.finish("bucket, prefix, after, limit and timeout")?;
+    let KeysPage { keys, next } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
+    let keys: Vec<Blob> = keys.into_iter().map(Blob).collect();
+    let page = json_line(&json!({ "bucket": listing.bucket, "keys": keys, "next": next.map(Blob) }));
+    Ok(response(JSON, api.outgoing.send(page)?))
+}
+
+impl Form {
+    fn of(query: &mut Query<'_>, name: &str) -> Result<Form, HttpError> {
+        let form = query.parsed(name, "true or stream", |text| match text {
+            "true" => Some(Form::Whole),
+            "stream" => Some(Form::Stream),
+            _ => None,
+        });
+        form?.ok_or_else(|| HttpError::invalid(format!("add ?{name}=true to list the {name}, or ?{name}=stream")))
+    }
+}
+
+impl Listing {
+    fn of(api: Arc<Api>, bucket: BucketName, query: &mut Query<'_>, trace: Trace) -> Result<Listing, HttpError> {
+        let prefix = query.bytes("prefix")?.unwrap_or_default().into_owned().into();
+        Ok(Listing { api, bucket, prefix, trace, timeout: timeout(query)? })
+    }
+
+    async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<KeysPage, HttpError> {
+        let call =
+            Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
+        let keys = Keys { bucket: self.bucket.clone(), prefix: self.prefix.clone(), after, limit };
+        let list = async |request| {
+            let page = Arc::clone(&self.api.node.coordinator).list_keys(request, keys).await;
+            Ok((page.map_err(|error| self.api.error(error))?, Vec::new()))
+        };
+        self.api.call(call, list).await
+    }
+}
+
+/// Turns pages of keys into the text of a list.
+///
+/// JSON has no bytes, so keys that are not UTF-8 go into a field `keys_base64`. In one whole object, that field follows all other
+/// keys. The bucket is listed a second time for it, because collecting them would take memory without a bound.
+struct ListWriter {
+    form: Form,
+    /// After which key the next page begins; none at the end of the list.
+    next: Option<Option<Bytes>>,
+    is_second_pass: bool,
+    has_binary_keys: bool,
+    /// The present array has an item.
+    has_items: bool,
+    has_begun: bool,
+}
+
+impl ListWriter {
+    fn new(form: Form) -> ListWriter {
+        ListWriter {
+            form,
+            next: None,
+            is_second_pass: false,
+            has_binary_keys: false,
+            has_items: false,
+            has_begun: false,
+        }
+    }
+
+    fn write(&mut self, KeysPage { keys, next }: KeysPage) -> String {
+        let texts: Vec<String> =
+            keys.iter().filter_map(|key| std::str::from_utf8(key).ok()).map(str::to_owned).collect();
+        let binary: Vec<String> =
+            keys.iter().filter(|key| std::str::from_utf8(key).is_err()).map(|key| STANDARD.encode(key)).collect();
+        self.next = next.map(Some);
+        match self.form {
+            Form::Stream => self.write_chunk(&texts, &binary),
+            Form::Whole => {
+                self.has_binary_keys |= !binary.is_empty();
+                self.write_items(if self.is_second_pass { &binary } else { &texts })
+            }
+        }
+    }
+
+    fn write_chunk(&self, texts: &[String], binary: &[String]) -> String {
+        let chunk = match (texts, binary) {
+            ([], []) => String::new(),
+            (_, []) => json!({ "keys": texts }).to_string(),
+            (_, _) => json!({ "keys": texts, "keys_base64": binary }).to_string(),
+        };
+        if self.next.is_none() { chunk + r#"{"keys":[]}"# } else { chunk }
+    }
+
+    fn write_items(&mut self, items: &[String]) -> String {
+        let mut text = String::from(if std::mem::replace(&mut self.has_begun, true) { "" } else { r#"{"keys":["# });
+        for item in items {
+            text.extend([
+                if std::mem::replace(&mut self.has_items, true) { "," } else { "" },
+                &json!(item).to_string(),
+            ]);
+        }
+        if self.next.is_some() {
+            text
+        } else if self.has_binary_keys && !self.is_second_pass {
+            (self.next, self.is_second_pass, self.has_items) = (Some(None), true, false);
+            text + r#"],"keys_base64":["#
+        } else {
+            text + "]}\n"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The list of a bucket whose second page is empty.
+    fn list(form: Form, last: &'static [u8]) -> String {
+        let page = |after: Option<Bytes>| match after.as_deref() {
+            None => KeysPage { keys: vec!["a".into(), "b\"".into()], next: Some("c".into()) },
+            Some(b"c") => KeysPage { keys: Vec::new(), next: Some("d".into()) },
+            Some(_) => KeysPage { keys: vec![last.into()], next: None },
+        };
+        let mut writer = ListWriter::new(form);
+        let mut text = writer.write(page(None));
+        while let Some(after) = writer.next.take() {
+            text += &writer.write(page(after));
+        }
+        text
+    }
+
+    #[test]
+    fn only_the_last_chunk_of_a_stream_is_empty() {
+        assert_eq!(list(Form::Stream, b"e"), r#"{"keys":["a","b\""]}{"keys":["e"]}{"keys":[]}"#);
+    }
+
+    #[test]
+    fn keys_that_are_not_text_have_a_field_of_their_own() {
+        assert_eq!(list(Form::Whole, b"e").trim_end(), r#"{"keys":["a","b\"","e"]}"#);
+        assert_eq!(list(Form::Whole, b"\xff").trim_end(), r#"{"keys":["a","b\""],"keys_base64":["/w=="]}"#);
+        assert!(list(Form::Stream, b"\xff").ends_with(r#"{"keys":[],"keys_base64":["/w=="]}{"keys":[]}"#));
+    }
+}

@@ -1,0 +1,241 @@
+//! `/metrics`, in the text format of Prometheus. Requests and writers count as they go. Everything else is read for each scrape.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::response::Response;
+use hyper::StatusCode;
+use prometheus::core::Collector as _;
+use prometheus::proto::MetricFamily;
+use prometheus::{CounterVec, GaugeVec, Opts, TEXT_FORMAT, TextEncoder};
+use starling_core::ring::Phase;
+use starling_proto::BUILD;
+
+use crate::counters::Counter;
+use crate::http::{Api, health, response};
+use crate::node::Node;
+use crate::stats::process_usage;
+
+/// The few figures that need the disk are left out after this time, so that a node with a hanging disk can be scraped.
+const DISK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// HTTP responses by the first digit of their status, from 2 to 5.
+#[derive(Default)]
+pub struct ResponseCounts([Counter; 4]);
+
+/// The families of one scrape.
+struct Scrape(Vec<MetricFamily>);
+
+impl ResponseCounts {
+    pub fn note(&self, status: StatusCode) {
+        self.0[usize::from(status.as_u16() / 100).clamp(2, 5) - 2].add(1);
+    }
+}
+
+pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
+    let node = &*api.node;
+    let mut scrape = Scrape(node.telemetry.metrics.collect());
+    scrape.process(node);
+    scrape.requests(&api);
+    scrape.counters(node);
+    scrape.cluster(node);
+    scrape.hints(node);
+    scrape.store(node);
+    drop(tokio::time::timeout(DISK_TIMEOUT, scrape.disk(node)).await);
+    scrape.0.retain(|family| !family.get_metric().is_empty());
+    scrape.0.sort_by(|one, other| one.name().cmp(other.name()));
+    response(TEXT_FORMAT, TextEncoder::new().encode_to_string(&scrape.0).expect("each family has a name and a series"))
+}
+
+impl Scrape {
+    fn process(&mut self, node: &Node) {
+        let (config, usage) = (&node.cluster.config, process_usage());
+        let build = [([config.name.as_str(), config.zone.as_str(), BUILD], 1.0)];
+        self.gauges("starling_build_info", "The node and its build", ["node", "zone", "version"], build);
+        self.gauge("starling_ready", "1 if /readyz succeeds", f64::from(health::is_ready(node)));
+        self.gauge("starling_uptime_seconds", "Time since the start", node.stats.started.elapsed().as_secs_f64());
+        self.counter("process_cpu_seconds_total", "CPU time of the process", usage.cpu().as_secs_f64());
+        self.gauges::<0, &str>(
+            "process_resident_memory_bytes",
+            "Resident memory",
+            [],
+            usage.resident_bytes.map(|bytes| ([], bytes as f64)),
+        );
+    }
+
+    fn requests(&mut self, api: &Api) {
+        let (node, config, tracer) = (&api.node, &api.node.cluster.config, &api.node.telemetry.tracer);
+        let (changes, max_changes) = node.cluster.store.queued();
+        let max_connections = config.http.as_ref().map_or(0, |http| http.max_connections);
+        let queues = [
+            ("requests", node.admission.in_flight(), config.max_requests),
+            ("writer", changes, max_changes),
+            ("http_connections", api.connections.count(), max_connections),
+        ];
+        self.gauges(
+            "starling_queue_depth",
+            "Items that use a limited resource",
+            ["queue"],
+            queues.map(|(name, now, _)| ([name], now as f64)),
+        );
+        self.gauges(
+            "starling_queue_limit",
+            "Further items are rejected",
+            ["queue"],
+            queues.map(|(name, _, most)| ([name], most as f64)),
+        );
+        let classes = ["2xx", "3xx", "4xx", "5xx"]
+            .into_iter()
+            .zip(&api.responses.0)
+            .map(|(class, count)| ([class], count.get() as f64));
+        self.counters_by("starling_http_responses_total", "HTTP responses by status", ["class"], classes);
+        let spans = [(["exported"], tracer.exported.get() as f64), (["dropped"], tracer.dropped.get() as f64)];
+        self.counters_by("starling_spans_total", "Spans for the collector", ["outcome"], spans);
+    }
+
+    fn counters(&mut self, node: &Node) {
+        let mut rejections = Vec::new();
+        for (name, help, count) in node.counters.described() {
+            let (help, count) = (help.trim_end_matches('.'), count as f64);
+            match (name, name.strip_prefix("refused_")) {
+                (_, Some(reason)) => rejections.push(([reason], count)),
+                ("requests_refused", _) => rejections.push((["overloaded"], count)),
+                ("longest_clock", _) => self.gauge("starling_longest_clock_entries", help, count),
+                ("bytes_copied", _) => self.counter("starling_copied_bytes_total", help, count),
+                _ => self.counter(&format!("starling_{name}_total"), help, count),
+            }
+        }
+        self.counters_by("starling_rejections_total", "Requests for which nothing was done", ["reason"], rejections);
+    }
+
+    fn cluster(&mut self, node: &Node) {
+        let (cluster, view) = (&node.cluster, node.cluster.view());
+        let alive = view.live().count();
+        let nodes = [
+            (["alive"], alive as f64),
+            (["dead"], (view.peers.len() - alive) as f64),
+            (["unreadable"], view.unreadable.len() as f64),
+        ];
+        self.gauges("starling_gossip_nodes", "Nodes that gossip knows, including this one", ["state"], nodes);
+        self.gauge("starling_gossip_conflicts", "Identities that several processes use", view.conflicts.len() as f64);
+        let skew = cluster.clock_skew().map(|skew| ([], skew.ahead.as_secs_f64() - skew.behind.as_secs_f64()));
+        self.gauges::<0, &str>("starling_clock_skew_seconds", "How far this clock is ahead of its peers", [], skew);
+        let age = node.anti_entropy.oldest_comparison().unwrap_or_default().as_secs_f64();
+        self.gauge(
+            "starling_oldest_comparison_age_seconds",
+            "Longest time since a partition was compared with a peer",
+            age,
+        );
+        self.gauge(
+            "starling_rebuilding_partitions",
+            "Partitions that this node still recovers",
+            cluster.store.rebuilding_count() as f64,
+        );
+
+        let Some(ring) = cluster.store.ring() else { return };
+        self.gauge("starling_layout_version", "The layout that reads use", ring.read().version().0 as f64);
+        self.gauge("starling_layout_epoch", "Entries in the layout log", ring.epoch().0 as f64);
+        self.gauge(
+            "starling_ring_changing",
+            "1 during a change of the ring",
+            f64::from(ring.phase() != Phase::Settled),
+        );
+        let members: Vec<_> = ring.members().into_keys().filter(|member| !ring.is_dead(*member)).collect();
+        let up = members.iter().filter(|member| **member == cluster.id() || view.is_alive(**member)).count();
+        let members = [(["up"], up as f64), (["down"], (members.len() - up) as f64)];
+        self.gauges("starling_members", "Members, as this node sees them", ["state"], members);
+        let down = cluster
+            .down_since
+            .durations(Instant::now())
+            .into_iter()
+            .map(|(member, time)| ([cluster.name_of(member)], time.as_secs_f64()));
+        self.gauges("starling_member_down_seconds", "How long a member has been down, at least", ["member"], down);
+    }
+
+    fn hints(&mut self, node: &Node) {
+        let backlogs = node.cluster.store.hint_backlogs();
+        let (count, bytes) =
+            backlogs.values().fold((0, 0), |(count, bytes), held| (count + held.count, bytes + held.bytes));
+        let oldest = backlogs.values().map(|held| held.since.elapsed()).max().unwrap_or_default();
+        self.gauge("starling_hints_pending", "Hints that this node holds", count as f64);
+        self.gauge("starling_hints_pending_bytes", "Bytes of their values", bytes as f64);
+        self.gauge(
+            "starling_hints_oldest_age_seconds",
+            "Longest time with hints for one node, since the start",
+            oldest.as_secs_f64(),
+        );
+        let targets = backlogs.iter().map(|(target, held)| ([node.cluster.name_of(*target)], held.count as f64));
+        self.gauges(
+            "starling_hints_pending_by_target",
+            "Hints that this node holds for another one",
+            ["target"],
+            targets,
+        );
+    }
+
+    fn store(&mut self, node: &Node) {
+        let metrics = node.cluster.store.metrics();
+        self.0.extend(
+            [&metrics.batch_changes, &metrics.sync_seconds].into_iter().flat_map(|histogram| histogram.collect()),
+        );
+        let reserve = node.cluster.config.store.disk_reserve as f64;
+        self.gauge("starling_disk_reserve_bytes", "Free space below which writes are refused", reserve);
+    }
+
+    async fn disk(&mut self, node: &Node) {
+        let read = node.cluster.store.read(|store| Ok((store.used_bytes(), store.free_bytes(), store.engine_stats())));
+        let Ok((used, free, engine)) = read.await else { return };
+        self.gauge("starling_store_size_bytes", "Size of the store's files", used as f64);
+        self.gauges::<0, &str>(
+            "starling_disk_free_bytes",
+            "Free space on the disk of the store",
+            [],
+            free.map(|free| ([], free as f64)),
+        );
+        self.gauge(
+            "starling_store_compaction_debt_bytes",
+            "Bytes that compactions still have to rewrite",
+            engine.compaction_debt as f64,
+        );
+        let lookups = [(["hit"], engine.cache_hits as f64), (["miss"], engine.cache_misses as f64)];
+        self.counters_by("starling_store_cache_lookups_total", "Lookups in the cache of records", ["result"], lookups);
+        let (done, all) = node.streaming.pulls_done().await;
+        let pulls = [(["done"], done as f64), (["left"], all.saturating_sub(done) as f64)];
+        self.gauges("starling_transfer_pulls", "Copies of partitions for the coming layout", ["state"], pulls);
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: f64) {
+        self.gauges::<0, &str>(name, help, [], [([], value)]);
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: f64) {
+        self.counters_by(name, help, [], [([], value)]);
+    }
+
+    fn gauges<const N: usize, L: AsRef<str>>(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: [&str; N],
+        series: impl IntoIterator<Item = ([L; N], f64)>,
+    ) {
+        let family = GaugeVec::new(Opts::new(name, help), &labels).expect("the names are valid");
+        for (values, value) in series {
+            family.with_label_values(&values.each_ref().map(AsRef::as_ref)).set(value);
+        }
+        self.0.extend(family.collect());
+    }
+
+    fn counters_by<const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: [&str; N],
+        series: impl IntoIterator<Item = ([&'static str; N], f64)>,
+    ) {
+        let family = CounterVec::new(Opts::new(name, help), &labels).expect("the names are valid");
+        series.into_iter().for_each(|(values, value)| family.with_label_values(&values).inc_by(value));
+        self.0.extend(family.collect());
+    }
+}

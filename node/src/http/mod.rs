@@ -1,0 +1,83 @@
+//! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/http.md` describes
+//! it, and `openapi.json` specifies it.
+//!
+//! A put, in reading order: `listener.rs` accepts the connection → `connection.rs` serves it → `routes.rs` finds the handler →
+//! `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands it to the same
+//! coordinator as the native protocol. A get begins in `read.rs`.
+//!
+//! Every failure is an [`HttpError`](error::HttpError): a status, a kind for programs, and a text for people.
+
+mod body;
+mod browsers;
+mod call;
+mod conditions;
+mod connection;
+mod error;
+mod headers;
+mod health;
+mod listener;
+mod lists;
+mod metrics;
+mod page;
+mod parameters;
+mod placement;
+mod props;
+mod read;
+mod reports;
+mod representation;
+mod routes;
+mod target;
+mod watched_stream;
+mod write;
+
+use std::sync::Arc;
+
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use serde::Serialize;
+
+use self::body::BodyBudget;
+pub use self::listener::HttpListener;
+use self::metrics::ResponseCounts;
+use self::reports::Surveys;
+use crate::connection_limit::ConnectionLimit;
+use crate::node::Node;
+
+type Answer = Result<Response, error::HttpError>;
+
+/// What all handlers share.
+struct Api {
+    node: Arc<Node>,
+    connections: Arc<ConnectionLimit>,
+    /// For bodies that are being received.
+    incoming: BodyBudget,
+    /// For bodies that their clients have not taken yet.
+    outgoing: BodyBudget,
+    responses: ResponseCounts,
+    surveys: Surveys,
+}
+
+/// A response that caches have to check before they use it again.
+fn response(content_type: &'static str, body: impl Into<axum::body::Body>) -> Response {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    response
+}
+
+fn text(body: impl Into<axum::body::Body>) -> Response {
+    response("text/plain; charset=utf-8", body)
+}
+
+fn json(value: &impl Serialize) -> Response {
+    response(JSON, json_line(value))
+}
+
+const JSON: &str = "application/json";
+
+fn json_line(value: &impl Serialize) -> Bytes {
+    let mut line = serde_json::to_vec(value).expect("our answers are made of strings, numbers, lists and maps");
+    line.push(b'\n');
+    line.into()
+}

@@ -1,0 +1,44 @@
+//! The page at `/`. Its files in `node/page` are part of the program, and load nothing from elsewhere.
+
+use axum::response::Response;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
+use hyper::{StatusCode, Uri};
+
+use crate::http::error::HttpError;
+use crate::http::{Answer, response};
+
+macro_rules! files {
+    ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("../../page/", $name)))),+] };
+}
+
+const FILES: &[(&str, &str)] = files!["index.html"];
+
+/// Only files of this node, and no way to turn text into markup or into a script.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types 'none'";
+
+pub fn index() -> Response {
+    named("index.html").expect("the page has an index")
+}
+
+pub async fn file(uri: Uri) -> Answer {
+    let file = uri.path().strip_prefix("/page/").filter(|name| *name != "index.html").and_then(named);
+    file.ok_or_else(|| HttpError::refused(StatusCode::NOT_FOUND, "the page has no such file: open /"))
+}
+
+fn named(name: &str) -> Option<Response> {
+    let (_, text) = FILES.iter().find(|(other, _)| *other == name)?;
+    let content_type = match name.rsplit_once('.')?.1 {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "js" => "text/javascript; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => return None,
+    };
+    let mut response = response(content_type, *text);
+    let headers =
+        [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff"), (REFERRER_POLICY, "same-origin")];
+    response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    Some(response)
+}

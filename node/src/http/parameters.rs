@@ -1,0 +1,216 @@
+//! The parameters of requests for objects, and the quorums that they result in.
+
+use std::time::Duration;
+
+use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::settings::BucketSettings;
+use starling_core::wall::Lifetime;
+use starling_proto::data::Ttl;
+
+use crate::http::error::HttpError;
+use crate::http::target::Query;
+
+const KNOWN: &str =
+    "r, pr, w, pw, dw, rw, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl";
+
+/// Every method takes all of them, because Riak's clients send some that do not apply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Parameters {
+    pub r: Level,
+    pub pr: Level,
+    pub w: Level,
+    pub pw: Level,
+    dw: Level,
+    rw: Level,
+    node_confirms: Level,
+    notfound_ok: Option<bool>,
+    basic_quorum: Option<bool>,
+    pub timeout: Option<Duration>,
+    pub vtag: Option<String>,
+    pub returns_body: bool,
+    pub ttl: Ttl,
+}
+
+/// The bucket of a request.
+#[derive(Debug, Clone, Copy)]
+pub struct Defaults {
+    pub settings: BucketSettings,
+    pub replicas: ReplicaCount,
+}
+
+impl Parameters {
+    pub fn of(mut query: Query<'_>) -> Result<Parameters, HttpError> {
+        let mut level = |name| {
+            let level =
+                query.parsed(name, "one, quorum, all, default, or a number of replicas", |text| text.parse().ok());
+            level.map(Option::unwrap_or_default)
+        };
+        let (r, pr, w, pw) = (level("r")?, level("pr")?, level("w")?, level("pw")?);
+        let (dw, rw, node_confirms) = (level("dw")?, level("rw")?, level("node_confirms")?);
+        let ttl = query.parsed(
+            "ttl",
+            "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years",
+            parse_ttl,
+        )?;
+        let parameters = Parameters {
+            r,
+            pr,
+            w,
+            pw,
+            dw,
+            rw,
+            node_confirms,
+            notfound_ok: query.switch("notfound_ok")?,
+            basic_quorum: query.switch("basic_quorum")?,
+            timeout: timeout(&mut query)?,
+            vtag: query.parsed("vtag", "the tag of a sibling", |text| Some(text.to_owned()))?,
+            returns_body: query.switch("returnbody")?.unwrap_or(false),
+            ttl: ttl.unwrap_or(Ttl::BucketDefault),
+        };
+        // Every write gets a dot of its own, and the context of a deleted key is always sent.
+        query.switch("asis")?;
+        query.switch("deletedvclock")?;
+        query.finish(KNOWN)?;
+        Ok(parameters)
+    }
+
+    /// Applies `rw`, which stands for `r` and `w` of a delete.
+    pub fn of_delete(self, bucket: Defaults) -> Parameters {
+        let rw = bucket.or_setting(self.rw, bucket.settings.http.rw);
+        let or_rw = |level| if level == Level::Default { rw } else { level };
+        Parameters { r: or_rw(self.r), w: or_rw(self.w), ..self }
+    }
+
+    /// `r`, raised to `node_confirms`.
+    pub fn read_level(&self, bucket: Defaults) -> Result<Level, HttpError> {
+        let confirms = bucket.or_setting(self.node_confirms, bucket.settings.http.node_confirms);
+        bucket.raise(bucket.settings.r_for(self.r, bucket.replicas), [("node_confirms", confirms)])
+    }
+
+    /// `w`, raised to `dw` and `node_confirms`. As in Riak, a request's own `w` overrides the bucket's `dw`.
+    pub fn write_level(&self, bucket: Defaults) -> Result<Level, HttpError> {
+        let dw = bucket.or_setting(self.dw, bucket.settings.http.dw.filter(|_| self.w == Level::Default));
+        let confirms = bucket.or_setting(self.node_confirms, bucket.settings.http.node_confirms);
+        bucket.raise(bucket.settings.w_for(self.w, bucket.replicas), [("dw", dw), ("node_confirms", confirms)])
+    }
+
+    /// The quorum of a second read after one with `r` has found nothing; none if that answer counts.
+    pub fn second_read_level(&self, r: Level, bucket: Defaults) -> Option<Level> {
+        let http = bucket.settings.http;
+        let level = if self.basic_quorum.or(http.basic_quorum) == Some(true) { Level::Quorum } else { Level::All };
+        (self.notfound_ok.or(http.notfound_ok) == Some(false) && bucket.count(level) > bucket.count(r)).then_some(level)
+    }
+}
+
+impl Defaults {
+    fn or_setting(self, asked: Level, setting: Option<Level>) -> Level {
+        if asked == Level::Default { setting.unwrap_or_default().within(self.replicas) } else { asked }
+    }
+
+    fn raise<const N: usize>(self, mut level: Level, floors: [(&str, Level); N]) -> Result<Level, HttpError> {
+        for (name, floor) in floors.into_iter().filter(|(_, floor)| *floor != Level::Default) {
+            if self.count(floor) > self.replicas.get() {
+                let replicas = self.replicas;
+                return Err(HttpError::invalid(format!(
+                    "{name}={floor} cannot be met: keys of this bucket have {replicas} replicas"
+                )));
+            }
+            // The coordinator refuses 0.
+            if self.count(floor) > self.count(level) && level != Level::Count(0) {
+                level = floor;
+            }
+        }
+        Ok(level)
+    }
+
+    fn count(self, level: Level) -> usize {
+        match level {
+            Level::Count(count) => count.into(),
+            Level::One => 1,
+            Level::Quorum | Level::Default => self.replicas.majority().into(),
+            Level::All => self.replicas.get(),
+        }
+    }
+}
+
+pub fn timeout(query: &mut Query<'_>) -> Result<Option<Duration>, HttpError> {
+    let millis = query.parsed("timeout", "a number of milliseconds from 1 to 4294967295", |text| {
+        text.parse::<u32>().ok().filter(|millis| *millis > 0)
+    })?;
+    Ok(millis.map(|millis| Duration::from_millis(millis.into())))
+}
+
+fn parse_ttl(text: &str) -> Option<Ttl> {
+    match text {
+        "never" => Some(Ttl::Never),
+        "keep" => Some(Ttl::Keep),
+        "default" => Some(Ttl::BucketDefault),
+        _ => parse_lifetime(text).map(|lifetime| Ttl::For(lifetime.get())),
+    }
+}
+
+/// A number of seconds, or a duration with units.
+pub fn parse_lifetime(text: &str) -> Option<Lifetime> {
+    let duration = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => humantime::parse_duration(text).ok(),
+    };
+    Lifetime::try_from(duration?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_core::settings::HttpDefaults;
+
+    use super::*;
+
+    fn parameters(query: &str) -> Parameters {
+        Parameters::of(Query::of(&format!("/?{query}").parse().unwrap())).unwrap()
+    }
+
+    fn bucket(http: HttpDefaults) -> Defaults {
+        Defaults { settings: BucketSettings { http, ..BucketSettings::default() }, replicas: ReplicaCount::DEFAULT }
+    }
+
+    #[test]
+    fn dw_and_node_confirms_raise_a_quorum_and_never_lower_it() {
+        let plain = bucket(HttpDefaults::default());
+        let w = |query| parameters(query).write_level(plain).ok();
+        assert_eq!(w("dw=all"), Some(Level::All));
+        assert_eq!(w("w=1&node_confirms=2"), Some(Level::Count(2)));
+        assert_eq!(w("dw=1&node_confirms=0"), Some(Level::Default));
+        assert_eq!(w("dw=4"), None);
+        assert_eq!(parameters("r=1&node_confirms=3").read_level(plain).unwrap(), Level::Count(3));
+    }
+
+    #[test]
+    fn the_w_of_a_request_overrides_the_dw_of_its_bucket() {
+        let durable = bucket(HttpDefaults { dw: Some(Level::All), ..HttpDefaults::default() });
+        assert_eq!(parameters("").write_level(durable).unwrap(), Level::All);
+        assert_eq!(parameters("w=1").write_level(durable).unwrap(), Level::Count(1));
+    }
+
+    #[test]
+    fn rw_stands_for_the_quorums_that_a_delete_does_not_name() {
+        let delete = parameters("rw=1&w=all").of_delete(bucket(HttpDefaults::default()));
+        assert_eq!((delete.r, delete.w), (Level::Count(1), Level::All));
+        let delete = parameters("").of_delete(bucket(HttpDefaults { rw: Some(Level::One), ..HttpDefaults::default() }));
+        assert_eq!((delete.r, delete.w), (Level::One, Level::One));
+    }
+
+    #[test]
+    fn without_notfound_ok_further_replicas_are_asked() {
+        let second = |query, r| parameters(query).second_read_level(r, bucket(HttpDefaults::default()));
+        assert_eq!(second("", Level::One), None);
+        assert_eq!(second("notfound_ok=false", Level::Default), Some(Level::All));
+        assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::One), Some(Level::Quorum));
+        assert_eq!(second("notfound_ok=false&basic_quorum=true", Level::Default), None);
+    }
+
+    #[test]
+    fn a_ttl_is_seconds_or_a_duration() {
+        let millis = |text| parse_lifetime(text).map(|lifetime| lifetime.get().as_millis());
+        assert_eq!(["90", "0.25", "30m"].map(millis), [Some(90_000), Some(250), Some(1_800_000)]);
+        assert_eq!(["0", "-1", "NaN", "inf", "1e300", "101years", ""].map(millis), [None; 7]);
+    }
+}

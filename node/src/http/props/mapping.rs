@@ -1,0 +1,209 @@
+//! Translates between Riak's properties and the rules and settings of a bucket.
+//!
+//! A property that is sent with the value that it has changes nothing. So a client can send back all that it has read.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+use starling_core::coordinate::ObjectLimits;
+use starling_core::layout::BucketRules;
+use starling_core::name::BucketName;
+use starling_core::object::SiblingMode;
+use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::settings::{BucketSettings, Changes, Setting};
+
+use crate::http::parameters::parse_lifetime;
+
+/// Why properties were rejected, by their names.
+pub type Reasons = BTreeMap<String, String>;
+
+/// What a bucket has now.
+pub struct Properties {
+    /// None for the default type.
+    pub bucket: Option<BucketName>,
+    pub rules: BucketRules,
+    pub settings: BucketSettings,
+    /// The replicas of the cluster.
+    pub most_replicas: ReplicaCount,
+    /// The limits of this node.
+    pub limits: ObjectLimits,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Update {
+    /// None if they stay.
+    pub rules: Option<BucketRules>,
+    pub settings: Changes,
+}
+
+impl Properties {
+    pub fn shown(&self) -> Map<String, Value> {
+        let keeps_siblings = self.rules.mode == SiblingMode::Keep;
+        let name = self.bucket.as_ref().map(|bucket| ("name", json!(bucket)));
+        let rules = [
+            ("n_val", json!(self.replicas(self.rules).get())),
+            ("allow_mult", json!(keeps_siblings)),
+            ("last_write_wins", json!(!keeps_siblings)),
+            ("dvv_enabled", json!(true)),
+        ];
+        let settings = all_settings().map(|setting| (setting.name(), self.shown_setting(setting)));
+        name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// # Errors
+    /// All properties that are wrong.
+    pub fn update(&self, props: &Map<String, Value>) -> Result<Update, Reasons> {
+        let (shown, mut reasons) = (self.shown(), Reasons::new());
+        let mut note = |name: &str, reason| drop(reasons.insert(name.to_owned(), reason));
+        let mode = sibling_mode(props).map_err(|(name, reason)| note(name, reason.to_owned())).ok().flatten();
+        let mut rules = BucketRules { mode: mode.unwrap_or(self.rules.mode), ..self.rules };
+        let changed = || props.iter().filter(|(name, value)| shown.get(*name) != Some(value));
+        if let Some((name, value)) = changed().find(|(name, _)| *name == "n_val") {
+            rules.replicas = self.n_val(value).map_err(|reason| note(name, reason)).unwrap_or(rules.replicas);
+        }
+        let mut settings = Changes::new();
+        for (name, value) in changed() {
+            match (name.as_str(), name.parse()) {
+                (_, Ok(setting)) => match stored_form(setting, value, self.replicas(rules)) {
+                    Ok(text) => drop(settings.insert(name.clone(), text)),
+                    Err(reason) => note(name, reason),
+                },
+                ("n_val" | "allow_mult" | "last_write_wins", _) => {}
+                // Without siblings, it makes no difference. Riak demands it there.
+                ("dvv_enabled", _) if *value == json!(false) && rules.mode == SiblingMode::LastWriteWins => {}
+                ("dvv_enabled", _) => note(name, "is always true".to_owned()),
+                ("name", _) => note(name, "a bucket cannot be renamed: leave this out".to_owned()),
+                _ => note(
+                    name,
+                    format!("there is no such property, only {}", shown.keys().cloned().collect::<Vec<_>>().join(", ")),
+                ),
+            }
+        }
+        if reasons.is_empty() {
+            Ok(Update { rules: (rules != self.rules).then_some(rules), settings })
+        } else {
+            Err(reasons)
+        }
+    }
+
+    /// Back to the defaults.
+    pub fn reset(&self) -> Update {
+        let settings = all_settings().map(|setting| (setting.name().to_owned(), None)).collect();
+        Update { rules: Some(BucketRules::default()).filter(|rules| *rules != self.rules), settings }
+    }
+
+    fn replicas(&self, rules: BucketRules) -> ReplicaCount {
+        rules.replicas.map_or(self.most_replicas, |replicas| replicas.min(self.most_replicas))
+    }
+
+    /// A bucket with as many replicas as the cluster follows it when that number changes.
+    fn n_val(&self, value: &Value) -> Result<Option<ReplicaCount>, String> {
+        let count = value.as_u64().and_then(|count| ReplicaCount::try_from(u8::try_from(count).ok()?).ok());
+        let most = self.most_replicas;
+        let count = count
+            .filter(|count| *count <= most)
+            .ok_or_else(|| format!("is a number from 1 to {most}, the replicas of the cluster"))?;
+        Ok(Some(count).filter(|count| *count < most))
+    }
+
+    fn shown_setting(&self, setting: Setting) -> Value {
+        let (BucketSettings { r, w, pr, pw, ttl, http, .. }, limits) =
+            (self.settings, self.settings.limits_or(self.limits));
+        let level = |level: Option<Level>, default| match level.unwrap_or(default) {
+            Level::Count(count) => json!(count),
+            word @ (Level::One | Level::Quorum | Level::All | Level::Default) => json!(word.to_string()),
+        };
+        match setting {
+            Setting::R => level(r, Level::Quorum),
+            Setting::W => level(w, Level::Quorum),
+            Setting::Pr => level(pr, Level::Count(0)),
+            Setting::Pw => level(pw, Level::Count(0)),
+            Setting::Dw => level(http.dw, Level::Default),
+            Setting::Rw => level(http.rw, Level::Default),
+            Setting::NodeConfirms => level(http.node_confirms, Level::Count(0)),
+            Setting::NotfoundOk => json!(http.notfound_ok.unwrap_or(true)),
+            Setting::BasicQuorum => json!(http.basic_quorum.unwrap_or(false)),
+            Setting::MaxSiblings => json!(limits.siblings),
+            Setting::MaxObjectSize => json!(limits.bytes),
+            Setting::Ttl => match ttl.map(|ttl| ttl.get()) {
+                None => json!("never"),
+                Some(ttl) if ttl.subsec_nanos() == 0 => json!(ttl.as_secs()),
+                Some(ttl) => json!(ttl.as_secs_f64()),
+            },
+        }
+    }
+}
+
+fn all_settings() -> impl Iterator<Item = Setting> {
+    Setting::ALL.into_iter().chain(Setting::OF_RIAK)
+}
+
+/// Riak has two switches for it. None if neither is given.
+fn sibling_mode(props: &Map<String, Value>) -> Result<Option<SiblingMode>, (&'static str, &'static str)> {
+    let switch = |name| props.get(name).map(|value| value.as_bool().ok_or((name, "is true or false"))).transpose();
+    match (switch("allow_mult")?, switch("last_write_wins")?) {
+        (Some(true), Some(true)) => {
+            Err(("last_write_wins", "cannot be true together with allow_mult: set one of them to false"))
+        }
+        (Some(false), _) | (None, Some(true)) => Ok(Some(SiblingMode::LastWriteWins)),
+        (Some(true), _) | (None, Some(false)) => Ok(Some(SiblingMode::Keep)),
+        (None, None) => Ok(None),
+    }
+}
+
+/// The text of a setting; none clears it.
+fn stored_form(setting: Setting, value: &Value, replicas: ReplicaCount) -> Result<Option<String>, String> {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let text = match (setting, text.as_str()) {
+        _ if value.is_null() => return Ok(None),
+        (_, "default")
+        | (Setting::Ttl, "never")
+        | (Setting::Pr | Setting::Pw | Setting::Dw | Setting::NodeConfirms, "0") => return Ok(None),
+        (Setting::Ttl, _) => parse_lifetime(&text)
+            .ok_or("is never, a number of seconds, or a duration such as 30m, from 1ms to 100years")?
+            .get()
+            .as_millis()
+            .to_string(),
+        _ => text,
+    };
+    setting.check(&text).map_err(|invalid| invalid.to_string())?;
+    let is_quorum = !matches!(setting, Setting::Ttl | Setting::MaxSiblings | Setting::MaxObjectSize);
+    if is_quorum && text.parse().is_ok_and(|count: usize| count > replicas.get()) {
+        return Err(format!("cannot be above n_val, which is {replicas}"));
+    }
+    Ok(Some(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn update(rules: BucketRules, props: Value) -> Result<Update, Reasons> {
+        let (settings, limits) = (BucketSettings::default(), ObjectLimits { siblings: 9, bytes: 99 });
+        Properties { bucket: None, rules, settings, most_replicas: ReplicaCount::DEFAULT, limits }
+            .update(props.as_object().unwrap())
+    }
+
+    #[test]
+    fn the_two_switches_give_the_same_mode_whatever_it_was_before() {
+        for before in [SiblingMode::Keep, SiblingMode::LastWriteWins] {
+            let mode = |props| {
+                update(BucketRules { replicas: None, mode: before }, props)
+                    .unwrap()
+                    .rules
+                    .map_or(before, |rules| rules.mode)
+            };
+            assert_eq!(mode(json!({ "allow_mult": false, "last_write_wins": false })), SiblingMode::LastWriteWins);
+            assert_eq!(mode(json!({ "last_write_wins": true, "dvv_enabled": false })), SiblingMode::LastWriteWins);
+            assert_eq!(mode(json!({ "allow_mult": true })), SiblingMode::Keep);
+            assert_eq!(mode(json!({ "r": 1 })), before);
+        }
+    }
+
+    #[test]
+    fn a_quorum_has_to_fit_the_new_number_of_replicas() {
+        assert!(update(BucketRules::default(), json!({ "w": 3 })).is_ok());
+        let reasons = update(BucketRules::default(), json!({ "w": 3, "n_val": 2 })).unwrap_err();
+        assert_eq!(reasons["w"], "cannot be above n_val, which is 2");
+    }
+}

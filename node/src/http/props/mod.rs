@@ -1,0 +1,157 @@
+//! Riak's properties of a bucket. They stand for its rules, which are part of the layout (R1), and for its settings.
+
+mod mapping;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse as _, Response};
+use hyper::header::HeaderValue;
+use hyper::{StatusCode, Uri};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use starling_core::change::Change;
+use starling_core::layout::{BucketRules, LayoutVersion};
+use starling_core::name::BucketName;
+use starling_core::ring::{Phase, Ring};
+use starling_core::settings::BucketSettings;
+use starling_proto::control::{ControlError, SettingsChange};
+
+use self::mapping::{Properties, Reasons, Update};
+use crate::http::body::Limit;
+use crate::http::error::{ERROR_KIND, HttpError};
+use crate::http::target::{bucket_of, check_bucket_type};
+use crate::http::{Answer, Api, json, text};
+use crate::telemetry::labels::Outcome;
+
+const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for properties" };
+/// How long a request waits for a change of the ring to end.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    props: Map<String, Value>,
+}
+
+pub async fn of_bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
+    Ok(json(&json!({ "props": properties(&api, Some(bucket_of(&uri)?))?.shown() })))
+}
+
+/// Those of a bucket that has none of its own.
+pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
+    check_bucket_type(uri.path())?;
+    Ok(json(&json!({ "props": properties(&api, None)?.shown() })))
+}
+
+pub async fn set(State(api): State<Arc<Api>>, request: Request) -> Answer {
+    let bucket = bucket_of(request.uri())?;
+    match requested_update(&api, Some(bucket.clone()), request).await? {
+        Ok(update) => apply(&api, bucket, update).await,
+        Err(reasons) => Ok(rejection(&reasons)),
+    }
+}
+
+/// As in Riak, the default type cannot be changed.
+pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
+    check_bucket_type(request.uri().path())?;
+    let reason =
+        "the default type cannot be changed: set the properties of a bucket, or use `starling cluster replicas`";
+    Ok(match requested_update(&api, None, request).await? {
+        Ok(update) if update == Update::default() => StatusCode::NO_CONTENT.into_response(),
+        Ok(_) => rejection(&[("props".to_owned(), reason.to_owned())].into()),
+        Err(reasons) => rejection(&reasons),
+    })
+}
+
+pub async fn reset(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
+    let bucket = bucket_of(&uri)?;
+    let update = properties(&api, Some(bucket.clone()))?.reset();
+    apply(&api, bucket, update).await
+}
+
+/// During a change of the ring, the rules are those of the newest layout.
+fn properties(api: &Api, bucket: Option<BucketName>) -> Result<Properties, HttpError> {
+    let ring = api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?;
+    let (layout, settings) = (ring.newest(), api.node.cluster.store.settings());
+    Ok(Properties {
+        rules: bucket.as_ref().map_or_else(BucketRules::default, |bucket| layout.rules(bucket)),
+        settings: bucket.as_ref().map_or_else(BucketSettings::default, |bucket| settings.of(bucket)),
+        most_replicas: layout.replicas().at_most(layout.members().len()),
+        limits: api.node.cluster.config.store.object,
+        bucket,
+    })
+}
+
+async fn requested_update(
+    api: &Api,
+    bucket: Option<BucketName>,
+    request: Request,
+) -> Result<Result<Update, Reasons>, HttpError> {
+    let body = api.incoming.receive(request.into_body(), LIMIT).await?;
+    Ok(match serde_json::from_slice(&body) {
+        Ok(Document { props }) => properties(api, bucket)?.update(&props),
+        Err(error) => {
+            Err([("props".to_owned(), format!(r#"send JSON such as {{"props":{{"r":"one"}}}}: {error}"#))].into())
+        }
+    })
+}
+
+fn rejection(reasons: &Reasons) -> Response {
+    let mut response = json(&json!({ "errors": reasons }));
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(Outcome::Invalid.as_str()));
+    response
+}
+
+/// The rules come first, because they need a majority and can fail.
+async fn apply(api: &Api, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
+    let version = match rules {
+        Some(rules) => Some(commit(api, Change::Bucket { bucket: bucket.clone(), rules }).await?),
+        None => None,
+    };
+    if !settings.is_empty() {
+        api.node.settings.set(SettingsChange { bucket, changes: settings }).await.map_err(control_error)?;
+    }
+    match version {
+        Some(version) if !settles(api, version).await => {
+            let message = format!(
+                "layout {version} has the new rules, and is not in effect yet: /v1/transfers shows the progress\n"
+            );
+            Ok((StatusCode::ACCEPTED, text(message)).into_response())
+        }
+        Some(_) | None => Ok(StatusCode::NO_CONTENT.into_response()),
+    }
+}
+
+async fn commit(api: &Api, change: Change) -> Result<LayoutVersion, HttpError> {
+    let busy =
+        || HttpError::unavailable("the ring is changing, and n_val, allow_mult and last_write_wins are part of it");
+    if !settles(api, LayoutVersion(0)).await {
+        return Err(busy());
+    }
+    // In a task of its own: the vote must not stop half-way when the client leaves.
+    let changes = Arc::clone(&api.node.ring_changes);
+    let chosen = api.node.cluster.tasks.spawn_for_request(async move { changes.commit_alone(change).await }).await;
+    let chosen = chosen.unwrap_or_else(|panic| Err(ControlError::Internal(panic.to_string())));
+    chosen.map_err(control_error)?.ok_or_else(busy)
+}
+
+/// Waits until this layout or a later one is the only one in use. False if that takes too long.
+async fn settles(api: &Api, version: LayoutVersion) -> bool {
+    let is_settled = |ring: &Arc<Ring>| ring.phase() == Phase::Settled && ring.read().version() >= version;
+    let mut rings = api.node.cluster.watch_ring();
+    let settled = rings.wait_for(|ring| ring.as_ref().is_some_and(is_settled));
+    tokio::time::timeout(SETTLE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok())
+}
+
+fn control_error(error: ControlError) -> HttpError {
+    match error {
+        ControlError::Invalid(_) | ControlError::AlreadyMember(_) => HttpError::refused(StatusCode::CONFLICT, error),
+        ControlError::Waiting(_) | ControlError::Incomplete(_) => {
+            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, error)
+        }
+        ControlError::Internal(_) => HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Internal, error),
+    }
+}

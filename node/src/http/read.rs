@@ -1,0 +1,66 @@
+//! GET and HEAD of an object.
+
+use std::sync::Arc;
+
+use axum::extract::{self, State};
+use hyper::{HeaderMap, StatusCode};
+use starling_core::name::ObjectKey;
+use starling_proto::data::Get;
+
+use crate::coordinator::Request;
+use crate::http::call::Call;
+use crate::http::conditions::Preconditions;
+use crate::http::error::HttpError;
+use crate::http::parameters::Parameters;
+use crate::http::representation::{SiblingsAs, Snapshot, tag_of, validators};
+use crate::http::target::{Query, key_of};
+use crate::http::{Answer, Api, headers};
+use crate::telemetry::labels::Verb;
+
+pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let key = key_of(&head.uri, &mut query)?;
+    let (parameters, conditions) = (Parameters::of(query)?, Preconditions::of(&head.headers)?);
+    let trace = headers::trace(&head.headers);
+    let call = Call { verb: Verb::Get, level: parameters.r, key: Some(&key), trace, timeout: parameters.timeout };
+    api.call(call, async |request| {
+        let snapshot = find(&api, request, &key, &parameters).await?;
+        Ok((respond(&api, &snapshot, &parameters, &conditions, &head.headers)?, snapshot.into_replicas()))
+    })
+    .await
+}
+
+async fn find(api: &Api, request: Request, key: &ObjectKey, parameters: &Parameters) -> Result<Snapshot, HttpError> {
+    let bucket = api.defaults(&request, key);
+    let (r, pr) = (parameters.read_level(bucket)?, parameters.pr);
+    let get = Get { key: key.clone(), r, pr, wait_for_repair: false };
+    let found = Arc::clone(&api.node.coordinator).find(request.clone(), get).await.map_err(|error| api.error(error))?;
+    let snapshot = Snapshot::new(key, found, api.node.cluster.expiry_time());
+    let Some(r) = parameters.second_read_level(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {
+        return Ok(snapshot);
+    };
+    // The first read has met its quorum, so its answer stands if the further replicas cannot be asked.
+    Ok(api.read(&request, key, r, pr).await.unwrap_or(snapshot))
+}
+
+fn respond(
+    api: &Api,
+    snapshot: &Snapshot,
+    parameters: &Parameters,
+    conditions: &Preconditions,
+    headers: &HeaderMap,
+) -> Answer {
+    let mut values = snapshot.values();
+    if values.is_empty() {
+        return Err(snapshot.not_found());
+    }
+    if let Some(vtag) = &parameters.vtag {
+        values.retain(|sibling| tag_of(&[sibling]) == *vtag);
+    }
+    let present = validators(&values).ok_or_else(HttpError::not_found)?;
+    if conditions.is_not_modified(&present)? {
+        return Ok(snapshot.without_body(&values, StatusCode::NOT_MODIFIED));
+    }
+    snapshot.respond(&values, SiblingsAs::accepted_by(headers), &api.outgoing)
+}

@@ -1,0 +1,213 @@
+//! An object as a response: one value, the choice between siblings, or no value.
+
+use std::time::{Duration, SystemTime};
+
+use axum::body::Body;
+use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use hyper::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName, HeaderValue, LAST_MODIFIED, LINK,
+    VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::{HeaderMap, StatusCode};
+use starling_admin::units::moment;
+use starling_core::expiry::ExpiryTime;
+use starling_core::metadata::{self, DEFAULT_CONTENT_TYPE};
+use starling_core::name::ObjectKey;
+use starling_core::object::{Object, Sibling};
+use starling_core::report::ReplicaReport;
+use starling_core::wall::WallTime;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::coordinator::get::Found;
+use crate::coordinator::response::context_of;
+use crate::http::Answer;
+use crate::http::body::BodyBudget;
+use crate::http::conditions::Validators;
+use crate::http::error::HttpError;
+use crate::http::headers::{self, DELETED, EXPIRES_AT, VCLOCK, context_value, value_of};
+use crate::http::target::path_of;
+
+/// The end of the year 9999, and of HTTP's dates.
+const LAST_SECOND: u64 = 253_402_300_799;
+const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+const TRUE: HeaderValue = HeaderValue::from_static("true");
+
+/// The result of a read, at the time of its answer.
+pub struct Snapshot {
+    key: ObjectKey,
+    found: Found,
+    time: ExpiryTime,
+}
+
+/// How a client wants to see siblings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SiblingsAs {
+    Tags,
+    Multipart,
+}
+
+impl SiblingsAs {
+    pub fn accepted_by(headers: &HeaderMap) -> SiblingsAs {
+        if headers::accepts(headers, "multipart/mixed") { SiblingsAs::Multipart } else { SiblingsAs::Tags }
+    }
+}
+
+impl Snapshot {
+    pub fn new(key: &ObjectKey, found: Found, time: ExpiryTime) -> Snapshot {
+        Snapshot { key: key.clone(), found, time }
+    }
+
+    pub fn object(&self) -> &Object {
+        &self.found.answer.object
+    }
+
+    pub fn into_replicas(self) -> Vec<ReplicaReport> {
+        self.found.answer.replicas
+    }
+
+    /// The values that a reader sees.
+    pub fn values(&self) -> Vec<&Sibling> {
+        self.object().present(self.found.ring.read().rules(self.key.bucket()).mode, self.time.now)
+    }
+
+    /// Whether it has no value, and no wrong clock may hide one.
+    pub fn is_certainly_absent(&self) -> bool {
+        self.values().is_empty() && !self.object().siblings().iter().any(|sibling| self.time.doubts(sibling))
+    }
+
+    /// Covers what a reader sees. None if the key was never written.
+    pub fn context(&self) -> Option<Bytes> {
+        (!self.object().is_unwritten())
+            .then(|| context_of(&self.found.ring, &self.key, self.object().seen_at(&self.time)))
+    }
+
+    /// Also covers the values that a wrong clock may hide, which a delete has to remove.
+    pub fn whole_context(&self) -> Bytes {
+        context_of(&self.found.ring, &self.key, self.object().seen())
+    }
+
+    /// The 404 of a key without a value.
+    pub fn not_found(&self) -> HttpError {
+        match self.context() {
+            Some(context) => {
+                HttpError::not_found().with_header(DELETED, TRUE).with_header(VCLOCK, context_value(&context))
+            }
+            None => HttpError::not_found(),
+        }
+    }
+
+    /// 200 for one of the values, and 300 for several.
+    pub fn respond(&self, values: &[&Sibling], siblings_as: SiblingsAs, budget: &BodyBudget) -> Answer {
+        let mut response = self.without_body(values, StatusCode::OK);
+        let body = match values {
+            [value] => {
+                response.headers_mut().extend(self.headers_of(value));
+                value.value.bytes().cloned().unwrap_or_default()
+            }
+            _ => {
+                let (content_type, body) = match siblings_as {
+                    SiblingsAs::Tags => (HeaderValue::from_static("text/plain"), tags(values)),
+                    SiblingsAs::Multipart => self.multipart(values),
+                };
+                *response.status_mut() = StatusCode::MULTIPLE_CHOICES;
+                response.headers_mut().extend([(CONTENT_TYPE, content_type), (VARY, ACCEPT.into())]);
+                body
+            }
+        };
+        // A stored page or script must not run with the rights of this origin, and no other site may embed a value.
+        response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+        response.headers_mut().insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        *response.body_mut() = budget.send(body)?;
+        Ok(response)
+    }
+
+    /// The headers that 200, 300 and 304 have in common.
+    pub fn without_body(&self, values: &[&Sibling], status: StatusCode) -> Response {
+        let mut headers = HeaderMap::with_capacity(12);
+        headers.extend(self.context().map(|context| (VCLOCK, context_value(&context))));
+        if let Some(Validators { tag, modified }) = validators(values) {
+            headers.insert(ETAG, value_of(["\"", &tag, "\""].concat()));
+            headers.insert(LAST_MODIFIED, value_of(httpdate::fmt_http_date(modified)));
+        }
+        // Otherwise a browser would guess from Last-Modified how long the value stays the same.
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        let mut response = Response::new(Body::empty());
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        response
+    }
+
+    fn headers_of<'a>(&self, sibling: &'a Sibling) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<'a> {
+        let metadata = sibling.value.metadata();
+        let content_type = match metadata {
+            Some(metadata) => value_of(metadata.content_type().to_owned()),
+            None => HeaderValue::from_static(DEFAULT_CONTENT_TYPE),
+        };
+        let stored = metadata.and_then(|metadata| metadata.get(metadata::LINK));
+        let (bucket, comma) = (path_of(self.key.bucket()), if stored.is_some() { ", " } else { "" });
+        let links = ["<", &bucket, ">; rel=\"up\"", comma, stored.unwrap_or_default()].concat();
+        let expiry = sibling.value.until().map(|until| (EXPIRES_AT, value_of(moment(until))));
+        let deleted = sibling.is_tombstone().then_some((DELETED, TRUE));
+        let fixed = [(CONTENT_TYPE, content_type), (LINK, value_of(links))];
+        fixed.into_iter().chain(expiry).chain(deleted).chain(metadata.into_iter().flat_map(headers::of_metadata))
+    }
+
+    /// The values, and the deletes that were concurrent with them.
+    fn multipart(&self, values: &[&Sibling]) -> (HeaderValue, Bytes) {
+        // Random, so that no value can contain it.
+        let boundary = format!("{:032x}", rand::random::<u128>());
+        let tombstones = self.object().siblings().iter().filter(|sibling| sibling.is_tombstone());
+        let mut body = Vec::new();
+        for sibling in values.iter().copied().chain(tombstones) {
+            let modified = httpdate::fmt_http_date(date_of(sibling.stamp.wall()));
+            body.extend(format!("\r\n--{boundary}\r\n").as_bytes());
+            let validators = [(ETAG, value_of(tag_of(&[sibling]))), (LAST_MODIFIED, value_of(modified))];
+            for (name, value) in self.headers_of(sibling).chain(validators) {
+                body.extend([title_case(&name).as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+            }
+            body.extend(b"\r\n");
+            body.extend(sibling.value.bytes().map_or(&[][..], |bytes| bytes));
+        }
+        body.extend(format!("\r\n--{boundary}--\r\n").as_bytes());
+        (value_of(format!("multipart/mixed; boundary={boundary}")), body.into())
+    }
+}
+
+/// None without a value.
+pub fn validators(values: &[&Sibling]) -> Option<Validators> {
+    let newest = values.iter().map(|sibling| sibling.stamp.wall()).max()?;
+    Some(Validators { tag: tag_of(values), modified: date_of(newest) })
+}
+
+/// The entity tag of these values together. That of a single one is its vtag.
+pub fn tag_of(values: &[&Sibling]) -> String {
+    let mut hash = Xxh3Default::new();
+    for Sibling { dot, .. } in values {
+        for number in [dot.history.directory.0, dot.history.birth.0, dot.counter] {
+            hash.update(&number.to_le_bytes());
+        }
+    }
+    URL_SAFE_NO_PAD.encode(hash.digest128().to_le_bytes())
+}
+
+fn tags(values: &[&Sibling]) -> Bytes {
+    let lines = values.iter().map(|sibling| tag_of(&[sibling]) + "\n");
+    ["Siblings:\n".to_owned()].into_iter().chain(lines).collect::<String>().into()
+}
+
+/// Rounded down to seconds.
+fn date_of(time: WallTime) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs((time.0 / 1000).min(LAST_SECOND))
+}
+
+/// Some of Riak's clients expect the headers of a part in this form: `X-Riak-Deleted`.
+fn title_case(name: &HeaderName) -> String {
+    let mut is_first = true;
+    let letter = |letter: char| {
+        if std::mem::replace(&mut is_first, letter == '-') { letter.to_ascii_uppercase() } else { letter }
+    };
+    name.as_str().chars().map(letter).collect()
+}

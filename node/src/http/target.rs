@@ -1,0 +1,123 @@
+//! What a URL names: a bucket or a key in its path, and parameters in its query.
+//!
+//! Each part is percent-decoded exactly once, to bytes. Nothing is normalised, so `.` and `..` are keys like any other.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use hyper::{StatusCode, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use starling_core::name::{BucketName, InvalidName, ObjectKey};
+
+use crate::http::error::HttpError;
+
+/// All but the unreserved characters of RFC 3986.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The parameters of a request. Each is taken once, and those that are left are refused.
+pub struct Query<'a>(Vec<(&'a str, &'a str)>);
+
+/// The path without `/types/default`.
+///
+/// # Errors
+/// 404 for any other bucket type.
+pub fn check_bucket_type(path: &str) -> Result<&str, HttpError> {
+    let Some(typed) = path.strip_prefix("/types/") else { return Ok(path) };
+    let (name, rest) = typed.split_at(typed.find('/').unwrap_or(typed.len()));
+    let name = decode(name)?;
+    if *name == *b"default" {
+        return Ok(rest);
+    }
+    let message = format!("Unknown bucket type: {}", String::from_utf8_lossy(&name).escape_debug());
+    Err(HttpError::refused(StatusCode::NOT_FOUND, message))
+}
+
+/// The bucket of a path that has one.
+pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
+    let path = uri.path().strip_prefix("/v1").unwrap_or(uri.path());
+    bucket_named(&decode(check_bucket_type(path)?.split('/').nth(2).unwrap_or_default())?)
+}
+
+/// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..` from a
+/// path, even if they are encoded, so they need that form.
+pub fn key_of(uri: &Uri, query: &mut Query<'_>) -> Result<ObjectKey, HttpError> {
+    let (bucket, key) = if uri.path().starts_with("/v1/") {
+        (query.bucket()?, query.required("key")?)
+    } else {
+        (bucket_of(uri)?, decode(check_bucket_type(uri.path())?.split('/').nth(4).unwrap_or_default())?)
+    };
+    ObjectKey::new(bucket, Bytes::from(key.into_owned())).map_err(HttpError::invalid)
+}
+
+/// `/buckets/B`.
+pub fn path_of(bucket: &BucketName) -> String {
+    format!("/buckets/{}", percent_encode(bucket.as_str().as_bytes(), ENCODED))
+}
+
+impl<'a> Query<'a> {
+    pub fn of(uri: &'a Uri) -> Query<'a> {
+        let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        Query(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect())
+    }
+
+    /// As in a form, `+` is a space.
+    pub fn bytes(&mut self, name: &str) -> Result<Option<Cow<'a, [u8]>>, HttpError> {
+        let mut values = self.0.extract_if(.., |(other, _)| *other == name);
+        match (values.next(), values.next()) {
+            (None, _) => Ok(None),
+            (Some((_, value)), None) if value.contains('+') => {
+                Ok(Some(decode(&value.replace('+', " "))?.into_owned().into()))
+            }
+            (Some((_, value)), None) => decode(value).map(Some),
+            (Some(_), Some(_)) => {
+                Err(HttpError::invalid(format!("the parameter {name} is given twice: leave one out")))
+            }
+        }
+    }
+
+    /// `expected` completes the sentence "the parameter is …".
+    pub fn parsed<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, HttpError> {
+        let Some(value) = self.bytes(name)? else { return Ok(None) };
+        let parsed = std::str::from_utf8(&value).ok().and_then(parse);
+        parsed.map(Some).ok_or_else(|| HttpError::invalid(format!("the parameter {name} is {expected}")))
+    }
+
+    pub fn switch(&mut self, name: &str) -> Result<Option<bool>, HttpError> {
+        // Python prints `True`.
+        self.parsed(name, "true or false", |text| text.to_ascii_lowercase().parse().ok())
+    }
+
+    pub fn bucket(&mut self) -> Result<BucketName, HttpError> {
+        bucket_named(&self.required("bucket")?)
+    }
+
+    fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {
+        self.bytes(name)?
+            .ok_or_else(|| HttpError::invalid(format!("the parameter {name} is missing: add it to the URL")))
+    }
+
+    /// A misspelt parameter must not be ignored: the request would do something else than was meant.
+    pub fn finish(self, known: &str) -> Result<(), HttpError> {
+        let Some((name, _)) = self.0.first() else { return Ok(()) };
+        Err(HttpError::invalid(format!("there is no parameter {name}: this resource takes {known}")))
+    }
+}
+
+fn bucket_named(name: &[u8]) -> Result<BucketName, HttpError> {
+    std::str::from_utf8(name).map_err(|_| InvalidName::Bucket).and_then(str::parse).map_err(HttpError::invalid)
+}
+
+/// A lone `%` is refused. Otherwise `%zz` and `%25zz` would be the same key.
+fn decode(text: &str) -> Result<Cow<'_, [u8]>, HttpError> {
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(HttpError::invalid("a % in a URL is followed by two hexadecimal digits: write % itself as %25"));
+    }
+    Ok(percent_decode_str(text).into())
+}

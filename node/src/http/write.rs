@@ -1,0 +1,213 @@
+//! PUT, POST and DELETE of an object.
+//!
+//! `If-None-Match: *`, `If-Match` with a tag, and `X-Riak-If-Not-Modified` become conditions of the coordinator
+//! ([`starling_core::condition`]). The other conditions do not say what the writer has seen, so they are only checked on a read
+//! before the write.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{self, State};
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::header::{CONTENT_RANGE, LOCATION};
+use hyper::{HeaderMap, StatusCode};
+use starling_admin::units::moment;
+use starling_core::condition::Condition;
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Value;
+use starling_core::quorum::{Level, Quorum};
+use starling_proto::data::{Expiry, Put, PutLasting, PutReplyWithExpiry, Ttl};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::coordinator::Request;
+use crate::coordinator::response::seen_by_writer;
+use crate::http::body::Limit;
+use crate::http::call::{Call, Done};
+use crate::http::conditions::{Preconditions, Tags};
+use crate::http::error::HttpError;
+use crate::http::headers::{
+    self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
+};
+use crate::http::parameters::Parameters;
+use crate::http::representation::{SiblingsAs, Snapshot, validators};
+use crate::http::target::{Query, bucket_of, key_of, path_of};
+use crate::http::{Answer, Api};
+use crate::telemetry::labels::{Outcome, Verb};
+
+/// A write as its URL and headers state it.
+struct Asked<'a> {
+    key: ObjectKey,
+    id: RequestId,
+    parameters: Parameters,
+    context: Option<Bytes>,
+    /// The context is that of `X-Riak-If-Not-Modified`.
+    is_if_not_modified: bool,
+    preconditions: Preconditions,
+    headers: &'a HeaderMap,
+}
+
+pub async fn put(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+    let (head, body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let key = key_of(&head.uri, &mut query)?;
+    let asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    let value = asked.receive_value(&api, body).await?;
+    asked.carry_out(&api, value).await
+}
+
+/// A POST without a key. The key follows from the id of the request, so a repeated request creates one object.
+pub async fn create(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+    let (head, body) = request.into_parts();
+    let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
+    let name = format!("{:032x}", xxh3_128(&id.0.to_le_bytes()));
+    let prefix = if head.uri.path().starts_with("/types/") { "/types/default" } else { "" };
+    let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
+    let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
+    let asked = Asked::new(key, id, Query::of(&head.uri), &head.headers)?;
+    let value = asked.receive_value(&api, body).await?;
+    let mut response = asked.carry_out(&api, value).await?;
+    *response.status_mut() = StatusCode::CREATED;
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
+}
+
+pub async fn delete(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let key = key_of(&head.uri, &mut query)?;
+    let mut asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    (asked.parameters.ttl, asked.parameters.returns_body) = (Ttl::BucketDefault, false);
+    asked.carry_out(&api, Value::Tombstone).await
+}
+
+impl<'a> Asked<'a> {
+    fn new(key: ObjectKey, id: RequestId, query: Query<'_>, headers: &'a HeaderMap) -> Result<Asked<'a>, HttpError> {
+        let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
+        let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
+        if is_if_not_modified && (preconditions.if_match.is_some() || preconditions.if_none_match.is_some()) {
+            return Err(HttpError::invalid(
+                "X-Riak-If-Not-Modified cannot be combined with If-Match or If-None-Match: leave one out",
+            ));
+        }
+        let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
+        Ok(Asked { key, id, parameters, context, is_if_not_modified, preconditions, headers })
+    }
+
+    async fn receive_value(&self, api: &Api, body: Body) -> Result<Value, HttpError> {
+        if self.headers.contains_key(CONTENT_RANGE) {
+            return Err(HttpError::invalid(
+                "a part of a value cannot be written: send all of it, without Content-Range",
+            ));
+        }
+        let (metadata, config) = (headers::metadata(self.headers)?, &api.node.cluster.config);
+        let of_object = api.node.cluster.store.bucket_settings(&self.key).limits_or(config.store.object).bytes;
+        let limit = match of_object.saturating_sub(metadata.as_bytes().len()) {
+            bytes if bytes < config.intake.value => {
+                Limit { bytes, name: "max_object_size, which includes the metadata" }
+            }
+            _ => Limit { bytes: config.intake.value, name: "max_value_size" },
+        };
+        let value = Value::new(api.incoming.receive(body, limit).await?, None, metadata);
+        api.node.coordinator.check_builds(&value).map_err(HttpError::unavailable)?;
+        Ok(value)
+    }
+
+    async fn carry_out(&self, api: &Api, value: Value) -> Answer {
+        let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
+        let (level, timeout) = (self.parameters.w, self.parameters.timeout);
+        let call = Call { verb, level, key: Some(&self.key), trace: headers::trace(self.headers), timeout };
+        api.call(call, |request| self.write(api, request, value)).await.map_err(|error| match error.outcome() {
+            Outcome::Unknown => {
+                let advice =
+                    format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {}", self.id);
+                error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(self.id.to_string()))
+            }
+            _ => error,
+        })
+    }
+
+    async fn write(&self, api: &Api, request: Request, value: Value) -> Result<Done<Response>, HttpError> {
+        let mut write = self.plain_write(api, &request, value)?;
+        if write.put.value == Value::Tombstone || self.preconditions.need_a_read() {
+            let snapshot = api.read(&request, &self.key, write.put.r, self.parameters.pr).await?;
+            self.apply_read(api, &request, &snapshot, &mut write)?;
+        }
+        let r = write.put.r;
+        let written = Arc::clone(&api.node.coordinator).put_lasting(request.clone(), write).await.map_err(|error| {
+            let error = api.error(error);
+            let is_conflict = self.is_if_not_modified && error.outcome() == Outcome::ConditionNotMet;
+            if is_conflict { error.with_status(StatusCode::CONFLICT) } else { error }
+        })?;
+        let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
+        Ok((body.unwrap_or_else(|| no_content(&written)), written.written.replicas))
+    }
+
+    /// The write, as far as it does not depend on what the key holds.
+    fn plain_write(&self, api: &Api, request: &Request, value: Value) -> Result<PutLasting, HttpError> {
+        let bucket = api.defaults(request, &self.key);
+        let parameters = self.parameters.clone();
+        let parameters = if value == Value::Tombstone { parameters.of_delete(bucket) } else { parameters };
+        let (r, w, pw) = (parameters.read_level(bucket)?, parameters.write_level(bucket)?, parameters.pw);
+        // Also the quorums that this write may not come to use.
+        let possible = Quorum::of_read(r, parameters.pr, bucket.replicas).and(Quorum::of_write(w, pw, bucket.replicas));
+        possible.map_err(HttpError::invalid)?;
+        let condition = match self.preconditions.if_none_match {
+            Some(Tags::Any) => Some(Condition::Absent),
+            Some(Tags::Listed(_)) | None => self.is_if_not_modified.then_some(Condition::Unchanged),
+        };
+        let put = Put { key: self.key.clone(), value, context: self.context.clone(), request: self.id, w, pw, r };
+        Ok(PutLasting { put, ttl: parameters.ttl, condition })
+    }
+
+    /// Checks the conditions on what a read has found, and completes the write.
+    fn apply_read(
+        &self,
+        api: &Api,
+        request: &Request,
+        snapshot: &Snapshot,
+        write: &mut PutLasting,
+    ) -> Result<(), HttpError> {
+        let is_delete = write.put.value == Value::Tombstone;
+        // An earlier attempt has met the conditions, and changed the key.
+        if snapshot.object().traces_of(self.id).next().is_some() {
+            return Ok(());
+        }
+        self.preconditions.check_write(validators(&snapshot.values()).as_ref())?;
+        if is_delete && snapshot.is_certainly_absent() {
+            // The read may have missed a value that the client has seen.
+            let seen = seen_by_writer(&request.ring, &write.put).map_err(|error| api.error(error))?;
+            if snapshot.object().clock().covers_all(&seen.clock) {
+                return Err(snapshot.not_found());
+            }
+        }
+        if matches!(self.preconditions.if_match, Some(Tags::Listed(_))) {
+            (write.put.context, write.condition) = (snapshot.context(), Some(Condition::Unchanged));
+        } else if is_delete && write.put.context.is_none() && write.condition.is_none() {
+            write.put.context = Some(snapshot.whole_context());
+        }
+        Ok(())
+    }
+
+    /// The object after the write. None if it cannot be read now: an error would suggest that the write has failed.
+    async fn read_back(&self, api: &Api, request: &Request, r: Level) -> Option<Response> {
+        let snapshot = api.read(request, &self.key, r, self.parameters.pr).await.ok()?;
+        let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
+        snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
+    }
+}
+
+fn no_content(PutReplyWithExpiry { written, expiry }: &PutReplyWithExpiry) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    let headers = response.headers_mut();
+    headers.extend(written.context.as_ref().map(|context| (VCLOCK, context_value(context))));
+    if written.siblings > 1 {
+        headers.insert(SIBLINGS, written.siblings.into());
+    }
+    if let Expiry::At(until) = expiry {
+        headers.insert(EXPIRES_AT, value_of(moment(*until)));
+    }
+    response
+}

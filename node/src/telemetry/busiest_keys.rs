@@ -1,0 +1,113 @@
+//! The keys with the most requests, in constant memory: the algorithm of Misra and Gries ("Finding repeated elements", 1982).
+//!
+//! Each of [`COUNTERS`] keys has a weight. A request of one of them raises it. A request of any other key lowers all weights,
+//! and keys without weight make room. So every key with more than one in [`COUNTERS`] requests is found.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use starling_core::name::ObjectKey;
+use starling_core::token::Token;
+use starling_proto::control::{BusiestKeys, BusyKey};
+
+const COUNTERS: usize = 64;
+/// The present window and the previous one are reported.
+const WINDOW: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub struct KeyCounts(Mutex<Windows>);
+
+#[derive(Default)]
+struct Windows {
+    present: Option<Window>,
+    previous: Option<Window>,
+}
+
+struct Window {
+    began: Instant,
+    counted: Vec<Counted>,
+}
+
+struct Counted {
+    token: Token,
+    weight: u64,
+    /// The requests since the key got its counter.
+    busy: BusyKey,
+}
+
+impl KeyCounts {
+    /// Leaves the request out if another thread is counting.
+    pub fn note(&self, key: &ObjectKey, is_write: bool, now: Instant) {
+        if let Ok(mut windows) = self.0.try_lock() {
+            windows.advance(now).note(key, is_write);
+        }
+    }
+
+    pub fn busiest(&self, now: Instant) -> BusiestKeys {
+        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        windows.advance(now);
+        let both = || windows.previous.iter().chain(&windows.present);
+        let window = both().map(|window| now.saturating_duration_since(window.began)).max().unwrap_or_default();
+        // A key with one request has only happened to find a free counter.
+        let keys = both().flat_map(|window| &window.counted).map(|counted| &counted.busy);
+        BusiestKeys { window, keys: keys.filter(|busy| busy.reads + busy.writes > 1).cloned().collect() }
+    }
+}
+
+impl Windows {
+    fn advance(&mut self, now: Instant) -> &mut Window {
+        let age = |window: &Window| now.saturating_duration_since(window.began);
+        if let Some(ended) = self.present.take_if(|window| age(window) >= WINDOW) {
+            self.previous = Some(ended).filter(|window| age(window) < 2 * WINDOW);
+        }
+        self.present.get_or_insert_with(|| Window { began: now, counted: Vec::new() })
+    }
+}
+
+impl Window {
+    fn note(&mut self, key: &ObjectKey, is_write: bool) {
+        let (token, reads, writes) = (Token::of(key), u64::from(!is_write), u64::from(is_write));
+        if let Some(counted) = self.counted.iter_mut().find(|counted| counted.token == token) {
+            counted.weight += 1;
+            counted.busy.reads += reads;
+            counted.busy.writes += writes;
+        } else if self.counted.len() < COUNTERS {
+            self.counted.push(Counted { token, weight: 1, busy: BusyKey { key: key.clone(), reads, writes } });
+        } else {
+            self.counted.retain_mut(|counted| {
+                counted.weight -= 1;
+                counted.weight > 0
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(name: impl ToString) -> ObjectKey {
+        ObjectKey::new("b".parse().unwrap(), name.to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_busy_key_is_found_among_many_rare_ones() {
+        let (counts, now) = (KeyCounts::default(), Instant::now());
+        for number in 0..10_000 {
+            counts.note(&key(number), false, now);
+            if number % 20 == 0 {
+                counts.note(&key("busy"), number % 100 == 0, now);
+            }
+        }
+        assert_eq!(counts.busiest(now).keys, [BusyKey { key: key("busy"), reads: 400, writes: 100 }]);
+    }
+
+    #[test]
+    fn requests_are_forgotten_after_two_windows() {
+        let (counts, start) = (KeyCounts::default(), Instant::now());
+        (0..2).for_each(|_| counts.note(&key("busy"), false, start));
+        let later = counts.busiest(start + WINDOW);
+        assert_eq!((later.keys.len(), later.window), (1, WINDOW));
+        assert!(counts.busiest(start + 2 * WINDOW).keys.is_empty());
+    }
+}

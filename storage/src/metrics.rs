@@ -1,0 +1,29 @@
+//! What the store measures of itself. Writers update it without a lock.
+
+use prometheus::{Histogram, HistogramOpts, exponential_buckets};
+
+/// Histograms since the store was opened.
+pub struct StoreMetrics {
+    /// Changes in each committed batch of a writer.
+    pub batch_changes: Histogram,
+    /// The time of its commit, which is mostly the sync.
+    pub sync_seconds: Histogram,
+}
+
+impl Default for StoreMetrics {
+    fn default() -> StoreMetrics {
+        let histogram = |name, help, first, count| {
+            let buckets = exponential_buckets(first, 2.0, count).expect("the bounds are positive");
+            Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)).expect("the name is valid")
+        };
+        StoreMetrics {
+            batch_changes: histogram("starling_store_batch_changes", "Changes that share one sync", 1.0, 11),
+            sync_seconds: histogram(
+                "starling_store_sync_duration_seconds",
+                "Time to write and sync a batch",
+                125e-6,
+                17,
+            ),
+        }
+    }
+}
