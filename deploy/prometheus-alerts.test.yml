@@ -1,0 +1,301 @@
+# Run with `promtool test rules prometheus-alerts.test.yml`. Samples are a minute apart.
+# Each check lists all alerts that fire at its time, so all other series and rules have to stay quiet.
+rule_files: [prometheus-alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a member is down if half of the nodes say so, and not if one isolated node does
+    interval: 1m
+    input_series:
+      - { series: 'starling_ready{job="starling", instance="a"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="a"}', values: 1x30 }
+      - { series: 'starling_ready{job="starling", instance="b"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="b"}', values: 1x30 }
+      - { series: 'starling_ready{job="starling", instance="c"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="c"}', values: 1x30 }
+      - { series: 'starling_member_down_seconds{job="starling", instance="a", member="c"}', values: 0+60x30 }
+      - { series: 'starling_member_down_seconds{job="starling", instance="b", member="c"}', values: 0+60x30 }
+      - { series: 'starling_member_down_seconds{job="starling", instance="c", member="a"}', values: 0+60x30 }
+      - { series: 'starling_member_down_seconds{job="starling", instance="c", member="b"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: &firing 'count without (alertstate, job, severity) (ALERTS{alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeDown", member="c"}', value: 1 }
+    alert_rule_test:
+      - alertname: StarlingNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: starling, member: c, severity: critical }
+            exp_annotations:
+              summary: >-
+                c has been down for over 2 minutes. Start it again. If it is gone for good, run
+                `starling cluster remove c` and `starling cluster commit`.
+
+  - name: failing scrapes fire, unlike a restart or another job
+    interval: 1m
+    input_series:
+      - { series: 'up{job="starling", instance="a"}', values: 0x30 }
+      - { series: 'up{job="starling", instance="b"}', values: 1 0 0 1x30 }
+      - { series: 'up{instance="c", job="other"}', values: 0x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="StarlingScrapeFailing", instance="a"}', value: 1 }
+
+  - name: a node that stays unready fires, unlike a short drain
+    interval: 1m
+    input_series:
+      - { series: 'starling_ready{job="starling", instance="a"}', values: 0x30 }
+      - { series: 'starling_ready{job="starling", instance="b"}', values: 0x5 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="a"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="b"}', values: 1x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeNotReady", instance="a"}', value: 1 }
+
+  - name: a lasting conflict of identities fires
+    interval: 1m
+    input_series:
+      - { series: 'starling_gossip_conflicts{job="starling", instance="a"}', values: 0x9 1x30 }
+      - { series: 'starling_gossip_conflicts{job="starling", instance="b"}', values: 1 1 0x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 14m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="StarlingIdentityConflict"}', value: 1 }
+
+  - name: a clock fires if it is ahead or behind
+    interval: 1m
+    input_series:
+      - { series: 'starling_clock_skew_seconds{job="starling", instance="a"}', values: 2x30 }
+      - { series: 'starling_clock_skew_seconds{job="starling", instance="b"}', values: -2x30 }
+      - { series: 'starling_clock_skew_seconds{job="starling", instance="c"}', values: 0.1x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="StarlingClockSkew", instance="a"}', value: 1 }
+          - { labels: '{alertname="StarlingClockSkew", instance="b"}', value: 1 }
+
+  - name: failures fire although their series appears late, and mistakes of clients do not
+    interval: 1m
+    input_series:
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="ok"}', values: 0+600x40 }
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="not_found"}', values: 0+600x40 }
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="invalid"}', values: 0+600x40 }
+      - series: 'starling_requests_total{job="starling", instance="a", outcome="quorum_not_met"}'
+        values: _x20 100+100x20
+    promql_expr_test:
+      - { expr: *firing, eval_time: 19m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="StarlingRequestsFailing"}', value: 1 }
+
+  - name: rare failures stay quiet
+    interval: 1m
+    input_series:
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="ok"}', values: 0+600x30 }
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="outcome_unknown"}', values: 0+1x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 30m, exp_samples: [] }
+
+  - name: the first internal error fires, as does a later one, but not one from before the first scrape
+    interval: 1m
+    input_series:
+      - { series: 'starling_ready{job="starling", instance="a"}', values: 1x60 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="a"}', values: 1x60 }
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="ok"}', values: 0+600x60 }
+      - { series: 'starling_requests_total{job="starling", instance="a", outcome="internal"}', values: _x15 1x24 2x20 }
+      - { series: 'starling_requests_total{job="starling", instance="b", outcome="internal"}', values: 3x60 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="StarlingInternalErrors", instance="a"}', value: 1 }
+      - { expr: *firing, eval_time: 30m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 41m
+        exp_samples:
+          - { labels: '{alertname="StarlingInternalErrors", instance="a"}', value: 1 }
+
+  - name: slow reads fire, unlike slow lists
+    interval: 1m
+    input_series:
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="a", verb="get", le="0.5"}'
+        values: 0+90x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="a", verb="get", le="2.5"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="a", verb="get", le="+Inf"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="get", le="0.5"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="get", le="2.5"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="get", le="+Inf"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="list_keys", le="0.5"}'
+        values: 0+0x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="list_keys", le="2.5"}'
+        values: 0+100x30
+      - series: 'starling_request_duration_seconds_bucket{job="starling", instance="b", verb="list_keys", le="+Inf"}'
+        values: 0+100x30
+    promql_expr_test:
+      - { expr: *firing, eval_time: 10m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="StarlingRequestsSlow", instance="a"}', value: 1 }
+
+  - name: lasting overload fires, unlike a burst
+    interval: 1m
+    input_series:
+      - { series: 'starling_rejections_total{job="starling", instance="a", reason="overloaded"}', values: 0+10x30 }
+      - { series: 'starling_rejections_total{job="starling", instance="b", reason="overloaded"}', values: 0 500x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 10m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="StarlingOverloaded", instance="a", reason="overloaded"}', value: 1 }
+
+  - name: a write to a key at its limit fires, unlike a failed condition
+    interval: 1m
+    input_series:
+      - { series: 'starling_rejections_total{job="starling", instance="a", reason="siblings"}', values: 0x9 1x30 }
+      - { series: 'starling_rejections_total{job="starling", instance="a", reason="condition"}', values: 0+10x40 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="StarlingKeyAtLimit"}', value: 1 }
+      - { expr: *firing, eval_time: 25m, exp_samples: [] }
+
+  - name: growing hints fire, unlike those that are being delivered
+    interval: 1m
+    input_series:
+      - { series: 'starling_hints_pending_by_target{job="starling", instance="a", target="b"}', values: 1+100x30 }
+      - { series: 'starling_hints_pending_by_target{job="starling", instance="a", target="c"}', values: 9000-100x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 24m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="StarlingHintsGrowing", target="b"}', value: 1 }
+
+  - name: hints fire after three hours
+    interval: 1m
+    input_series:
+      - { series: 'starling_hints_oldest_age_seconds{job="starling", instance="a"}', values: 0+60x200 }
+      - { series: 'starling_hints_oldest_age_seconds{job="starling", instance="b"}', values: 0x200 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 180m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 181m
+        exp_samples:
+          - { labels: '{alertname="StarlingHintsOld", instance="a"}', value: 1 }
+
+  - name: a comparison fires when it is over an hour late
+    interval: 1m
+    input_series:
+      - { series: 'starling_oldest_comparison_age_seconds{job="starling", instance="a"}', values: 0+60x90 }
+      - { series: 'starling_oldest_comparison_age_seconds{job="starling", instance="b"}', values: 10x90 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 70m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 71m
+        exp_samples:
+          - { labels: '{alertname="StarlingComparisonsLate", instance="a"}', value: 1 }
+
+  - name: a ring change fires only when it no longer copies
+    interval: 1m
+    input_series:
+      - { series: 'starling_ring_changing{job="starling", instance="a"}', values: 1x90 }
+      - { series: 'starling_copied_bytes_total{job="starling", instance="a"}', values: 0x90 }
+      - { series: 'starling_copied_bytes_total{job="starling", instance="b"}', values: 0+1000x40 40000x50 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 60m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="StarlingRingChangeStalled"}', value: 1 }
+
+  - name: a disk fires at its reserve
+    interval: 1m
+    input_series:
+      - { series: 'starling_disk_free_bytes{job="starling", instance="a"}', values: 2000x4 900x90 }
+      - { series: 'starling_disk_reserve_bytes{job="starling", instance="a"}', values: 1000x90 }
+      - { series: 'starling_disk_free_bytes{job="starling", instance="b"}', values: 2000x90 }
+      - { series: 'starling_disk_reserve_bytes{job="starling", instance="b"}', values: 1000x90 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="StarlingDiskFull", instance="a"}', value: 1 }
+      - expr: *firing
+        eval_time: 90m
+        exp_samples:
+          - { labels: '{alertname="StarlingDiskFull", instance="a"}', value: 1 }
+
+  - name: a disk fires if it is full within a day, and not if that takes a week
+    interval: 1m
+    input_series:
+      - { series: 'starling_disk_free_bytes{job="starling", instance="a"}', values: 11000-10x90 }
+      - { series: 'starling_disk_reserve_bytes{job="starling", instance="a"}', values: 1000x90 }
+      - { series: 'starling_disk_free_bytes{job="starling", instance="b"}', values: 11000-1x90 }
+      - { series: 'starling_disk_reserve_bytes{job="starling", instance="b"}', values: 1000x90 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 59m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="StarlingDiskFilling", instance="a"}', value: 1 }
+
+  - name: a disk fires when scrapes lack its figures
+    interval: 1m
+    input_series:
+      - { series: 'starling_ready{job="starling", instance="a"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="a"}', values: 1x4 stale }
+      - { series: 'starling_ready{job="starling", instance="b"}', values: 1x30 }
+      - { series: 'starling_store_size_bytes{job="starling", instance="b"}', values: 1x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="StarlingDiskNotAnswering", instance="a"}', value: 1 }
+
+  - name: slow syncs fire
+    interval: 1m
+    input_series:
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="a", le="0.128"}'
+        values: 0+90x30
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="a", le="0.512"}'
+        values: 0+100x30
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="a", le="+Inf"}'
+        values: 0+100x30
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="b", le="0.128"}'
+        values: 0+100x30
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="b", le="0.512"}'
+        values: 0+100x30
+      - series: 'starling_store_sync_duration_seconds_bucket{job="starling", instance="b", le="+Inf"}'
+        values: 0+100x30
+    promql_expr_test:
+      - { expr: *firing, eval_time: 10m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="StarlingSyncsSlow", instance="a"}', value: 1 }
