@@ -1,0 +1,35 @@
+"""A client for Starling's HTTP interface.
+
+`_operations` says which requests an operation sends, and `_retry` to which nodes. Neither does I/O: they yield steps,
+which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
+"""
+
+from starling._client import AsyncBucket, AsyncClient, Bucket, Client
+from starling._errors import (
+    ConditionNotMet,
+    InvalidRequest,
+    OutcomeUnknown,
+    QuorumNotMet,
+    StarlingError,
+    Unavailable,
+    UnresolvedSiblings,
+)
+from starling._objects import Fetched, Resolve, Sibling, Written
+
+__all__ = [
+    "AsyncBucket",
+    "AsyncClient",
+    "Bucket",
+    "Client",
+    "ConditionNotMet",
+    "Fetched",
+    "InvalidRequest",
+    "OutcomeUnknown",
+    "QuorumNotMet",
+    "Resolve",
+    "Sibling",
+    "StarlingError",
+    "Unavailable",
+    "UnresolvedSiblings",
+    "Written",
+]

@@ -1,0 +1,175 @@
+"""The operations as steps. Their signatures are those of `Bucket` and `AsyncBucket`."""
+
+import base64
+import json
+import uuid
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Literal
+
+from starling._errors import ConditionNotMet, InvalidRequest
+from starling._objects import CONTEXT, METADATA_PREFIX, Fetched, Resolve, Written, bytes_of, fetched_of, written_of
+from starling._retry import IDEMPOTENCY_KEY, Deadline, Request, Router, Sleep, Steps, back_off
+
+Key = str | bytes
+Quorum = int | Literal["one", "quorum", "all"]
+Ttl = float | timedelta | Literal["never", "keep", "default"]
+
+# The first pause of an update that another writer has overtaken, in seconds.
+FIRST_CONFLICT_PAUSE = 0.005
+
+
+@dataclass(frozen=True)
+class Operations:
+    router: Router
+    bucket: str
+    resolve: Resolve | None
+
+    def get(
+        self, key: Key, *, r: Quorum | None = None, pr: Quorum | None = None, timeout: float | None = None
+    ) -> Steps[Fetched]:
+        """Reads all siblings and their context. A key without a value has no siblings."""
+        return self._read(key, {"r": r, "pr": pr}, self.router.deadline(timeout))
+
+    def put(
+        self,
+        key: Key,
+        value: bytes | str,
+        *,
+        context: str | None = None,
+        if_absent: bool = False,
+        if_unchanged: bool = False,
+        ttl: Ttl | None = None,
+        content_type: str | None = None,
+        content_encoding: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        w: Quorum | None = None,
+        pw: Quorum | None = None,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> Steps[Written]:
+        """Replaces the siblings that `context` covers. Without a context the value becomes one more sibling.
+
+        `if_unchanged` requires that the key was not written since `context` was read, or never if that is None.
+        `content_encoding` says how the caller has compressed the value. Times are in seconds.
+        """
+        headers = _write_headers(context, if_unchanged, idempotency_key) | _value_headers(value, content_type, metadata)
+        if if_absent:
+            headers["if-none-match"] = "*"
+        if content_encoding:
+            headers["content-encoding"] = content_encoding
+        request = self._request("PUT", key, {"w": w, "pw": pw, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
+        return written_of((yield from self.router.send(request, self.router.deadline(timeout))))
+
+    def update(
+        self,
+        key: Key,
+        change: Callable[[bytes | None], bytes | str],
+        *,
+        ttl: Ttl = "keep",
+        content_type: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        r: Quorum | None = None,
+        w: Quorum | None = None,
+        timeout: float | None = None,
+    ) -> Steps[Written]:
+        """Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
+
+        It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
+        type and the metadata are kept unless they are given. The new value is stored without compression.
+        """
+        deadline, pauses = self.router.deadline(timeout), back_off(FIRST_CONFLICT_PAUSE)
+        while True:
+            read = yield from self._read(key, {"r": r}, deadline)
+            if any(sibling.content_encoding for sibling in read.siblings):
+                raise InvalidRequest("the client cannot decompress this value: use get and put instead of update")
+            value = change(read.value)
+            oldest_first = sorted(read.siblings, key=lambda sibling: sibling.last_modified)
+            kept_type = oldest_first[-1].content_type if oldest_first else None
+            kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
+            headers = _write_headers(read.context, if_unchanged=True, idempotency_key=None)
+            headers |= _value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
+            request = self._request("PUT", key, {"r": r, "w": w, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
+            try:
+                return written_of((yield from self.router.send(request, deadline)))
+            except ConditionNotMet:
+                pause = next(pauses)
+                # A write that begins just before the deadline would end with an unknown outcome.
+                if pause + deadline.patience >= deadline.left():
+                    raise
+            yield Sleep(pause)
+
+    def delete(
+        self,
+        key: Key,
+        *,
+        context: str | None = None,
+        if_unchanged: bool = False,
+        w: Quorum | None = None,
+        pw: Quorum | None = None,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> Steps[bool]:
+        """Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value."""
+        deadline = self.router.deadline(timeout)
+        if context is None and not if_unchanged:
+            # Without a context, an attempt that waits in a paused node would delete values that are written later.
+            # The condition leaves out the value. HEAD would also leave out the text of an error.
+            read = yield from self.router.send(self._request("GET", key, {}, {"if-none-match": "*"}), deadline)
+            context = read.headers.get(CONTEXT)
+            if context is None:
+                return False
+        headers = _write_headers(context, if_unchanged, idempotency_key)
+        response = yield from self.router.send(self._request("DELETE", key, {"w": w, "pw": pw}, headers), deadline)
+        return response.status != 404
+
+    def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None]]:
+        """Some keys, and after which key the next page begins. A page may be empty and not the last."""
+        start = _key_bytes(after) if after else None
+        query = {"bucket": self.bucket, "prefix": _key_bytes(prefix), "after": start, "limit": size}
+        response = yield from self.router.send(Request("GET", "/v1/keys", query), self.router.deadline(None))
+        page = json.loads(response.body)
+        return [_key_of(blob) for blob in page["keys"]], _key_of(page["next"]) if page["next"] else None
+
+    def _read(self, key: Key, query: Mapping[str, object], deadline: Deadline) -> Steps[Fetched]:
+        request = self._request("GET", key, query, {"accept": "multipart/mixed, */*"})
+        return fetched_of((yield from self.router.send(request, deadline)), self.resolve)
+
+    def _request(
+        self, method: str, key: Key, query: Mapping[str, object], headers: Mapping[str, str], body: bytes | None = None
+    ) -> Request:
+        # httpx would remove the keys `.` and `..` from a path.
+        return Request(method, "/v1/object", {"bucket": self.bucket, "key": _key_bytes(key), **query}, headers, body)
+
+
+def list_buckets(router: Router) -> Steps[list[str]]:
+    response = yield from router.send(Request("GET", "/buckets", {"buckets": "true"}), router.deadline(None))
+    return list(json.loads(response.body)["buckets"])
+
+
+def _write_headers(context: str | None, if_unchanged: bool, idempotency_key: str | None) -> dict[str, str]:
+    return {
+        IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key,
+        "x-riak-if-not-modified" if if_unchanged else CONTEXT: context or "",
+    }
+
+
+def _value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:
+    default = "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
+    fields = {METADATA_PREFIX + name.lower(): text for name, text in (metadata or {}).items()}
+    return {"content-type": content_type or default, **fields}
+
+
+def _seconds_of(ttl: Ttl | None) -> float | str | None:
+    return ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+
+
+def _key_bytes(key: Key) -> bytes:
+    if not isinstance(key, str | bytes):
+        raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
+    return key.encode(errors="surrogateescape") if isinstance(key, str) else key
+
+
+def _key_of(blob: Mapping[str, str]) -> str:
+    return blob["utf8"] if "utf8" in blob else base64.b64decode(blob["base64"]).decode(errors="surrogateescape")

@@ -1,0 +1,156 @@
+"""The rules for retries, against scripted nodes and a clock that only they move."""
+
+import itertools
+import json
+import pickle
+import time
+
+import httpx
+import pytest
+
+from starling import Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable
+
+
+def answer(status, headers=None, body=""):
+    return httpx.Response(status, headers=headers, stream=httpx.ByteStream(body.encode()))
+
+
+class Nodes:
+    """Three nodes that give the scripted answers in order, and then repeat the last one."""
+
+    def __init__(self, monkeypatch):
+        self.now, self.requests, self.times = 0.0, [], []
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+        monkeypatch.setattr(time, "sleep", self.sleep)
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+    def bucket(self, *script, **options):
+        self.script = itertools.chain(script, itertools.repeat(script[-1]))
+        http = httpx.Client(transport=httpx.MockTransport(self.handle))
+        return Client(["a:1", "b:1", "c:1"], http=http, **options).bucket("b")
+
+    def handle(self, request):
+        self.requests.append(request)
+        self.times.append(self.now)
+        match next(self.script):
+            case "refuses":
+                raise httpx.ConnectError("refused")
+            case "resets":
+                raise httpx.ReadError("reset")
+            case "silent":
+                self.sleep(request.extensions["timeout"]["read"])
+                raise httpx.ReadTimeout("silent")
+            case int(status):
+                return answer(status, body="secret")
+            case dict(page):
+                return answer(200, body=json.dumps(page))
+            case kind:
+                status = {"not_found": 404, "condition_not_met": 409, "invalid": 400, "internal": 500}.get(kind, 503)
+                return answer(status, {"x-starling-error": kind, "retry-after": "2" * (kind == "overloaded")}, kind)
+
+    @property
+    def hosts(self):
+        return [request.url.host for request in self.requests]
+
+
+@pytest.fixture
+def nodes(monkeypatch):
+    return Nodes(monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("script", "error", "attempts"),
+    [
+        (["invalid"], InvalidRequest, 1),
+        ([404], InvalidRequest, 1),
+        (["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3),
+        (["quorum_not_met"], QuorumNotMet, 3),
+        (["internal"], Unavailable, 3),
+        (["outcome_unknown"], OutcomeUnknown, 3),
+        (["silent"], OutcomeUnknown, 3),
+        (["resets", "condition_not_met"], OutcomeUnknown, 2),
+        (["outcome_unknown", "quorum_not_met"], OutcomeUnknown, 3),
+        ([504, "invalid"], OutcomeUnknown, 2),
+    ],
+)
+def test_the_error_of_a_write_says_whether_it_may_have_been_applied(nodes, script, error, attempts):
+    with pytest.raises(error) as raised:
+        nodes.bucket(*script).put("k", "secret")
+    assert type(raised.value) is error and "secret" not in str(raised.value)
+    assert len(set(nodes.hosts)) == len(nodes.hosts) == attempts
+    assert str(pickle.loads(pickle.dumps(raised.value))) == str(raised.value)
+
+
+def test_a_read_has_no_unknown_outcome(nodes):
+    with pytest.raises(Unavailable, match="a:1: no answer within"):
+        nodes.bucket("silent").get("k")
+    assert nodes.now == pytest.approx(5)
+
+
+def test_all_attempts_share_the_idempotency_key_the_trace_and_the_deadline(nodes):
+    bucket = nodes.bucket("silent", "silent", 204, traceparent=lambda: "00-trace")
+    bucket.put("k", "a")
+    assert nodes.times == [0, 1, 3]
+    assert [request.url.params["timeout"] for request in nodes.requests] == ["4500", "3600", "1800"]
+    assert {request.headers["traceparent"] for request in nodes.requests} == {"00-trace"}
+    bucket.put("k", "a")
+    first, second, third, other = (request.headers["idempotency-key"] for request in nodes.requests)
+    assert first == second == third != other
+
+
+def test_a_silent_node_leaves_time_for_another_within_a_short_timeout(nodes):
+    nodes.bucket("silent", 204).put("k", "a", timeout=0.3)
+    assert nodes.now == pytest.approx(0.1)
+
+
+def test_retries_back_off_and_end_before_the_deadline(nodes):
+    with pytest.raises(Unavailable, match="Nothing was done"):
+        nodes.bucket("refuses").put("k", "a")
+    assert 2 < nodes.now < 5 and 18 <= len(nodes.requests) <= 45
+
+
+def test_a_failed_node_is_tried_last_for_a_while(nodes):
+    bucket = nodes.bucket("refuses", 204)
+    for _ in range(6):
+        bucket.put("k", "a")
+    assert set(nodes.hosts[1:]) == {"a", "b", "c"} - {nodes.hosts[0]}
+    nodes.sleep(6)
+    for _ in range(3):
+        bucket.put("k", "a")
+    assert set(nodes.hosts[-3:]) == {"a", "b", "c"}
+
+
+def test_overloaded_nodes_get_the_time_that_they_ask_for(nodes):
+    nodes.bucket("overloaded", "overloaded", "overloaded", 204).put("k", "a")
+    assert nodes.times[:3] == [0, 0, 0] and 2 <= nodes.times[3] <= 4
+
+
+def test_a_delete_that_finds_nothing_has_succeeded_if_an_earlier_attempt_may_have_been_applied(nodes):
+    assert nodes.bucket("resets", "not_found").delete("k", context="AA==")
+    assert not nodes.bucket("refuses", "not_found").delete("k", context="AA==")
+
+
+def test_an_update_with_an_unknown_outcome_does_not_begin_again(nodes):
+    with pytest.raises(OutcomeUnknown):
+        nodes.bucket("not_found", "resets", "condition_not_met").update("k", lambda _: "a")
+    assert [request.method for request in nodes.requests] == ["GET", "PUT", "PUT"]
+
+
+def test_an_update_that_is_always_overtaken_ends_before_the_deadline(nodes):
+    with pytest.raises(ConditionNotMet):
+        nodes.bucket(*["not_found", "condition_not_met"] * 100).update("k", lambda _: "a")
+    assert 2 < nodes.now < 4
+
+
+def test_an_empty_page_does_not_end_a_listing(nodes):
+    bucket = nodes.bucket({"keys": [], "next": {"utf8": "a"}}, "resets", {"keys": [{"utf8": "b"}], "next": None})
+    assert list(bucket.keys()) == ["b"]
+    assert [request.url.params.get("after") for request in nodes.requests] == [None, "a", "a"]
+
+
+@pytest.mark.parametrize("urls", [[], "", "ftp://a", "a:port", "http://user:secret@a"])
+def test_a_wrong_address_is_refused_at_once(urls):
+    with pytest.raises(InvalidRequest, match="such as http://127.0.0.1:7480$"):
+        Client(urls)
