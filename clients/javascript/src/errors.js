@@ -1,0 +1,34 @@
+// The errors differ in what the caller can do next; index.d.ts says what. No message contains a value.
+
+export class StarlingError extends Error {
+  name = "StarlingError";
+}
+
+export class InvalidRequest extends StarlingError {
+  name = "InvalidRequest";
+}
+
+export class ConditionNotMet extends StarlingError {
+  name = "ConditionNotMet";
+}
+
+export class UnresolvedSiblings extends StarlingError {
+  name = "UnresolvedSiblings";
+}
+
+export class Unavailable extends StarlingError {
+  name = "Unavailable";
+}
+
+export class QuorumNotMet extends Unavailable {
+  name = "QuorumNotMet";
+}
+
+export class OutcomeUnknown extends StarlingError {
+  name = "OutcomeUnknown";
+
+  constructor(message, idempotencyKey) {
+    super(message);
+    this.idempotencyKey = idempotencyKey;
+  }
+}

@@ -1,0 +1,146 @@
+/** 1 to 2,048 bytes. A string stands for its UTF-8. */
+export type Key = string | Uint8Array;
+/** A string is stored as UTF-8. */
+export type Value = string | Uint8Array;
+export type Quorum = number | "one" | "quorum" | "all";
+/** Milliseconds; or no expiry, that of the replaced value, or that of the bucket. */
+export type Ttl = number | "never" | "keep" | "default";
+/** Merges two or more siblings. The result should not depend on their order. */
+export type Resolve = (siblings: readonly Sibling[]) => Value;
+
+/** A client for one cluster. It need not be closed. */
+export class Client {
+  /** @param nodes The HTTP addresses of some or all nodes. */
+  constructor(nodes: string | readonly string[], options?: ClientOptions);
+  /** A bucket need not be created. `resolve` merges the siblings of its keys. */
+  bucket(name: string, options?: { resolve?: Resolve }): Bucket;
+  /** The names of all buckets that have keys. */
+  buckets(): Promise<string[]>;
+}
+
+export interface ClientOptions {
+  /** The milliseconds for an operation with all its attempts. Default: 5000. */
+  timeout?: number;
+  /** The milliseconds after which a silent node is left for another one. Default: 1000. */
+  patience?: number;
+  /** Returns the W3C `traceparent` for the request that is about to be sent. */
+  traceparent?: () => string | undefined;
+  /** Your own `fetch`, for a proxy or for TLS. */
+  fetch?: typeof fetch;
+}
+
+export interface Bucket {
+  /** Reads all siblings and their context. A key without a value has no siblings. */
+  get(key: Key, options?: GetOptions): Promise<Fetched>;
+  /** Replaces the siblings that `context` covers. Without a context the value becomes one more sibling. */
+  put(key: Key, value: Value, options?: PutOptions): Promise<Written>;
+  /**
+   * Reads the key, resolves its siblings, and writes `change(value)` if the key is still unchanged.
+   *
+   * It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
+   * type and the metadata are kept unless they are given. The new value is stored without compression.
+   */
+  update(
+    key: Key,
+    change: (value: Uint8Array | undefined) => Value | Promise<Value>,
+    options?: UpdateOptions,
+  ): Promise<Written>;
+  /** Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value. */
+  delete(key: Key, options?: WriteOptions): Promise<boolean>;
+  /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
+  keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): AsyncGenerator<Key, void>;
+}
+
+export interface GetOptions {
+  r?: Quorum;
+  pr?: Quorum;
+  /** Milliseconds, instead of the client's. */
+  timeout?: number;
+}
+
+export interface WriteOptions {
+  /** From an earlier read or write of this key. */
+  context?: string | undefined;
+  /** Requires that the key was not written since `context` was read, or never if there is no context. */
+  ifUnchanged?: boolean;
+  w?: Quorum;
+  pw?: Quorum;
+  /** Writes with the same one happen once. Default: random. */
+  idempotencyKey?: string;
+  /** Milliseconds, instead of the client's. */
+  timeout?: number;
+}
+
+export interface ValueOptions {
+  ttl?: Ttl;
+  /** Default: `text/plain; charset=utf-8` for a string, `application/octet-stream` for bytes. */
+  contentType?: string;
+  /** Names are stored in lower case. */
+  metadata?: Readonly<Record<string, string>>;
+}
+
+export interface PutOptions extends WriteOptions, ValueOptions {
+  /** Requires that the key has no value. */
+  ifAbsent?: boolean;
+  /** How the caller has compressed the value. */
+  contentEncoding?: string | undefined;
+}
+
+export interface UpdateOptions extends ValueOptions {
+  r?: Quorum;
+  w?: Quorum;
+  /** Milliseconds for all reads and writes together. */
+  timeout?: number;
+}
+
+/** The result of a read. */
+export interface Fetched {
+  /** Empty if the key has no value. */
+  readonly siblings: readonly Sibling[];
+  /** A write with this context replaces exactly these siblings. A deleted key has one too. */
+  readonly context: string | undefined;
+  /** The only value, or the merge of all siblings. Throws {@link UnresolvedSiblings} if nothing can merge them. */
+  readonly value: Uint8Array | undefined;
+  /** `value` as UTF-8. */
+  readonly text: string | undefined;
+}
+
+/** One value of a key. */
+export interface Sibling {
+  readonly value: Uint8Array;
+  /** `value` as UTF-8. Throws a TypeError if it is not. */
+  readonly text: string;
+  readonly contentType: string;
+  /** The compression that `value` still has. Undefined if it has none, or if the client has removed it. */
+  readonly contentEncoding: string | undefined;
+  readonly metadata: Readonly<Record<string, string>>;
+  /** In whole seconds, by the clock of the node that took the write. */
+  readonly lastModified: Date;
+  readonly expiresAt: Date | undefined;
+}
+
+/** The result of a write. */
+export interface Written {
+  /** For the next write. Undefined if the key has other siblings, which have to be read first. */
+  readonly context: string | undefined;
+  readonly siblingCount: number;
+  readonly expiresAt: Date | undefined;
+}
+
+/** The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}. */
+export class StarlingError extends Error {}
+/** Change the request: repeating it fails again. */
+export class InvalidRequest extends StarlingError {}
+/** Read the key again, and decide again. */
+export class ConditionNotMet extends StarlingError {}
+/** The key has several values. Give the bucket a `resolve` function, or merge {@link Fetched.siblings}. */
+export class UnresolvedSiblings extends StarlingError {}
+/** No node served the request before the deadline. Try again later. */
+export class Unavailable extends StarlingError {}
+/** Too few replicas answered a read. Try again when more nodes are up, or ask for fewer. */
+export class QuorumNotMet extends Unavailable {}
+/** A write may have been applied. Repeating it with `idempotencyKey` is safe. */
+export class OutcomeUnknown extends StarlingError {
+  constructor(message: string, idempotencyKey: string);
+  readonly idempotencyKey: string;
+}

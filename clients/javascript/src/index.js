@@ -1,0 +1,164 @@
+// A client for Starling's HTTP interface. index.d.ts documents it.
+//
+// This file says which requests an operation sends, and retry.js to which nodes. The client does not know the ring,
+// because any node serves any key.
+
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { ConditionNotMet, InvalidRequest } from "./errors.js";
+import { CONTEXT, METADATA_PREFIX, bytesOf, fetchedOf, writtenOf } from "./objects.js";
+import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
+
+export * from "./errors.js";
+
+/** The first pause of an update that another writer has overtaken, in milliseconds. */
+const FIRST_CONFLICT_PAUSE = 5;
+
+export class Client {
+  #router;
+
+  constructor(nodes, { timeout, patience, traceparent, fetch, ...unknown } = {}) {
+    refuse(unknown);
+    this.#router = new Router(nodes, { timeout, patience, traceparent, fetch });
+  }
+
+  bucket(name, { resolve, ...unknown } = {}) {
+    refuse(unknown);
+    return new Bucket(this.#router, name, resolve);
+  }
+
+  async buckets() {
+    const request = { method: "GET", path: "/buckets", query: { buckets: "true" } };
+    return JSON.parse((await this.#router.send(request, this.#router.deadline())).body).buckets;
+  }
+}
+
+class Bucket {
+  #router;
+  #name;
+  #resolve;
+
+  constructor(router, name, resolve) {
+    this.#router = router;
+    this.#name = nameBytes(name);
+    this.#resolve = resolve;
+  }
+
+  async get(key, { r, pr, timeout, ...unknown } = {}) {
+    refuse(unknown);
+    return this.#read(key, { r, pr }, this.#router.deadline(timeout));
+  }
+
+  async put(key, value, options = {}) {
+    const { context, ifAbsent, ifUnchanged, idempotencyKey, contentType, contentEncoding, metadata, ...rest } = options;
+    const { ttl, w, pw, timeout, ...unknown } = rest;
+    refuse(unknown);
+    const headers = {
+      ...writeHeaders({ context, ifUnchanged, idempotencyKey }),
+      ...valueHeaders(value, contentType, metadata),
+      "if-none-match": ifAbsent ? "*" : undefined,
+      "content-encoding": contentEncoding,
+    };
+    const request = this.#request("PUT", key, { w, pw, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+    return writtenOf(await this.#router.send(request, this.#router.deadline(timeout)));
+  }
+
+  async update(key, change, { ttl = "keep", contentType, metadata, r, w, timeout, ...unknown } = {}) {
+    refuse(unknown);
+    const deadline = this.#router.deadline(timeout);
+    for (const pause of backOff(FIRST_CONFLICT_PAUSE)) {
+      const read = await this.#read(key, { r }, deadline);
+      if (read.siblings.some((sibling) => sibling.contentEncoding)) {
+        throw new InvalidRequest("the client cannot decompress this value: use get and put instead of update");
+      }
+      const value = await change(read.value);
+      const oldestFirst = read.siblings.toSorted((a, b) => a.lastModified - b.lastModified);
+      const keptMetadata = Object.fromEntries(oldestFirst.flatMap((sibling) => Object.entries(sibling.metadata)));
+      const headers = {
+        ...writeHeaders({ context: read.context, ifUnchanged: true }),
+        ...valueHeaders(value, contentType ?? oldestFirst.at(-1)?.contentType, metadata ?? keptMetadata),
+      };
+      const request = this.#request("PUT", key, { r, w, ttl: secondsOf(ttl) }, headers, bytesOf(value));
+      try {
+        return writtenOf(await this.#router.send(request, deadline));
+      } catch (error) {
+        // A write that begins just before the deadline would end with an unknown outcome.
+        if (!(error instanceof ConditionNotMet) || pause + deadline.patience >= deadline.left()) throw error;
+      }
+      await sleep(pause);
+    }
+  }
+
+  async delete(key, { context, ifUnchanged, idempotencyKey, w, pw, timeout, ...unknown } = {}) {
+    refuse(unknown);
+    const deadline = this.#router.deadline(timeout);
+    if (!context && !ifUnchanged) {
+      // Without a context, an attempt that waits in a paused node would delete values that are written later.
+      // The condition leaves out the value. HEAD would also leave out the text of an error.
+      const read = await this.#router.send(this.#request("GET", key, {}, { "if-none-match": "*" }), deadline);
+      context = read.headers[CONTEXT];
+      if (!context) return false;
+    }
+    const request = this.#request("DELETE", key, { w, pw }, writeHeaders({ context, ifUnchanged, idempotencyKey }));
+    return (await this.#router.send(request, deadline)).status !== 404;
+  }
+
+  async *keys({ prefix = "", after, pageSize, ...unknown } = {}) {
+    refuse(unknown);
+    // A page may be empty and not the last.
+    do {
+      const start = after ? nameBytes(after) : undefined;
+      const query = { bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
+      const response = await this.#router.send({ method: "GET", path: "/v1/keys", query }, this.#router.deadline());
+      const page = JSON.parse(response.body);
+      yield* page.keys.map(keyOf);
+      after = page.next && keyOf(page.next);
+    } while (after);
+  }
+
+  async #read(key, query, deadline) {
+    const request = this.#request("GET", key, query, { accept: "multipart/mixed, */*" });
+    return fetchedOf(await this.#router.send(request, deadline), this.#resolve);
+  }
+
+  #request(method, key, query, headers, body) {
+    // fetch would remove the keys `.` and `..` from a path.
+    return { method, path: "/v1/object", query: { bucket: this.#name, key: nameBytes(key), ...query }, headers, body };
+  }
+}
+
+/** A misspelt option must not be ignored: a write would lose its condition or its context. */
+function refuse(unknown) {
+  const [name] = Object.keys(unknown);
+  if (name !== undefined) throw new TypeError(`there is no option ${name}: index.d.ts lists the options`);
+}
+
+function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
+  return {
+    [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
+    [ifUnchanged ? "x-riak-if-not-modified" : CONTEXT]: context ?? "",
+  };
+}
+
+function valueHeaders(value, contentType, metadata) {
+  const fields = Object.entries(metadata ?? {}).map(([name, text]) => [METADATA_PREFIX + name.toLowerCase(), text]);
+  const usual = typeof value === "string" ? "text/plain; charset=utf-8" : "application/octet-stream";
+  return { "content-type": contentType ?? usual, ...Object.fromEntries(fields) };
+}
+
+function secondsOf(ttl) {
+  return typeof ttl === "number" ? ttl / 1000 : ttl;
+}
+
+function nameBytes(name) {
+  // All lone surrogates have the same UTF-8, so different keys would become one.
+  if (typeof name === "string" && !name.isWellFormed()) {
+    throw new InvalidRequest("a key or a bucket name has a lone surrogate: pass binary keys as a Uint8Array");
+  }
+  return bytesOf(name);
+}
+
+function keyOf(blob) {
+  return blob.utf8 ?? bytesOf(Buffer.from(blob.base64, "base64"));
+}

@@ -1,0 +1,202 @@
+// Decides which node gets a request, when it is repeated, and when it fails.
+//
+// - A request tries each node once, pauses, and begins another round. The pauses double. All share one deadline.
+// - A paused process keeps its connections open and says nothing, so an attempt ends after the patience. The patience
+//   doubles with each silent node, so that a cluster that is only slow is not flooded with repetitions.
+// - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+// - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "./errors.js";
+import { bytesOf, headersOf } from "./objects.js";
+
+export const IDEMPOTENCY_KEY = "idempotency-key";
+
+// All times are in milliseconds.
+const FIRST_PAUSE = 50;
+const MAX_PAUSE = 1000;
+const MAX_TIMEOUT = 86_400_000;
+/** How long a failed node is tried last. */
+const PENALTY = 5000;
+const MAX_MISSED_QUORUMS = 3;
+
+// The kind of a failure is `unreachable`, `silent`, `disconnected`, or a value of the header X-Starling-Error.
+const FINAL_ERRORS = new Map([
+  ["invalid", InvalidRequest],
+  ["condition_not_met", ConditionNotMet],
+]);
+const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "unavailable", "overloaded", "quorum_not_met", "internal"];
+const NODE_FAILURES = ["unreachable", "silent", "disconnected", "unavailable", "overloaded"];
+
+const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
+const isMissedQuorum = ({ kind }) => kind === "quorum_not_met" || kind === "outcome_unknown";
+
+/** The nodes of a client, and which of them have failed recently. */
+export class Router {
+  #nodes;
+  #options;
+  #avoidedUntil = new Map();
+  #turn;
+
+  constructor(nodes, { timeout = 5000, patience = 1000, traceparent, fetch = globalThis.fetch }) {
+    this.#nodes = [nodes].flat().map(urlOf);
+    if (this.#nodes.length === 0) {
+      throw new InvalidRequest("there is no node: name at least one, such as http://127.0.0.1:7480");
+    }
+    this.#options = { timeout, patience, traceparent, fetch };
+    this.#turn = Math.floor(Math.random() * this.#nodes.length);
+  }
+
+  deadline(timeout = this.#options.timeout) {
+    if (!(timeout > 0 && timeout <= MAX_TIMEOUT && this.#options.patience > 0)) {
+      throw new InvalidRequest("timeout and patience are positive milliseconds, and timeout is at most a day");
+    }
+    const at = performance.now() + Number(timeout);
+    // A silent node must leave time for another one, however short the timeout is.
+    return { left: () => at - performance.now(), patience: Math.min(this.#options.patience, timeout / 3) };
+  }
+
+  /** Returns a success or the 404 of a key, and throws for anything else. */
+  async send({ method, path, query, headers, body }, deadline) {
+    const traceparent = this.#options.traceparent?.() ?? undefined;
+    const init = { method, headers: encodeHeaders({ ...headers, traceparent }), body, redirect: "manual" };
+    const [failures, pauses] = [[], backOff()];
+    for (let left, { patience } = deadline; (left = deadline.left()) > 0; ) {
+      const node = this.#choose(failures);
+      // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
+      const url = `${node}${path}?${encodeQuery({ ...query, timeout: Math.ceil(left * 0.9) })}`;
+      const wait = this.#nodes.length === 1 ? left : Math.min(left, patience);
+      const { response, failure } = await attempt(this.#options.fetch, url, init, Math.ceil(wait));
+      if (!failure) return method === "DELETE" && failures.some(mayBeApplied) ? { ...response, status: 204 } : response;
+      failures.push({ node, ...failure });
+      if (NODE_FAILURES.includes(failure.kind)) {
+        this.#avoidedUntil.set(node, performance.now() + (failure.retryAfter || PENALTY));
+      }
+      if (failure.kind === "silent") patience *= 2;
+      const pause = pauseAfter(failures, this.#nodes.length, pauses);
+      if (pause >= deadline.left()) break;
+      if (pause > 0) await sleep(pause);
+    }
+    throw errorOf(failures, headers?.[IDEMPOTENCY_KEY]);
+  }
+
+  /** Takes turns among the nodes that this request has tried least, and prefers those that have not failed. */
+  #choose(failures) {
+    const now = performance.now();
+    const leastTried = lowest(this.#nodes, (node) => failures.filter((failure) => failure.node === node).length);
+    const best = lowest(leastTried, (node) => Math.max(this.#avoidedUntil.get(node) ?? 0, now));
+    return best[this.#turn++ % best.length];
+  }
+}
+
+export function* backOff(pause = FIRST_PAUSE) {
+  for (; ; pause = Math.min(2 * pause, MAX_PAUSE)) yield pause * (0.5 + Math.random());
+}
+
+function urlOf(node) {
+  const url = String(node).includes("://") ? String(node) : `http://${node}`;
+  // Errors name the nodes, so their URLs must not contain passwords.
+  if (!node || !/^https?:[^@?#\s]+$/.test(url) || !URL.canParse(url)) {
+    throw new InvalidRequest("a node is a URL without credentials or a query, such as http://127.0.0.1:7480");
+  }
+  return url.replace(/\/$/, "");
+}
+
+function lowest(items, rankOf) {
+  const rank = Math.min(...items.map(rankOf));
+  return items.filter((item) => rankOf(item) === rank);
+}
+
+/** fetch would put a refused header value into its error, and takes one character for each byte. */
+function encodeHeaders(headers) {
+  return definedEntries(headers).map(([name, value]) => {
+    if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name)) {
+      throw new InvalidRequest("the name of a metadata field consists of ASCII letters, digits, `-` and `_`");
+    }
+    if (typeof value !== "string") throw new TypeError(`${name} is a string, not ${typeof value}`);
+    if (/[\x00-\x1f\x7f]|^ | $/.test(value)) {
+      throw new InvalidRequest(`${name} has a control character, or a space at one end: remove it`);
+    }
+    return [name, Buffer.from(value).toString("latin1")];
+  });
+}
+
+/** URLSearchParams cannot encode bytes that are not UTF-8. */
+function encodeQuery(query) {
+  const escape = (character) => `%${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
+  const pairs = definedEntries(query).map(([name, value]) => {
+    const bytes = Buffer.from(bytesOf(typeof value === "number" ? String(value) : value));
+    return `${name}=${bytes.toString("latin1").replace(/[^\w.~-]/g, escape)}`;
+  });
+  return pairs.join("&");
+}
+
+function definedEntries(object) {
+  return Object.entries(object).filter(([, value]) => value !== undefined && value !== null);
+}
+
+async function attempt(fetch, url, init, wait) {
+  const abort = new AbortController();
+  const timer = setTimeout(() => abort.abort(), wait);
+  try {
+    const answer = await fetch(url, { ...init, signal: abort.signal });
+    const body = Buffer.from(await answer.arrayBuffer());
+    const response = { status: answer.status, headers: headersOf(answer.headers), body };
+    return { response, failure: failureOfResponse(response) };
+  } catch (error) {
+    const silence = { kind: "silent", reason: `no answer within ${wait} ms` };
+    return { failure: abort.signal.aborted ? silence : failureOfError(error.cause ?? error) };
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+function failureOfResponse({ status, headers, body }) {
+  const [kind, retryAfter] = [headers["x-starling-error"], Number(headers["retry-after"]) * 1000];
+  if (kind === "not_found" || (!kind && [200, 204, 300, 304].includes(status))) return undefined;
+  if (kind) return { kind, reason: body.toString().trim().replaceAll("\n", "; "), retryAfter };
+  // The body of a proxy's answer may quote the request.
+  const reason = `status ${status} is not an answer of Starling: check the URL, and any proxy`;
+  return { kind: status === 429 ? "overloaded" : status < 500 ? "invalid" : "disconnected", reason, retryAfter };
+}
+
+function failureOfError(error) {
+  const code = String(error.code ?? error.message);
+  // A name with several addresses fails with one error for each.
+  const isUnsent = (error.errors ?? [error]).every(({ syscall }) => ["connect", "getaddrinfo"].includes(syscall));
+  if (isUnsent || ["UND_ERR_CONNECT_TIMEOUT", "bad port"].includes(code)) {
+    return { kind: "unreachable", reason: `cannot be reached (${code})` };
+  }
+  if (/^(Z_|ZSTD_|ERR__ERROR_)/.test(code)) {
+    return { kind: "invalid", reason: "the stored value does not match its Content-Encoding: delete the key" };
+  }
+  return { kind: "disconnected", reason: `the connection failed (${code})` };
+}
+
+/** The time until the next attempt. Infinity if there is none. */
+function pauseAfter(failures, nodes, pauses) {
+  const last = failures.at(-1);
+  if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= MAX_MISSED_QUORUMS) return Infinity;
+  if (failures.length % nodes > 0) return isMissedQuorum(last) ? pauses.next().value : 0;
+  const round = failures.slice(-nodes);
+  if (round.every(({ kind }) => kind === "internal")) return Infinity;
+  const asked = round.map(({ retryAfter }) => retryAfter).filter(Boolean);
+  // Never earlier than an overloaded node has asked for, and not all clients at once.
+  return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
+}
+
+function errorOf(failures, idempotencyKey) {
+  const lines = [...new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`))].join("");
+  if (idempotencyKey !== undefined && failures.some(mayBeApplied)) {
+    const advice = `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;
+    return new OutcomeUnknown(`outcome unknown: the write may have been applied. ${advice}${lines}`, idempotencyKey);
+  }
+  const last = failures.at(-1);
+  if (!last) return new Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.");
+  if (FINAL_ERRORS.has(last.kind)) return new (FINAL_ERRORS.get(last.kind))(last.reason);
+  if (failures.some(isMissedQuorum)) {
+    return new QuorumNotMet(`quorum not met. Nothing was done: try again when more nodes are up.${lines}`);
+  }
+  return new Unavailable(`no node served the request. Nothing was done: check the nodes, and try again.${lines}`);
+}

@@ -1,0 +1,128 @@
+// The rules for retries, against scripted nodes.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:net";
+import { test } from "node:test";
+
+import { Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "../src/index.js";
+
+const STATUSES = { not_found: 404, condition_not_met: 409, invalid: 400, internal: 500 };
+
+/** Three nodes that give the scripted answers in order, and then repeat the last one. */
+function scripted(script, options) {
+  const requests = [];
+  async function fetch(url, { method, headers, signal }) {
+    const answer = script[Math.min(requests.length, script.length - 1)];
+    const { hostname, searchParams } = new URL(url);
+    requests.push({ method, hostname, searchParams, headers: new Headers(headers), at: performance.now() });
+    if (answer === "refuses") throw new TypeError("failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } });
+    if (answer === "resets") throw new TypeError("failed", { cause: { syscall: "read", code: "ECONNRESET" } });
+    if (answer === "silent") throw await once(signal, "abort");
+    if (typeof answer === "number") return new Response(answer === 204 ? null : "secret", { status: answer });
+    if (typeof answer === "object") return Response.json(answer);
+    const fields = { "x-starling-error": answer, "retry-after": answer === "overloaded" ? "1" : "" };
+    return new Response(answer, { status: STATUSES[answer] ?? 503, headers: fields });
+  }
+  return { requests, bucket: new Client(["a:1", "b:1", "c:1"], { fetch, timeout: 60_000, ...options }).bucket("b") };
+}
+
+const distinct = (items) => new Set(items).size;
+
+for (const [script, kind, attempts] of [
+  [["invalid"], InvalidRequest, 1],
+  [[404], InvalidRequest, 1],
+  [["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3],
+  [["quorum_not_met"], QuorumNotMet, 3],
+  [["internal"], Unavailable, 3],
+  [["outcome_unknown"], OutcomeUnknown, 3],
+  [["silent", "invalid"], OutcomeUnknown, 2],
+  [["resets", "condition_not_met"], OutcomeUnknown, 2],
+  [["outcome_unknown", "quorum_not_met"], OutcomeUnknown, 3],
+  [[504, "invalid"], OutcomeUnknown, 2],
+]) {
+  test(`a write fails with ${kind.name} after ${script.join(", ")}`, async () => {
+    const { bucket, requests } = scripted(script, { patience: 10 });
+    const error = await bucket.put("k", "secret").catch((error) => error);
+    assert.deepEqual([error.constructor, error.name], [kind, kind.name]);
+    assert.doesNotMatch(error.message, /secret/);
+    assert.deepEqual([requests.length, distinct(requests.map(({ hostname }) => hostname))], [attempts, attempts]);
+  });
+}
+
+test("a read has no unknown outcome, and a silent node does not get the whole timeout", async () => {
+  const { bucket } = scripted(["silent"], { timeout: 600 });
+  await assert.rejects(bucket.get("k"), { name: "Unavailable", message: /no answer within 200 ms/ });
+});
+
+test("a refused connection means that nothing was written", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const bucket = new Client(`127.0.0.1:${server.address().port}`, { timeout: 60_000, fetch: refusedOnce }).bucket("b");
+  await once(server.close(), "close");
+  let attempts = 0;
+  function refusedOnce(url, init) {
+    return attempts++ ? new Response("", { status: 400 }) : fetch(url, init);
+  }
+  await assert.rejects(bucket.put("k", "a"), InvalidRequest);
+  assert.equal(attempts, 2);
+});
+
+test("all attempts share the idempotency key, the trace and the deadline", async () => {
+  const { bucket, requests } = scripted(["silent", "silent", 204], { patience: 10, traceparent: () => "00-trace" });
+  await bucket.put("k", "a");
+  const [first, second, third] = requests.map(({ searchParams }) => Number(searchParams.get("timeout")));
+  assert.ok(60_000 > first && first > second && second > third);
+  assert.ok(requests.every(({ headers }) => headers.get("traceparent") === "00-trace"));
+  const keys = () => distinct(requests.map(({ headers }) => headers.get("idempotency-key")));
+  assert.equal(keys(), 1);
+  await bucket.put("k", "a");
+  assert.equal(keys(), 2);
+});
+
+test("retries back off and end at the deadline", async () => {
+  const { bucket, requests } = scripted(["refuses"], { timeout: 500 });
+  await assert.rejects(bucket.put("k", "a"), { name: "Unavailable", message: /Nothing was done/ });
+  assert.ok(requests.length <= 15);
+});
+
+test("a failed node is tried last for a while", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const { bucket, requests } = scripted(["refuses", 204]);
+  for (let count = 0; count < 6; count++) await bucket.put("k", "a");
+  const [failed, ...later] = requests.map(({ hostname }) => hostname);
+  assert.ok(!later.includes(failed) && distinct(later) === 2);
+  now += 6000;
+  for (let count = 0; count < 3; count++) await bucket.put("k", "a");
+  assert.equal(distinct(requests.slice(-3).map(({ hostname }) => hostname)), 3);
+});
+
+test("overloaded nodes get the time that they ask for", async () => {
+  const { bucket, requests } = scripted(["overloaded", "overloaded", "overloaded", 204]);
+  await bucket.put("k", "a");
+  assert.ok(requests[3].at - requests[2].at > 900);
+});
+
+test("a delete that finds nothing has succeeded if an earlier attempt may have been applied", async () => {
+  assert.equal(await scripted(["resets", "not_found"]).bucket.delete("k", { context: "AA==" }), true);
+  assert.equal(await scripted(["refuses", "not_found"]).bucket.delete("k", { context: "AA==" }), false);
+});
+
+test("an update with an unknown outcome does not begin again", async () => {
+  const { bucket, requests } = scripted(["not_found", "resets", "condition_not_met"]);
+  await assert.rejects(bucket.update("k", () => "a"), OutcomeUnknown);
+  assert.deepEqual(requests.map(({ method }) => method), ["GET", "PUT", "PUT"]);
+});
+
+test("an empty page does not end a listing", async () => {
+  const { bucket, requests } = scripted([{ keys: [], next: { utf8: "a" } }, "resets", { keys: [{ utf8: "b" }] }]);
+  assert.equal((await bucket.keys().next()).value, "b");
+  assert.deepEqual(requests.map(({ searchParams }) => searchParams.get("after")), [null, "a", "a"]);
+});
+
+test("a wrong address is refused at once", () => {
+  for (const urls of [undefined, [], "", "ftp://a", "a:port", "http://user:secret@a"]) {
+    assert.throws(() => new Client(urls), { name: "InvalidRequest", message: /such as http:..127.0.0.1:7480$/ });
+  }
+});

@@ -1,0 +1,25 @@
+// Only compiled: it uses the declarations as an application would.
+
+import { Client, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
+
+const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
+const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
+const bucket = client.bucket("carts", { resolve: longest });
+
+export async function use(): Promise<Key[]> {
+  const read = await bucket.get("k", { r: "all" });
+  const written: Written = await bucket.put("k", read.text ?? "", { context: read.context, ttl: "keep" });
+  await bucket.update("k", async (value) => value ?? "new", { metadata: { by: "me" } });
+  try {
+    await bucket.delete("k", { context: written.context, ifUnchanged: true });
+  } catch (error) {
+    if (error instanceof OutcomeUnknown) await bucket.delete("k", { idempotencyKey: error.idempotencyKey });
+  }
+  // @ts-expect-error A value is not an object.
+  await bucket.put("k", { items: [] });
+  // @ts-expect-error The key may have no value.
+  read.value.length;
+  const keys: Key[] = await client.buckets();
+  for await (const key of bucket.keys({ prefix: "k" })) keys.push(key);
+  return keys;
+}

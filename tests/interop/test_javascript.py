@@ -1,0 +1,31 @@
+"""Runs the tests of the JavaScript client, and gives them a cluster."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from cluster import ROOT, Cluster
+
+PACKAGE = ROOT / "clients" / "javascript"
+
+
+def run(*command, env=None):
+    done = subprocess.run(command, cwd=PACKAGE, env=env, capture_output=True, text=True, timeout=600, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_client_follows_the_rules_for_retries():
+    run("node", "--test", "--test-reporter=spec", "test/retries.test.js")
+
+
+def test_the_client_works_with_a_cluster_in_which_nodes_fail():
+    with Cluster(3) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}
+        run("node", "--test", "--test-reporter=spec", "test/operations.test.js", env=env)
+
+
+@pytest.mark.skipif(not shutil.which("tsc"), reason="tsc is not installed (Debian: node-typescript)")
+def test_the_declarations_compile_with_an_application():
+    strict = ["--strict", "--exactOptionalPropertyTypes"]
+    run("tsc", "--noEmit", *strict, "--target", "es2022", "--module", "node16", "test/usage.ts")
