@@ -1,0 +1,104 @@
+"""Both clients can be installed from a git URL and from a built package."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from cluster import ROOT
+
+PYTHON_USE = """
+import importlib.resources, starling
+assert importlib.resources.files(starling).joinpath("py.typed").is_file()
+with starling.Client("127.0.0.1:7480") as client:
+    print(type(client.bucket("carts")).__name__)
+"""
+JAVASCRIPT_USE = """
+import { Client } from "starling-client";
+console.log(new Client("127.0.0.1:7480").bucket("carts").constructor.name);
+"""
+# mypy reports a comment `type: ignore` that hides no error.
+TYPED_USE = """
+import starling
+
+def use(bucket: starling.Bucket) -> str | None:
+    bucket.put("k", "v", context=bucket.get("k").context, w="all")
+    bucket.put("k", "v", w="most")  # type: ignore[arg-type]
+    return bucket.get("k").text
+
+async def use_async(bucket: starling.AsyncBucket) -> bool:
+    await bucket.update("k", lambda value: value + b"v")  # type: ignore[operator]
+    return await bucket.delete("k")
+"""
+
+
+def run(folder, *command, **variables):
+    # In a hook of git, its variables would direct these commands to the checkout.
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("GIT_", "PYTHONPATH"))}
+    done = subprocess.run(
+        command, cwd=folder, env=env | variables, capture_output=True, text=True, timeout=600, check=False
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout.strip()
+
+
+@pytest.fixture(scope="module")
+def repository(tmp_path_factory):
+    """A copy of the clients with their uncommitted changes. Builds leave their files here, not in the checkout."""
+    folder = tmp_path_factory.mktemp("repository")
+    shutil.copytree(ROOT / "clients", folder / "clients", ignore=shutil.ignore_patterns("__pycache__", ".*_cache"))
+    shutil.copy(ROOT / "package.json", folder)
+    author = ["-c", "user.name=Test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
+    for arguments in [["init"], ["add", "."], [*author, "commit", "--message", "Add the clients"]]:
+        run(folder, "git", *arguments)
+    return folder
+
+
+def check_python(folder, source):
+    python = folder / "venv" / "bin" / "python"
+    run(folder, sys.executable, "-m", "venv", "--without-pip", "venv")
+    run(folder, sys.executable, "-m", "pip", "--python", python, "install", "--no-compile", source)
+    assert run(folder, python, "-c", PYTHON_USE) == "Bucket"
+
+
+def check_javascript(folder, source):
+    (folder / "package.json").write_text("{}")
+    run(folder, "npm", "install", "--offline", "--no-audit", "--cache", folder / "cache", source)
+    assert run(folder, "node", "--input-type=module", "--eval", JAVASCRIPT_USE) == "Bucket"
+    installed = folder / "node_modules" / "starling-client"
+    assert (installed / json.loads((installed / "package.json").read_text())["exports"]["types"]).is_file()
+
+
+def test_pip_installs_from_a_git_url(repository, tmp_path):
+    check_python(tmp_path, f"git+{repository.as_uri()}#subdirectory=clients/python")
+
+
+def test_pip_installs_a_built_wheel(repository, tmp_path):
+    run(tmp_path, sys.executable, "-m", "pip", "wheel", "--no-deps", repository / "clients" / "python")
+    (wheel,) = tmp_path.glob("starling_client-*.whl")
+    check_python(tmp_path, wheel)
+
+
+def test_npm_installs_from_a_git_url(repository, tmp_path):
+    check_javascript(tmp_path, f"git+{repository.as_uri()}")
+
+
+def test_npm_installs_a_packed_tarball(repository, tmp_path):
+    run(tmp_path, "npm", "pack", "--offline", "--cache", tmp_path / "cache", repository / "clients" / "javascript")
+    (tarball,) = tmp_path.glob("starling-client-*.tgz")
+    check_javascript(tmp_path, tarball)
+
+
+def test_the_manifest_at_the_root_describes_the_javascript_client():
+    root, own = (json.loads((ROOT / folder / "package.json").read_text()) for folder in [".", "clients/javascript"])
+    for field in ["name", "version", "license", "engines", "dependencies"]:
+        assert root.get(field) == own.get(field)
+
+
+def test_the_types_of_the_python_client_are_strict_and_reach_an_application(tmp_path):
+    (tmp_path / "application.py").write_text(TYPED_USE)
+    mypy = [sys.executable, "-m", "mypy", "--strict", "--python-version", "3.10", "application.py"]
+    run(tmp_path, *mypy, MYPYPATH=str(ROOT / "clients" / "python" / "src"))
