@@ -1,0 +1,57 @@
+"""The tutorial's programs in four languages print what it says."""
+
+import re
+import shutil
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+from cluster import PROGRAMS, ROOT, Cluster
+
+SECTION = (ROOT / "docs" / "tutorial.md").read_text().split("\n## The same in four languages\n")[1].split("\n## ")[0]
+BLOCKS = dict(re.findall(r"^```(\w+)\n(.*?)^```$", SECTION, re.MULTILINE | re.DOTALL))
+FIRST_PORT = 7480
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3) as cluster:
+        yield cluster
+
+
+def check(cluster, key, command, folder):
+    env = cluster.env | {"PYTHONPATH": str(ROOT / "clients" / "python" / "src")}
+    # The second run finds the key of the first one.
+    for _ in range(2):
+        done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=600, check=False)
+        assert (done.returncode, done.stdout) == (0, BLOCKS["text"]), done.stderr
+        # With a resolver, the program would print the same if its last write had replaced nothing.
+        assert len(cluster.json("get", "carts", key)["siblings"]) == 1
+
+
+@pytest.mark.parametrize(
+    ("block", "key", "interpreter", "file"),
+    [
+        ("sh", "curl", "sh", "cart.sh"),
+        ("python", "python", sys.executable, "cart.py"),
+        ("js", "javascript", "node", "cart.mjs"),
+    ],
+    ids=["curl", "python", "javascript"],
+)
+def test_a_program_runs_as_printed(cluster, tmp_path, block, key, interpreter, file):
+    ports = [url.rpartition(":")[2] for url in cluster.urls]
+    (tmp_path / file).write_text(re.sub(r"\b748\d\b", lambda port: ports[int(port[0]) - FIRST_PORT], BLOCKS[block]))
+    # As in a checkout, the manifest at the root makes the JavaScript client importable.
+    shutil.copy(ROOT / "package.json", tmp_path)
+    (tmp_path / "clients").symlink_to(ROOT / "clients")
+    check(cluster, key, [interpreter, file], tmp_path)
+
+
+def test_the_rust_lines_are_those_of_the_example():
+    assert textwrap.indent(BLOCKS["rust"], "    ") in (ROOT / "client" / "examples" / "siblings.rs").read_text()
+
+
+def test_the_rust_example_prints_the_same(cluster, tmp_path):
+    check(cluster, "rust", [PROGRAMS / "examples" / "siblings", cluster.addresses[0]], tmp_path)
