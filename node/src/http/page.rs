@@ -11,7 +11,35 @@ macro_rules! files {
     ($($name:literal),+ $(,)?) => { &[$(($name, include_str!(concat!("../../page/", $name)))),+] };
 }
 
-const FILES: &[(&str, &str)] = files!["index.html"];
+const FILES: &[(&str, &str)] = files![
+    "api.js",
+    "base.css",
+    "busiest-keys.js",
+    "bytes.js",
+    "cluster-view.js",
+    "cluster.css",
+    "data-view.js",
+    "data.css",
+    "dom.js",
+    "format.js",
+    "health.js",
+    "hints.js",
+    "icon.svg",
+    "index.html",
+    "main.js",
+    "nodes.js",
+    "object-view.js",
+    "objects.js",
+    "replicas.js",
+    "ring-model.js",
+    "ring.css",
+    "ring.js",
+    "route.js",
+    "siblings.js",
+    "totals.js",
+    "transfers.js",
+    "widgets.js",
+];
 
 /// Only files of this node, and no way to turn text into markup or into a script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

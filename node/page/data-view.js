@@ -1,0 +1,106 @@
+// The data browser: a bucket, its keys with a prefix, and the selected object.
+
+import { report, url } from "./api.js";
+import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
+import { byId, html, render } from "./dom.js";
+import { plural } from "./format.js";
+import * as objectView from "./object-view.js";
+import { dataLink } from "./route.js";
+import { empty, notice } from "./widgets.js";
+
+const PAGE_SIZE = 50;
+/** A listing asks many nodes, so it is repeated only in one of this many rounds. */
+const LISTING_ROUNDS = 3;
+const TYPING_PAUSE_MS = 200;
+
+let route = {};
+let [buckets, rules, keys] = [{}, {}, {}];
+let typing;
+
+byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink({ bucket: target.value })));
+byId("prefix").addEventListener("input", ({ target }) => {
+  clearTimeout(typing);
+  const search = () => {
+    typing = undefined;
+    if (!byId("data-view").hidden) location.replace(dataLink({ ...route, prefix: utf8(target.value), after: null }));
+  };
+  typing = setTimeout(search, TYPING_PAUSE_MS);
+});
+
+export function show(next) {
+  const previous = route;
+  route = { ...next, bucket: next.bucket ?? buckets.value?.buckets[0] };
+  if (listingOf(route) !== listingOf(previous)) keys = {};
+  const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
+  if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
+  document.title = `${route.bucket ?? "Data"} · Starling`;
+  objectView.show(route.bucket && route.key ? { bucket: route.bucket, key: route.key } : null);
+  draw();
+}
+
+export async function refresh(round, signal) {
+  await objectView.refresh(signal);
+  // Without an object, this request is the one that notices a node that has gone.
+  rules = await report("v1/buckets", signal);
+  if (round % LISTING_ROUNDS !== 0) return;
+  if (route.bucket) await loadKeys(signal);
+  buckets = await report(url("buckets", { buckets: "true" }), signal);
+  if (!route.bucket && buckets.value?.buckets.length > 0) {
+    location.replace(dataLink({ ...route, bucket: buckets.value.buckets[0] }));
+  }
+  draw();
+}
+
+const listingOf = ({ bucket, prefix, after }) => toQuery({ bucket, prefix, after, limit: PAGE_SIZE });
+
+async function loadKeys(signal) {
+  keys = await report(`v1/keys?${listingOf(route)}`, signal);
+  draw();
+}
+
+function draw() {
+  const names = [...new Set([...(buckets.value?.buckets ?? []), route.bucket].filter(Boolean))];
+  render(
+    byId("bucket"),
+    names.map((name) => html("option", { "data-key": name, value: name }, name)),
+  );
+  if (byId("bucket").value !== route.bucket) byId("bucket").value = route.bucket ?? "";
+  render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
+  render(byId("keys"), route.bucket ? [keyList(), pages()] : withoutBucket());
+}
+
+function describeRules({ buckets, others }) {
+  const { replicas, siblings } = buckets.find(({ bucket }) => bucket === route.bucket) ?? others;
+  return `${plural(replicas, "replica")}, ${siblings === "keep" ? "keeps siblings" : "last write wins"}`;
+}
+
+function withoutBucket() {
+  if (buckets.error) return notice("warn", buckets.error);
+  return empty(buckets.value ? "There is no data yet. `starling put carts alice apples` writes a key." : "Loading…");
+}
+
+function keyList() {
+  if (keys.error) {
+    // A read needs fewer nodes than a listing.
+    const direct =
+      route.prefix && html("a", { href: dataLink({ ...route, key: route.prefix }) }, "Open the prefix as a key");
+    return [notice("warn", keys.error), direct];
+  }
+  if (!keys.value) return empty("Loading…");
+  if (keys.value.keys.length === 0) {
+    return empty(route.after ? "No more keys." : route.prefix ? "No key has this prefix." : "This bucket has no keys.");
+  }
+  const item = (key) => {
+    const href = dataLink({ ...route, key });
+    const link = html("a.key", { href, "aria-current": href === dataLink(route) && "true" }, printable(key));
+    return html("li", { "data-key": toQuery({ key }) }, link);
+  };
+  return html("ul", { "aria-label": "Keys" }, keys.value.keys.map(fromJson).map(item));
+}
+
+function pages() {
+  const link = (name, after) => html("a", { "data-key": name, href: dataLink({ ...route, after }) }, name);
+  // While a page loads, the link that led to it keeps the focus.
+  const next = keys.value ? keys.value.next && fromJson(keys.value.next) : route.after;
+  return html("div.pages", route.after && link("First page", null), next && link("Next page", next));
+}

@@ -1,0 +1,96 @@
+// Reads an object with its siblings, and replaces them with one value.
+//
+// A sibling is `{headers, bytes, size, tag, isDeleted}`. Header values stay as `fetch` has them, one character for each
+// byte, so that they are written back unchanged.
+
+import { received, request, url } from "./api.js";
+import { hex, toByteString, utf8 } from "./bytes.js";
+
+/** Of a value without siblings, the page loads no more than it can show. */
+export const PREVIEW_BYTES = 64 * 1024;
+
+const STORED_HEADER = /^(content-type|content-encoding|link|x-riak-meta-.*|x-riak-index-.*)$/;
+
+export const objectUrl = ({ bucket, key }, parameters) => url("v1/object", { bucket, key, ...parameters });
+
+/** `{context, siblings, isDeleted}`. A key without a value has no siblings. */
+export async function readObject(target, signal) {
+  const options = { signal, headers: { accept: "multipart/mixed" }, expected: [300, 404] };
+  const response = await request(objectUrl(target), options);
+  const { headers } = response;
+  const siblings = await siblingsOf(response);
+  signal?.throwIfAborted();
+  return { context: headers.get("x-riak-vclock"), siblings, isDeleted: headers.has("x-riak-deleted") };
+}
+
+/** Fails with 409 if the object is no longer that of `context`. A repetition with the same `requestId` is harmless. */
+export async function resolveObject(target, { context, sibling, bytes, requestId }) {
+  const headers = new Headers({ "x-riak-if-not-modified": context, "idempotency-key": requestId });
+  if (sibling.isDeleted) return request(objectUrl(target), { method: "DELETE", headers });
+  for (const [name, value] of sibling.headers) {
+    if (STORED_HEADER.test(name)) headers.set(name, value);
+  }
+  return request(objectUrl(target, { ttl: "keep" }), { method: "PUT", headers, body: bytes });
+}
+
+/** `crypto.randomUUID` exists only on localhost and over TLS. */
+export const newRequestId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+
+async function siblingsOf(response) {
+  const { status, headers } = response;
+  if (status === 404) return [];
+  if (status === 200) return [siblingOf(headers, await preview(response), Number(headers.get("content-length")))];
+  const boundary = headers.get("content-type").split("boundary=")[1];
+  return partsOf(new Uint8Array(await received(response.arrayBuffer())), boundary).map(parsePart);
+}
+
+function siblingOf(headers, bytes, size) {
+  return {
+    headers,
+    bytes,
+    size,
+    tag: headers.get("etag").replaceAll('"', ""),
+    isDeleted: headers.has("x-riak-deleted"),
+  };
+}
+
+/** The browser decodes the Content-Encoding of a single value. Null if the value does not have that encoding. */
+async function preview(response) {
+  const reader = response.body.getReader();
+  const bytes = new Uint8Array(PREVIEW_BYTES + 1);
+  const isEncoded = response.headers.has("content-encoding");
+  for (let length = 0; length < bytes.length; ) {
+    const chunk = await received(reader.read()).catch((error) => (isEncoded ? null : Promise.reject(error)));
+    if (chunk === null) return null;
+    if (chunk.done) return bytes.subarray(0, length);
+    bytes.set(chunk.value.subarray(0, bytes.length - length), length);
+    length += chunk.value.length;
+  }
+  await reader.cancel();
+  return bytes;
+}
+
+function partsOf(body, boundary) {
+  const delimiter = utf8(`\r\n--${boundary}`);
+  const parts = [];
+  let start = indexOf(body, delimiter, 0) + delimiter.length;
+  for (let end; (end = indexOf(body, delimiter, start)) !== -1; start = end + delimiter.length) {
+    parts.push(body.subarray(start + "\r\n".length, end));
+  }
+  return parts;
+}
+
+function parsePart(part) {
+  const blankLine = utf8("\r\n\r\n");
+  const end = indexOf(part, blankLine, 0);
+  const lines = toByteString(part.subarray(0, end)).split("\r\n");
+  const bytes = part.subarray(end + blankLine.length);
+  return siblingOf(new Headers(lines.map((line) => line.match(/^([^:]+):(.*)$/s).slice(1))), bytes, bytes.length);
+}
+
+function indexOf(bytes, pattern, from) {
+  for (let at = bytes.indexOf(pattern[0], from); at !== -1; at = bytes.indexOf(pattern[0], at + 1)) {
+    if (pattern.every((byte, offset) => bytes[at + offset] === byte)) return at;
+  }
+  return -1;
+}
