@@ -96,9 +96,10 @@ function drawVerdict(status, error) {
   if (status || error) announce(headline);
 }
 
-function summaryOf({ cluster, layout, replicas, seen_by }) {
+function summaryOf({ cluster, layout, members, replicas, seen_by }) {
   if (cluster === null) return sentence("`starling cluster init` creates one from the nodes below.");
-  return `Cluster ${cluster} · layout ${layout} · ${plural(replicas, "replica")} of each key · as seen by ${seen_by}`;
+  const copies = plural(Math.min(replicas, members), "replica");
+  return `Cluster ${cluster} · layout ${layout} · ${copies} of each key · as seen by ${seen_by}`;
 }
 
 /** The picture has a cell for each replica of each partition, so it is only built when it changes. */

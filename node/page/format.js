@@ -3,7 +3,7 @@
 const orDash = (format) => (value) => (value === null || value === undefined ? "–" : format(value));
 const rounded = (value) => value.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 });
 
-export const number = orDash(rounded);
+export const number = orDash((value) => (value > 0 && value < 0.05 ? "<0.1" : rounded(value)));
 
 export const percent = orDash((part) => `${(part * 100).toFixed(1).replace(/\.0$/, "")}%`);
 

@@ -22,6 +22,6 @@ export function hints(kept, report, members) {
       html("span.details.muted", details.filter(Boolean).join(" · ")),
     );
   };
-  if (kept.length === 0) return [heading("Hints"), empty("No node holds writes for another.")];
+  if (kept.length === 0) return [heading("Hints"), empty("No running node holds writes for another.")];
   return [heading("Hints", "writes kept for other nodes"), scroller("Hints by node", html("ul.rows", kept.map(row)))];
 }

@@ -153,5 +153,8 @@ function consequenceOf({ object, choice, isWriting }) {
   if (choice.sibling.isDeleted) return "Deletes the key with all its values.";
   const others = plural(object.siblings.length - 1, "other");
   const edited = choice.bytes === choice.sibling.bytes ? "" : " as edited";
-  return `Keeps sibling ${object.siblings.indexOf(choice.sibling) + 1}${edited}, and discards ${others} for good.`;
+  const kept = `sibling ${object.siblings.indexOf(choice.sibling) + 1}${edited}`;
+  const hasTtl = object.siblings.some(({ headers }) => headers.has("x-starling-expires-at"));
+  const lifetime = hasTtl ? " The value gets the longest lifetime of all siblings." : "";
+  return `Keeps ${kept}, and discards ${others} for good.${lifetime}`;
 }

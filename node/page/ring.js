@@ -189,7 +189,7 @@ function keyMarks({ partition, partitions }, holders, members) {
     svg("path.pin", { transform: turn, d: pin }),
     svg("path.frame", { d: frame }),
     holders.map(spoke),
-    caption(String(partition), "partition"),
+    svg("g.caption", svg("text.small", { y: -24 }, "partition"), svg("text.large", { y: 12 }, partition)),
   ];
 }
 

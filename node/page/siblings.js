@@ -56,7 +56,8 @@ function content({ bytes, isDeleted }, text, common, name) {
   if (bytes === null) return empty("The value cannot be decoded with its Content-Encoding.");
   if (bytes.length === 0) return empty("The value is empty.");
   const limit = text === null ? DUMP_BYTES : PREVIEW_BYTES;
-  const marked = (line) => (common.has(line.replace(/\n$/, "")) ? line : html("mark", line));
+  const marked = (line) =>
+    common.has(line.replace(/\n$/, "")) ? line : html("mark", { title: "Not in every sibling" }, line);
   const shown = text === null ? hexDump(bytes.subarray(0, limit)) : common ? text.split(/(?<=\n)/).map(marked) : text;
   return [
     html(

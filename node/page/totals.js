@@ -46,7 +46,7 @@ function zoneCount(members) {
 }
 
 /** Percentiles of several nodes cannot be combined. */
-const slowest = (us) => (us ? `worst p99 of a node: ${latency(us)}` : "no requests");
+const slowest = (us) => (us === 0 ? "no requests" : `worst p99 of a node: ${latency(us)}`);
 
 const tile = (name, value, note, chart) =>
   html("div.card", html("dt", name), html("dd.figure", value, chart), html("dd.muted", note));
