@@ -1,0 +1,287 @@
+"""The page at `/`, in Chromium."""
+
+import gzip
+import http.server
+import random
+import re
+import shutil
+import threading
+from collections.abc import Iterator
+from urllib.parse import quote
+
+import httpx
+import pytest
+from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+
+from cluster import WAIT_LIMIT, Cluster, eventually
+
+MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
+CONTROLS = {"button", "link", "combobox", "searchbox", "textbox", "radio", "progressbar", "image", "table"}
+
+expect.set_options(timeout=WAIT_LIMIT * 1000)
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    program = shutil.which("chromium")
+    assert program, "these tests need Chromium: `apt-get install chromium`"
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=program)
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Page]:
+    """An exception in a script fails the test."""
+    with browser.new_context() as context:
+        context.set_default_timeout(WAIT_LIMIT * 1000)
+        page, errors = context.new_page(), []
+        page.on("pageerror", lambda error: errors.append(error))
+        yield page
+        assert errors == []
+
+
+class Key:
+    """A key, reached through the first node."""
+
+    def __init__(self, cluster: Cluster, bucket: str, key: str | bytes) -> None:
+        query = f"bucket={quote(bucket, safe='')}&key={quote(key, safe='')}"
+        self.url = f"{cluster.urls[0]}/v1/object?{query}"
+        self.page = f"{cluster.urls[0]}/#/data?{query}"
+
+    def add(self, *values: str | bytes, headers: dict[str, str] | None = None, ttl: str = "default") -> "Key":
+        """Writes each value as a further sibling."""
+        fields = {name: value.encode() for name, value in (headers or {}).items()}
+        for value in values:
+            httpx.put(f"{self.url}&w=all&ttl={ttl}", content=value, headers=fields).raise_for_status()
+        return self
+
+    def read(self) -> httpx.Response:
+        return httpx.get(f"{self.url}&r=all")
+
+
+def sibling(page: Page, text: str) -> Locator:
+    return page.locator(".sibling").filter(has_text=text)
+
+
+def resolve(page: Page) -> None:
+    page.get_by_role("button", name="Resolve").click()
+    expect(page.locator("#outcome")).to_contain_text("Resolved")
+
+
+def tab_to(page: Page, control: Locator) -> None:
+    expect(control).to_be_visible()
+    for _ in range(100):
+        if control.evaluate("element => element === document.activeElement"):
+            return
+        page.keyboard.press("Tab")
+    raise AssertionError(f"Tab does not reach {control}")
+
+
+def visit_every_view(page: Page, cluster: Cluster, key: Key) -> Iterator[None]:
+    """Yields when a view is complete. The key has siblings."""
+    page.goto(f"{cluster.urls[0]}/#/?node=n2")
+    expect(page.locator("#node-details")).to_contain_text("Reads")
+    yield
+    page.goto(key.page)
+    page.get_by_role("radio").first.check()
+    page.get_by_text("Edit the value first").click()
+    expect(page.get_by_role("table", name="Replicas")).to_be_visible()
+    expect(page.get_by_role("list", name="Keys")).to_be_visible()
+    yield
+
+
+def test_a_user_clicks_through_resolving_siblings(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "carts", "alice").add("3 apples", headers={"content-type": "text/plain"}, ttl="3600")
+    key.add("2 pears", headers={"content-type": "text/x-cart", "x-riak-meta-shop": "Zürich €"}, ttl="3600")
+    page.goto(cluster.urls[0])
+    page.get_by_role("link", name="Data").click()
+    page.get_by_label("Bucket").select_option("carts")
+    page.get_by_label("Key prefix").fill("al")
+    expect(page).to_have_url(re.compile("prefix=al"))
+    page.get_by_role("link", name="alice").click()
+    expect(page.get_by_role("table", name="Replicas").get_by_text("2 siblings")).to_have_count(3)
+    sibling(page, "2 pears").get_by_role("radio").check()
+    resolve(page)
+
+    expect(page.locator(".sibling pre")).to_have_text(["2 pears"])
+    read = key.read()
+    assert (read.status_code, read.text, read.headers["content-type"]) == (200, "2 pears", "text/x-cart")
+    assert read.headers["x-riak-meta-shop"] == "Zürich €"
+    assert "x-starling-expires-at" in read.headers
+
+
+def test_siblings_can_be_merged_by_keyboard_alone(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "keyboard", "bob").add("milk", "eggs")
+    page.goto(f"{cluster.urls[0]}/#/data?bucket=keyboard")
+    tab_to(page, page.get_by_role("link", name="bob"))
+    page.keyboard.press("Enter")
+    tab_to(page, page.get_by_role("radio").first)
+    page.keyboard.press("ArrowDown")
+    tab_to(page, page.get_by_text("Edit the value first"))
+    page.keyboard.press("Enter")
+    tab_to(page, page.get_by_label("Merged value"))
+    page.keyboard.press("Control+A")
+    page.keyboard.type("milk and eggs")
+    tab_to(page, page.get_by_role("button", name="Resolve"))
+    page.keyboard.press("Enter")
+
+    expect(page.locator("#outcome")).to_contain_text("Resolved")
+    expect(page.locator("#outcome")).to_be_focused()
+    assert key.read().text == "milk and eggs"
+
+
+def test_resolving_does_not_discard_a_value_that_the_user_has_not_seen(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "carts", "carol").add("first", "second")
+    page.goto(key.page)
+    sibling(page, "first").get_by_role("radio").check()
+    key.add("third")
+    expect(page.get_by_role("table", name="Replicas").get_by_text("3 siblings")).to_have_count(3)
+    page.get_by_role("button", name="Resolve").click()
+
+    expect(page.locator("#outcome")).to_contain_text("nothing was written")
+    expect(sibling(page, "third")).to_be_visible()
+    assert key.read().status_code == 300
+
+
+def test_a_large_encoded_value_under_a_binary_key_is_kept_byte_for_byte(page: Page, cluster: Cluster) -> None:
+    value = random.Random(1).randbytes(900_000)
+    key = Key(cluster, "binary", b"\xff/../%41+").add("plain")
+    key.add(gzip.compress(value), headers={"content-encoding": "gzip"})
+    page.goto(f"{cluster.urls[0]}/#/data?bucket=binary")
+    page.get_by_role("link", name="\\xff/../%41+").click()
+    sibling(page, "gzip").get_by_role("radio").check()
+    resolve(page)
+
+    expect(page.locator(".sibling")).to_have_count(1)
+    assert key.read().content == value
+
+
+def test_keeping_a_concurrent_delete_deletes_the_key(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "carts", "dave").add("old")
+    context = key.read().headers["x-riak-vclock"]
+    key.add("first", "second")
+    httpx.delete(f"{key.url}&w=all", headers={"x-riak-vclock": context}).raise_for_status()
+    page.goto(key.page)
+    page.get_by_role("radio", name="a delete").check()
+    resolve(page)
+
+    expect(page.get_by_text("This key was deleted")).to_be_visible()
+    assert key.read().status_code == 404
+
+
+def test_markup_from_users_stays_text(page: Page, cluster: Cluster) -> None:
+    headers = {"content-type": "text/html", "x-riak-meta-note": MARKUP}
+    key = Key(cluster, MARKUP, MARKUP).add(MARKUP, f"{MARKUP}!", headers=headers)
+    page.goto(key.page)
+    expect(page.locator(".sibling pre")).to_have_text([re.compile(re.escape(MARKUP))] * 2)
+    expect(page.locator(".sibling dd").get_by_text(MARKUP)).to_have_count(2)
+    expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_contain_text(f"{MARKUP}/{MARKUP}")
+    expect(page.get_by_role("list", name="Keys")).to_have_text(MARKUP)
+    expect(page.get_by_label("Bucket")).to_have_value(MARKUP)
+    page.get_by_role("link", name="Cluster").click()
+    busy = page.get_by_role("table", name="Busiest keys").get_by_role("link", name=MARKUP)
+    eventually("the key is among the busiest", lambda: key.read() and busy.count())
+
+    assert page.locator("main img, main script").count() == 0
+    assert page.evaluate("window.ran") is None
+
+
+def test_a_stored_page_runs_no_script(page: Page, cluster: Cluster) -> None:
+    value = "<p>inert</p><script>document.querySelector('p').textContent = 'ran'</script>"
+    page.goto(Key(cluster, "pages", "script").add(value, headers={"content-type": "text/html"}).url)
+    assert page.locator("p").text_content() == "inert"
+
+
+@pytest.fixture
+def foreign_page() -> Iterator[str]:
+    class EmptyPage(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.send_header("content-type", "text/html")
+            self.end_headers()
+            self.wfile.write(b"<form method=post enctype=text/plain><input name=a><button>Send</button></form>")
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}/foreign"
+        server.shutdown()
+        thread.join()
+
+
+def test_a_page_of_another_origin_cannot_write(page: Page, cluster: Cluster, foreign_page: str) -> None:
+    key = Key(cluster, "carts", "erin").add("untouched")
+    page.goto(foreign_page)
+    send = "([url, options]) => fetch(url, options).then(() => 'sent', () => 'blocked')"
+    page.evaluate(send, [key.url, {"method": "POST", "mode": "no-cors", "body": "forged"}])
+    assert page.evaluate(send, [key.url, {"method": "PUT", "body": "forged"}]) == "blocked"
+    assert page.evaluate(send, [key.url, {"method": "DELETE"}]) == "blocked"
+    page.locator("form").evaluate("(form, url) => { form.action = url }", key.url)
+    with page.expect_response(key.url) as submitted:
+        page.get_by_role("button").click()
+
+    assert submitted.value.status == 403
+    assert key.read().text == "untouched"
+
+
+def test_the_page_needs_no_other_origin_and_logs_no_errors(page: Page, cluster: Cluster) -> None:
+    urls, errors = [], []
+    page.on("request", lambda request: urls.append(request.url))
+    page.on("console", lambda message: message.type in ("error", "warning") and errors.append(message.text))
+    list(visit_every_view(page, cluster, Key(cluster, "carts", "frank").add("first", "second")))
+
+    assert [url for url in urls if not url.startswith(f"{cluster.urls[0]}/")] == []
+    assert errors == []
+
+
+def test_nothing_overflows_a_phone(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "b" * 128, "k" * 500).add("v" * 5000, "w" * 5000, headers={f"x-riak-meta-{'m' * 60}": "m" * 200})
+    page.set_viewport_size({"width": 360, "height": 740})
+    for _ in visit_every_view(page, cluster, key):
+        assert page.evaluate("document.documentElement.scrollWidth") <= 360
+
+
+def test_every_control_has_an_accessible_name(page: Page, cluster: Cluster) -> None:
+    devtools = page.context.new_cdp_session(page)
+    for _ in visit_every_view(page, cluster, Key(cluster, "carts", "grace").add("first", "second")):
+        nodes = [node for node in devtools.send("Accessibility.getFullAXTree")["nodes"] if not node["ignored"]]
+        controls = [node for node in nodes if node["role"]["value"] in CONTROLS]
+        assert len(controls) > 5
+        assert [control for control in controls if not control["name"]["value"].strip()] == []
+
+
+def test_the_page_notices_a_killed_node_and_keeps_focus_and_selection(page: Page, cluster: Cluster) -> None:
+    page.goto(cluster.urls[0])
+    headline, nodes = page.get_by_role("heading", level=1), page.get_by_role("table", name="Nodes")
+    expect(headline).to_have_text("All 3 nodes are serving")
+    page.locator("#verdict .muted").select_text()
+    selection = page.evaluate("String(getSelection())")
+    nodes.get_by_role("link", name="n3").focus()
+    cluster.kill(3)
+    try:
+        expect(headline).to_contain_text("n3 is down")
+        expect(nodes.get_by_role("row").nth(1)).to_contain_text(re.compile("n3.*down"))
+        expect(page.get_by_role("img", name="Down: n3")).to_be_visible()
+        expect(nodes.get_by_role("link", name="n3")).to_be_focused()
+        assert page.evaluate("String(getSelection())") == selection != ""
+    finally:
+        cluster.start(3)
+    expect(headline).to_have_text("All 3 nodes are serving")
+
+
+def test_the_page_says_that_its_data_is_stale_while_its_node_is_gone(page: Page, cluster: Cluster) -> None:
+    page.goto(cluster.urls[1])
+    expect(page.locator("#connection")).to_contain_text("Live")
+    cluster.kill(2)
+    try:
+        expect(page.get_by_role("alert")).to_contain_text("stale")
+    finally:
+        cluster.start(2)
+    expect(page.locator("#connection")).to_contain_text("Live")
+    expect(page.locator("#stale")).to_be_empty()
