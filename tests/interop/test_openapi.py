@@ -1,0 +1,221 @@
+"""Holds the OpenAPI document against real nodes.
+
+For a longer search, set OPENAPI_SEED and OPENAPI_EXAMPLES.
+"""
+
+import json
+import os
+import re
+import tempfile
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import Any
+
+import httpx
+import pytest
+import schemathesis
+from hypothesis.configuration import set_hypothesis_home_dir
+
+from cluster import ROOT, Cluster, eventually
+
+SOURCES = ROOT / "node" / "src" / "http"
+DOCUMENT = json.loads((SOURCES / "openapi.json").read_text())
+
+# Requests that fit the document and are still wrong, because a schema cannot state the rule.
+BEYOND_SCHEMAS = [
+    # Quorums depend on the bucket, and on each other.
+    r"cannot be met",
+    # Contexts are opaque.
+    r"is not base64|context",
+    # Headers with a grammar of their own, or that exclude each other.
+    r"If-Unmodified-Since is a date|cannot be combined|is not UTF-8|Content-Type is one media type",
+    r"the parameter ttl is",
+    # A schema counts characters, and these limits are in bytes.
+    r"has 1 to \d+ bytes",
+    # Only writes have the lower limit for names of buckets.
+    r"over the limit of 128",
+    # These depend on earlier writes.
+    r"was used before|siblings",
+    # Properties depend on the cluster, and on each other.
+    r'^\{"errors":',
+]
+
+# Schemathesis varies one parameter at a time, and gives the others their simplest value. With these, most writes would
+# fail for the same reason, whatever was varied.
+FILLERS = {("If-Match", ""), ("If-None-Match", ""), ("X-Riak-If-Not-Modified", ""), ("Idempotency-Key", "0")}
+
+# Hypothesis would keep its caches in the checkout.
+CACHES = tempfile.TemporaryDirectory(prefix="starling-hypothesis-")
+set_hypothesis_home_dir(CACHES.name)
+
+
+def closed(part: Any) -> Any:
+    """The document allows further fields, so that they can be added. Here each field has to be documented."""
+    if isinstance(part, list):
+        return [closed(item) for item in part]
+    if not isinstance(part, dict):
+        return part
+    closing = {"additionalProperties": False} if "properties" in part else {}
+    return closing | {name: closed(value) for name, value in part.items()}
+
+
+CONFIG = {
+    "seed": int(os.environ.get("OPENAPI_SEED", "1")),
+    "generation": {"max-examples": int(os.environ.get("OPENAPI_EXAMPLES", "10")), "database": "none"},
+    "cache": {"enabled": False},
+    "suppress-health-check": ["too_slow", "filter_too_much"],
+    # `check` does this itself, to tell 500 from 503.
+    "checks": {"not_a_server_error": {"enabled": False}},
+}
+SCHEMA = schemathesis.openapi.from_dict(closed(DOCUMENT), config=schemathesis.Config.from_dict(CONFIG))
+# These have the same handlers and parameters as others, so a few examples suffice.
+WITHOUT_ALIASES = SCHEMA.exclude(name_regex=r"/types/default/buckets|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(3) as cluster:
+        fill(cluster)
+        yield cluster
+
+
+def test_the_document_has_exactly_the_routes_of_the_node() -> None:
+    source = (SOURCES / "routes.rs").read_text()
+    routes = re.findall(r'\.route\(\s*(?:&format!\()?"([^"]+)"', source)
+    assert len(routes) == source.count(".route(")
+    paths = {
+        route.replace("{prefix}", prefix).replace("{{", "{").replace("}}", "}").replace("{type}", "default")
+        for route in routes
+        for prefix in ["", "/types/{type}"]
+    }
+    assert set(DOCUMENT["paths"]) == paths - {"/page/{file}"}
+
+
+def test_a_node_serves_the_document(cluster: Cluster) -> None:
+    assert httpx.get(f"{cluster.urls[0]}/v1/openapi.json").json() == DOCUMENT
+
+
+@WITHOUT_ALIASES.parametrize()
+def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster) -> None:
+    for name, _ in FILLERS.intersection((name, str(value)) for name, value in case.headers.items()):
+        del case.headers[name]
+    check(case, case.call(base_url=cluster.urls[0], timeout=60))
+
+
+def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
+    node, key = cluster.urls[0], "/buckets/{bucket}/keys/{key}"
+    for prefix in ["", "/types/default"]:
+        value = ask(node, f"GET {prefix}{key}", 200, key="one")
+        ask(node, f"GET {prefix}{key}", 304, key="one", headers={"If-None-Match": value.headers["etag"][0]})
+        ask(node, f"HEAD {prefix}{key}", 300, key="siblings")
+        ask(node, f"GET {prefix}{key}", 300, key="siblings")
+        ask(node, f"GET {prefix}{key}", 300, key="siblings", headers={"Accept": "multipart/mixed"})
+        assert "x-riak-deleted" in ask(node, f"GET {prefix}{key}", 404, key="deleted").headers
+        ask(node, f"PUT {prefix}{key}", 412, key="one", headers={"If-None-Match": "*"})
+        ask(node, f"POST {prefix}{key}", 300, key="siblings", query={"returnbody": "true"})
+        assert "x-starling-siblings" in ask(node, f"PUT {prefix}{key}", 204, key="siblings").headers
+        ask(node, f"GET {prefix}{key}/preflist", 200, key="one")
+        ask(node, f"GET {prefix}/buckets", 200, query={"buckets": "stream"})
+        ask(node, f"GET {prefix}/buckets/{{bucket}}/props", 200)
+        for keys in [f"{prefix}/buckets/{{bucket}}/keys", f"{prefix}/buckets/{{bucket}}/keys/"]:
+            ask(node, f"POST {keys}", 201, query={"ttl": "30m"})
+            assert "keys_base64" in ask(node, f"GET {keys}", 200, query={"keys": "true"}).json()
+            ask(node, f"GET {keys}", 200, query={"keys": "stream"})
+    stale = {"X-Riak-If-Not-Modified": ask(node, f"PUT {key}", 204, key="changed").headers["x-riak-vclock"][0]}
+    ask(node, f"PUT {key}", 204, key="changed", headers=stale)
+    ask(node, f"DELETE {key}", 409, key="changed", headers=stale)
+    ask(node, f"DELETE {key}", 204, key="changed")
+    ask(node, f"PUT {key}", 431, key="one", headers={"X-Riak-Meta-Long": "x" * 9000})
+    ask(node, f"PUT {key}", 403, key="one", headers={"Sec-Fetch-Site": "cross-site"})
+    ask(node, "POST /v1/object", 200, query={"bucket": "filled", "key": "..", "returnbody": "true"})
+    ask(node, "HEAD /v1/object", 200, query={"bucket": "filled", "key": ".."})
+    ask(node, "GET /", 200, headers={"Accept": "application/json"})
+    assert ask(node, "GET /v1/keys", 200, query={"bucket": "filled", "limit": 1}).json()["next"]
+    assert "base64" in ask(node, "GET /v1/keys", 200, query={"bucket": "filled"}).json()["keys"][-1]
+    assert ask(node, "GET /v1/buckets/{bucket}", 200).json()["settings"]
+    assert ask(node, "GET /v1/busiest-keys", 200).json()["keys"]
+    ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": "siblings"})
+
+
+def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
+    with Cluster(4) as cluster:
+        node = cluster.urls[0]
+        cluster.kill(4)
+        fill(cluster)
+        for number in range(20):
+            ask(node, "PUT /buckets/{bucket}/keys/{key}", 204, key=str(number))
+        eventually("hints are kept", lambda: ask(node, "GET /v1/hints", 200).json()["hints"])
+        strict = (httpx.put(f"{node}/buckets/filled/keys/{number}?pw=all").status_code for number in range(50))
+        on_n4 = next(str(number) for number, status in enumerate(strict) if status == 503)
+        ask(node, "PUT /buckets/{bucket}/keys/{key}", 503, key=on_n4, query={"pw": "all"})
+        ask(node, "GET /buckets/{bucket}/keys/{key}", 503, key=on_n4, query={"pr": "all"})
+        ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": on_n4})
+        assert ask(node, "GET /v1/cluster", 200).json()["kept"]
+        assert ask(node, "GET /v1/tombstones", 200).json()["silent"]
+        assert ask(node, "GET /v1/top", 200).json()["nodes"][-1]["reason"]
+
+        # The change waits for the dead node.
+        cluster.run("--node", cluster.addresses[0], "bucket", "set", "sessions", "--replicas", "2")
+        cluster.run("--node", cluster.addresses[0], "cluster", "leave", "n3")
+        cluster.run("--node", cluster.addresses[0], "cluster", "commit")
+        eventually("a layout is coming", lambda: ask(node, "GET /v1/ring", 200).json()["coming"])
+        assert ask(node, "GET /v1/transfers", 200).json()["nodes"]
+        ask(node, "GET /v1/buckets", 200)
+
+
+@pytest.mark.parametrize(
+    ("path", "heading"), [("/v1/transfers", "cluster transfers"), ("/v1/tombstones", "tombstones")]
+)
+def test_reports_of_work_in_progress_fit_the_document(path: str, heading: str) -> None:
+    """These states pass quickly, so they come from the manual, which another test compares with the program."""
+    section = (ROOT / "docs" / "json.md").read_text().split(f"\n## {heading}\n")[1]
+    example = json.loads(section.split("```json")[1].split("```")[0])
+    response = httpx.Response(200, json=example, request=httpx.Request("GET", f"http://127.0.0.1{path}"))
+    response.elapsed = timedelta()
+    SCHEMA[path]["GET"].validate_response(response)
+
+
+def fill(cluster: Cluster) -> None:
+    with httpx.Client(base_url=f"{cluster.urls[0]}/buckets/filled", timeout=60) as client:
+        client.put("/props", json={"props": {"w": "quorum", "max_siblings": 100}}).raise_for_status()
+        for key in ["one?ttl=1day", "siblings", "siblings", "deleted", "%FF%00"]:
+            client.put(f"/keys/{key}", content=b"\xff", headers={"X-Riak-Meta-Colour": "red"}).raise_for_status()
+        client.delete("/keys/deleted").raise_for_status()
+
+
+def ask(node: str, request: str, status: int, key: str = "", **parts: Any) -> schemathesis.Response:
+    """Sends a request for the bucket of `fill`, and checks its answer."""
+    method, path = request.split()
+    names = {name: value for name, value in [("bucket", "filled"), ("key", key)] if f"{{{name}}}" in path}
+    case = SCHEMA[path][method].Case(path_parameters=names, **parts)
+    response = case.call(base_url=node, timeout=60)
+    assert response.status_code == status, response.text
+    check(case, response)
+    return response
+
+
+def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
+    assert response.status_code < 500 or response.status_code == 503, response.text
+    checks, excluded = schemathesis.checks, []
+    if response.status_code == 400 and re.search("|".join(BEYOND_SCHEMAS), response.text):
+        excluded.append(checks.positive_data_acceptance)
+    # Conditions and limits depend on earlier requests, and the answer to HEAD does not say what is wrong.
+    if response.status_code in (412, 413) or case.method == "HEAD":
+        excluded.append(checks.positive_data_acceptance)
+    # The body is optional, which OpenAPI cannot say.
+    if response.status_code == 201 and not response.content:
+        excluded.append(checks.content_type_conformance)
+    if response.status_code == 200 and re.search(r"[?&](keys|buckets)=stream", str(response.request.url)):
+        # OpenAPI 3.1 cannot describe a sequence of JSON values, so each is checked alone.
+        for value in json_values(response.text):
+            content = json.dumps(value).encode()
+            case.validate_response(schemathesis.Response(200, response.headers, content, response.request, 0, True))
+    else:
+        case.validate_response(response, excluded_checks=excluded)
+
+
+def json_values(text: str) -> Iterator[Any]:
+    while text:
+        value, end = json.JSONDecoder().raw_decode(text)
+        yield value
+        text = text[end:]
