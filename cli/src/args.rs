@@ -129,6 +129,9 @@ pub struct WriteArgs {
     /// Print the result of each replica
     #[arg(long)]
     pub explain: bool,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long)]
+    pub trace: bool,
     /// Repeat a write whose outcome is unknown, with the id from its error: it stays one write
     #[arg(long, value_name = "ID")]
     pub request: Option<RequestId>,

@@ -2,8 +2,10 @@
 //!
 //! The first line is a header, the last one has the totals. Between them is a line for each value, in ascending order of the
 //! keys. So other tools can read the file, a truncated file is recognised, and an interrupted export resumes after its last
-//! complete key. `docs/json.md` documents the format; a change of it gets a new format number.
+//! complete key. `docs/json.md` documents the format; a change of it gets a new format number, unless it only adds
+//! an optional field.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -12,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
+use starling_client::Metadata;
 
 pub const FORMAT: u32 = 1;
 /// Enough for a value of 16 MiB in base64 with its key.
@@ -43,6 +46,8 @@ pub struct Entry {
     pub value: Packed,
     /// None if the value does not expire.
     pub expires_at: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub metadata: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +78,11 @@ impl Serialize for Packed {
         }
         Blob(self.0.clone()).serialize(serializer)
     }
+}
+
+/// Metadata as JSON has it.
+pub fn fields_of(metadata: &Metadata) -> BTreeMap<String, String> {
+    metadata.fields().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 fn is_written_as_text(value: &[u8]) -> bool {
@@ -199,7 +209,12 @@ mod tests {
     }
 
     fn entry(key: &'static str, value: &'static [u8]) -> Line {
-        Line::Entry(Entry { key: Blob(key.into()), value: Packed(value.into()), expires_at: None })
+        Line::Entry(Entry {
+            key: Blob(key.into()),
+            value: Packed(value.into()),
+            expires_at: None,
+            metadata: BTreeMap::new(),
+        })
     }
 
     fn file(lines: &[Line], rest: &str) -> File {
@@ -218,6 +233,7 @@ mod tests {
             key: Blob(Bytes::from_static(b"\xff")),
             value: Packed(Bytes::from_static(b"\x00\x01")),
             expires_at: Some("2026-11-02T10:41:12.345Z".to_owned()),
+            metadata: BTreeMap::new(),
         });
         let expected = [
             r#"{"export":{"format":1,"cluster":"c1","bucket":"carts","prefix":{"utf8":""}}}"#,
@@ -237,8 +253,12 @@ mod tests {
         for byte in [0u8, b'"', b'a', 0xff] {
             let value = Packed(vec![byte; 16 << 20].into());
             let key = Blob(vec![0; MAX_KEY_BYTES].into());
-            let line =
-                json_line(&Line::Entry(Entry { key, value, expires_at: Some("2026-11-02T10:41:12.345Z".to_owned()) }));
+            let line = json_line(&Line::Entry(Entry {
+                key,
+                value,
+                expires_at: Some("2026-11-02T10:41:12.345Z".to_owned()),
+                metadata: BTreeMap::new(),
+            }));
             assert!(line.len() < MAX_LINE_BYTES, "of {byte}");
         }
     }

@@ -20,6 +20,7 @@ mod output;
 mod report;
 mod session;
 mod settings;
+mod tracing;
 
 use std::env;
 use std::process::ExitCode;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use starling_admin::names::{Names, natural};
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
-use starling_client::{Bucket, Client, ClientError, ClientOptions, ControlClient};
+use starling_client::{Bucket, Client, ClientError, ClientOptions, ControlClient, Trace};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::quorum::{InvalidQuorum, Level, Quorum};
@@ -39,6 +39,11 @@ impl Session {
             }
             Err(error) => Err(explain(error, &seeds, deadline).await),
         }
+    }
+
+    /// The same session, whose requests belong to a trace.
+    pub fn with_trace(&self, trace: Trace) -> Session {
+        Session { client: self.client.with_trace(trace), names: self.names.clone(), deadline: self.deadline }
     }
 
     /// A client for the next request, with the time that is left.

@@ -3,14 +3,17 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use starling_client::Context;
+use starling_client::{Context, Stored};
+use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
+use crate::report::trace::Traced;
 use crate::report::write::WriteReport;
 use crate::session::Session;
+use crate::tracing::traced;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,15 +42,20 @@ pub async fn run(args: DeleteArgs, global: &Global, out: &Out) -> Result<ExitCod
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.w, args.write.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
+    let (stored, trace) =
+        traced(args.write.trace, &session, out, async |session| delete(&args, &key, session).await).await?;
+    let names = args.write.explain.then_some(&session.names);
+    out.print(&Traced { report: WriteReport::new("delete", &key, &stored, names), trace })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn delete(args: &DeleteArgs, key: &ObjectKey, session: &Session) -> Result<Stored, Failure> {
     let bucket = session.bucket(key.bucket())?;
-    let delete = bucket.delete(key.key().clone()).context(args.context).r(args.r);
+    let delete = bucket.delete(key.key().clone()).context(args.context.clone()).r(args.r);
     let mut delete = delete.w(args.write.w).pw(args.write.pw);
     if let Some(request) = args.write.request {
         delete = delete.request(request);
     }
     let request = delete.request_id();
-    let stored = delete.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))?;
-    let names = args.write.explain.then_some(&session.names);
-    out.print(&WriteReport::new("delete", &key, &stored, names))?;
-    Ok(ExitCode::SUCCESS)
+    delete.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))
 }

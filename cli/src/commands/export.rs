@@ -21,7 +21,7 @@ use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, bytes_parser, parse_duration};
-use crate::export_file::{Entry, ExportError, FORMAT, Header, Line, Lines, Packed, PartialExport, Totals};
+use crate::export_file::{Entry, ExportError, FORMAT, Header, Line, Lines, Packed, PartialExport, Totals, fields_of};
 use crate::failure::{Failure, Intent};
 use crate::output::{Out, json_line};
 use crate::report::export::ExportReport;
@@ -160,7 +160,8 @@ impl<W: Write> Sink<W> {
     fn write(&mut self, key: Bytes, fetched: &Fetched) -> io::Result<()> {
         for (number, sibling) in fetched.siblings().iter().enumerate() {
             let (key, value) = (Blob(key.clone()), Packed(sibling.value.clone()));
-            line(&mut self.to, &Line::Entry(Entry { key, value, expires_at: fetched.expires(number).map(moment) }))?;
+            let (expires_at, metadata) = (fetched.expires(number).map(moment), fields_of(&fetched.metadata(number)));
+            line(&mut self.to, &Line::Entry(Entry { key, value, expires_at, metadata }))?;
         }
         self.totals.keys += u64::from(fetched.is_found());
         self.totals.values += fetched.siblings().len() as u64;
@@ -328,7 +329,8 @@ mod tests {
         let mut interrupted = PartialFile::open(&named, header(), false).unwrap();
         for key in ["alice", "bob"] {
             let (key, value) = (Blob(Bytes::from(key)), Packed(Bytes::from_static(b"apples")));
-            line(&mut interrupted.file, &Line::Entry(Entry { key, value, expires_at: None })).unwrap();
+            line(&mut interrupted.file, &Line::Entry(Entry { key, value, expires_at: None, metadata: [].into() }))
+                .unwrap();
         }
         drop(interrupted);
         let resumed = PartialFile::open(&named, header(), false).unwrap();

@@ -12,12 +12,15 @@ use crate::args::{Global, KeyArgs, Timeout};
 use crate::failure::{Failure, Intent, NOT_FOUND};
 use crate::output::Out;
 use crate::report::get::GetReport;
+use crate::report::trace::Traced;
 use crate::session::Session;
+use crate::tracing::traced;
 
 const EXAMPLES: &str = "\
 Examples:
   starling get carts alice                 the value, or all siblings
   starling get carts alice --r all --explain
+  starling get carts alice --trace         each step on each node, with its time
   starling get images logo --raw > logo.png
   starling get carts alice --replica n2    the copy on n2
   starling get carts alice -o json | jq -r .context
@@ -48,25 +51,29 @@ pub struct GetArgs {
     /// Print what each replica answered, and the context
     #[arg(long)]
     explain: bool,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long, conflicts_with = "raw")]
+    trace: bool,
     /// Print the copy of this member (a name, or host:port)
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["r", "pr", "wait_repair", "explain"])]
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["r", "pr", "wait_repair", "explain", "trace"])]
     replica: Option<String>,
 }
 
 pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object()?;
     let session = Session::open(global, args.timeout.timeout).await?;
-    let fetched = fetch(&args, &key, &session).await?;
+    let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
     let names = args.explain.then_some(&session.names);
     let report = GetReport::new(&key, &fetched, args.replica.clone(), names);
-    if !report.found && (!out.is_json() && !args.explain) {
+    let is_found = report.found;
+    if !(is_found || out.is_json() || args.explain || args.trace) {
         out.note(report.not_found());
     } else if args.raw && !out.is_json() {
         out.raw(only_value(&fetched)?)?;
     } else {
-        out.print(&report)?;
+        out.print(&Traced { report, trace })?;
     }
-    Ok(if report.found { ExitCode::SUCCESS } else { NOT_FOUND.into() })
+    Ok(if is_found { ExitCode::SUCCESS } else { NOT_FOUND.into() })
 }
 
 async fn fetch(args: &GetArgs, key: &ObjectKey, session: &Session) -> Result<Fetched, Failure> {

@@ -9,20 +9,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use starling_admin::units::size;
-use starling_client::{Context, MAX_PAYLOAD_BYTES};
+use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Stored};
+use starling_core::metadata::CONTENT_TYPE;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs, bytes_parser, parse_duration};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
+use crate::report::trace::Traced;
 use crate::report::write::WriteReport;
 use crate::session::Session;
+use crate::tracing::traced;
 
 const EXAMPLES: &str = "\
 Examples:
   starling put carts alice '3 apples'
-  starling put images logo --file logo.png
+  starling put images logo --file logo.png --content-type image/png
   date | starling put log last -           read the value from standard input
   starling put carts alice '4 apples' --resolve
   starling put carts alice '4 apples' --context AQIDBA
@@ -58,6 +61,9 @@ pub struct PutArgs {
     /// Read the value from a file
     #[arg(long, value_name = "FILE", group = "what")]
     file: Option<PathBuf>,
+    /// The media type that HTTP clients get with the value [default: application/octet-stream]
+    #[arg(long, value_name = "TYPE", value_parser = parse_content_type)]
+    content_type: Option<Metadata>,
     /// Overwrite exactly what the read with this context returned
     #[arg(long)]
     context: Option<Context>,
@@ -93,19 +99,35 @@ fn parse_ttl(text: &str) -> Result<Ttl, String> {
     if text == "never" { Ok(Ttl::Never) } else { parse_duration(text).map(Ttl::After) }
 }
 
+fn parse_content_type(text: &str) -> Result<Metadata, String> {
+    let metadata = Metadata::new([(CONTENT_TYPE, text)]).ok().filter(|_| text.contains('/'));
+    metadata.ok_or_else(|| "expected a media type such as application/json".to_owned())
+}
+
 pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object()?;
     let value = read_value(&args)?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.w, args.write.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
-    let context = if args.resolve { read_context(&args, &key, &session).await? } else { args.context };
+    let (stored, trace) =
+        traced(args.write.trace, &session, out, async |session| write(&args, &key, value, session).await).await?;
+    let names = args.write.explain.then_some(&session.names);
+    out.print(&Traced { report: WriteReport::new("put", &key, &stored, names), trace })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session) -> Result<Stored, Failure> {
+    let context = if args.resolve { read_context(args, key, session).await? } else { args.context.clone() };
     let bucket = session.bucket(key.bucket())?;
     let mut put = bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.w).pw(args.write.pw);
+    if let Some(metadata) = args.content_type.clone() {
+        put = put.metadata(metadata);
+    }
     if args.if_absent {
         put = put.if_absent();
     }
-    if let Some(context) = args.if_context {
+    if let Some(context) = args.if_context.clone() {
         put = put.if_unchanged(context);
     }
     if let Some(request) = args.write.request {
@@ -118,10 +140,7 @@ pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, 
         Some(Ttl::After(ttl)) => put.ttl(ttl),
     };
     let request = put.request_id();
-    let stored = put.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))?;
-    let names = args.write.explain.then_some(&session.names);
-    out.print(&WriteReport::new("put", &key, &stored, names))?;
-    Ok(ExitCode::SUCCESS)
+    put.await.map_err(|error| session.failure(error, Intent::Write(Some(request))))
 }
 
 async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Result<Option<Context>, Failure> {

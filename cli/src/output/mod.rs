@@ -87,6 +87,11 @@ impl Out {
         self.tell(|page| page.prose(text));
     }
 
+    /// A report for people beside the result.
+    pub fn note_report(&self, report: &impl Report) {
+        self.tell(|page| report.show(page));
+    }
+
     /// A remark that people should read before they go on.
     pub fn warn(&self, text: impl AsRef<str>) {
         self.tell(|page| page.labelled("note:", Tone::Warn, text));

@@ -39,6 +39,19 @@ pub struct BenchReport {
     /// None if it is not known of every node.
     pub nodes: Option<NodesUsage>,
     pub load_generator_cpu_us_per_operation: Option<f64>,
+    /// Only if the other fields are those of HTTP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpComparison>,
+}
+
+/// HTTP beside the native protocol, which has had the same load just before.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct HttpComparison {
+    version: &'static str,
+    native_per_second: f64,
+    native_nodes: Option<NodesUsage>,
+    /// None if no native operation has succeeded.
+    ratio: Option<f64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -92,6 +105,22 @@ impl OperationStats {
                 max: micros.max(),
             },
         }
+    }
+}
+
+impl HttpComparison {
+    pub fn new(version: &'static str, http: &BenchReport, native: &BenchReport) -> HttpComparison {
+        let rate = |report: &BenchReport| {
+            with_one_decimal(report.operations.iter().map(|operation| operation.per_second).sum())
+        };
+        let ratio = (rate(native) > 0.0).then(|| (rate(http) / rate(native) * 100.0).round() / 100.0);
+        HttpComparison { version, native_per_second: rate(native), native_nodes: native.nodes, ratio }
+    }
+
+    fn describe(&self) -> String {
+        let (version, native) = (self.version, count(self.native_per_second.round() as u64));
+        let ratio = self.ratio.map_or_else(|| "no comparison with".to_owned(), |ratio| format!("{ratio:.2} of"));
+        format!("HTTP/{version}: {ratio} the native protocol's {native} operations a second")
     }
 }
 
@@ -187,7 +216,7 @@ impl BenchReport {
         });
         let own = self.load_generator_cpu_us_per_operation;
         let own = own.map(|micros| format!("load generator: {} of CPU per operation", cpu(micros)));
-        self.warnings().chain(nodes).chain(own).collect()
+        self.warnings().chain(nodes).chain(own).chain(self.http.as_ref().map(HttpComparison::describe)).collect()
     }
 }
 
@@ -259,7 +288,16 @@ pub mod tests {
             errors,
             nodes: Some(nodes),
             load_generator_cpu_us_per_operation: Some(34.2),
+            http: None,
         }
+    }
+
+    #[test]
+    fn http_is_compared_with_the_native_protocol() {
+        let mut native = report();
+        native.operations[0].per_second = 800.0;
+        let text = BenchReport { http: Some(HttpComparison::new("2", &report(), &native)), ..report() }.text();
+        assert!(text.ends_with("\nHTTP/2: 0.63 of the native protocol's 800 operations a second\n"), "{text}");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::get::GetReport;
 use crate::report::{
     ErrorReport, bench, bucket, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
-    local, locate, node, plan, repair, restore, tests, tombstones, top, transfers, write,
+    local, locate, node, plan, repair, restore, tests, tombstones, top, trace, transfers, write,
 };
 
 const DOCUMENT: &str = include_str!("../../../docs/json.md");
@@ -35,6 +35,7 @@ fn examples() -> Vec<(&'static str, String)> {
         example("delete-all", &delete_all::tests::dry()),
         example("delete-all", &delete_all::tests::done()),
         example("Replicas", &a_write()[2]),
+        example("Traces", &trace::tests::report()),
         example("keys", &listing::tests::keys()),
         example("buckets", &listing::tests::buckets()),
         example("locate", &locate::tests::report()),

@@ -1,5 +1,7 @@
 //! The result of a read.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
@@ -7,6 +9,7 @@ use starling_admin::units::{moment, plural, size};
 use starling_client::Fetched;
 use starling_core::name::ObjectKey;
 
+use crate::export_file::fields_of;
 use crate::output::{Page, Tone};
 use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::{Report, shows_context};
@@ -35,6 +38,8 @@ pub struct Sibling {
     pub written_at: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub metadata: BTreeMap<String, String>,
 }
 
 impl GetReport {
@@ -45,6 +50,7 @@ impl GetReport {
             dot: sibling.dot.to_string(),
             written_at: moment(sibling.stamp.wall()),
             expires_at: fetched.expires(index).map(moment),
+            metadata: fields_of(&fetched.metadata(index)),
         });
         GetReport {
             bucket: key.bucket().to_string(),
@@ -123,6 +129,7 @@ pub mod tests {
             dot: "1/2:3".to_owned(),
             written_at: "2026-11-02T10:11:12.345Z".to_owned(),
             expires_at: None,
+            metadata: BTreeMap::new(),
         };
         GetReport {
             bucket: "carts".to_owned(),

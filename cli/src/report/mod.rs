@@ -33,6 +33,7 @@ pub mod ring;
 pub mod state;
 pub mod tombstones;
 pub mod top;
+pub mod trace;
 pub mod transfers;
 pub mod write;
 

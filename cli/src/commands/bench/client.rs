@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use starling_client::{ClientError, Context};
 use starling_load::{Store, StoreError};
 
 use crate::commands::bench::filling::Filled;
+use crate::commands::bench::http::{HttpClient, HttpCluster};
 use crate::commands::bench::keys::KeySet;
 use crate::commands::bench::requests::Requests;
 use crate::failure::{Failure, Intent, Kind};
@@ -20,11 +22,17 @@ pub struct Client {
     contexts: Vec<Option<Context>>,
     /// The key that this client has tried to insert last. If that failed, it tries again.
     last_insert: Option<u64>,
+    /// None for the native protocol.
+    http: Option<HttpClient>,
 }
 
 impl Client {
     /// A client for each list of contexts.
-    pub fn all(requests: &Arc<Requests>, Filled { keys, contexts, .. }: Filled) -> Vec<Client> {
+    pub fn all(
+        requests: &Arc<Requests>,
+        Filled { keys, contexts, .. }: Filled,
+        http: Option<&Arc<HttpCluster>>,
+    ) -> Vec<Client> {
         let (keys, clients) = (Arc::new(keys), contexts.len() as u64);
         let client = |contexts| Client {
             requests: Arc::clone(requests),
@@ -32,23 +40,29 @@ impl Client {
             clients,
             contexts,
             last_insert: None,
+            http: http.map(HttpClient::new),
         };
         contexts.into_iter().map(client).collect()
     }
 
-    /// Replaces the value, so that no siblings arise.
-    async fn replace(&mut self, key: u64) -> Result<(), ClientError> {
-        let (name, index) = (self.keys.name(key), (key / self.clients) as usize);
-        let is_new = key >= self.keys.count() && self.last_insert.replace(key) != Some(key);
-        let context = match self.contexts.get_mut(index).and_then(Option::take) {
-            None if !is_new => self.requests.get(name.clone()).await?.context(),
-            known => known,
-        };
-        let stored = self.requests.put(name, self.requests.value()).context(context).await?;
-        if let Some(known) = self.contexts.get_mut(index) {
-            *known = stored.context();
-        }
-        Ok(())
+    /// The context of a key.
+    async fn read_context(&mut self, name: Bytes) -> Result<Option<Context>, StoreError<Kind>> {
+        Ok(match &mut self.http {
+            Some(http) => http.get(name).await?.context(),
+            None => self.requests.get(name).await.map_err(|error| self.error(error, Intent::Write(None)))?.context(),
+        })
+    }
+
+    /// Returns the context for the next write.
+    async fn write(&mut self, name: Bytes, context: Option<Context>) -> Result<Option<Context>, StoreError<Kind>> {
+        let value = self.requests.value();
+        Ok(match &mut self.http {
+            Some(http) => http.put(name, value, context).await?.context(),
+            None => {
+                let stored = self.requests.put(name, value).context(context).await;
+                stored.map_err(|error| self.error(error, Intent::Write(None)))?.context()
+            }
+        })
     }
 
     fn error(&self, error: ClientError, intent: Intent) -> StoreError<Kind> {
@@ -61,15 +75,30 @@ impl Store for Client {
     type ErrorKind = Kind;
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<Kind>> {
-        let read = self.requests.get(self.keys.name(key)).await.map_err(|error| self.error(error, Intent::Read))?;
+        let name = self.keys.name(key);
+        let is_found = match &mut self.http {
+            Some(http) => http.get(name).await?.is_found(),
+            None => self.requests.get(name).await.map_err(|error| self.error(error, Intent::Read))?.is_found(),
+        };
         // The insert of a later key may still be in flight.
-        if !read.is_found() && key < self.keys.count() {
+        if !is_found && key < self.keys.count() {
             self.requests.not_found.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }
 
+    /// Replaces the value, so that no siblings arise.
     async fn put(&mut self, key: u64) -> Result<(), StoreError<Kind>> {
-        self.replace(key).await.map_err(|error| self.error(error, Intent::Write(None)))
+        let (name, index) = (self.keys.name(key), (key / self.clients) as usize);
+        let is_new = key >= self.keys.count() && self.last_insert.replace(key) != Some(key);
+        let context = match self.contexts.get_mut(index).and_then(Option::take) {
+            None if !is_new => self.read_context(name.clone()).await?,
+            known => known,
+        };
+        let context = self.write(name, context).await?;
+        if let Some(known) = self.contexts.get_mut(index) {
+            *known = context;
+        }
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@
 
 mod client;
 mod filling;
+mod http;
 mod keys;
 mod marker;
 mod measure;
@@ -34,13 +35,14 @@ use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
 use crate::commands::bench::client::Client;
 use crate::commands::bench::filling::{Filled, fill};
+use crate::commands::bench::http::{HttpCluster, Version};
 use crate::commands::bench::measure::{Measurement, measure};
 use crate::commands::bench::output_files::OutputFiles;
 use crate::commands::bench::requests::Requests;
 use crate::commands::bench::workload::{Distribution, Workload};
 use crate::failure::{FAILED, Failure};
 use crate::output::Out;
-use crate::report::bench::{BenchReport, ErrorCount, OperationStats};
+use crate::report::bench::{BenchReport, ErrorCount, HttpComparison, OperationStats};
 use crate::session::Session;
 
 const EXAMPLES: &str = "\
@@ -50,6 +52,7 @@ Examples:
   starling bench --workload get --keys 100000 --value-size 4KiB --r one
   starling bench --workload a --rate 2000 --chart latencies.svg
   starling bench --workload b --distribution uniform --histogram b.hlog
+  starling bench --workload get --http
   starling bench -o json | jq '.operations[] | {operation, per_second}'
 
 Workloads: put and get do only that, and mixed does half of each. The others are those of YCSB: a is half gets and half \
@@ -103,6 +106,9 @@ pub struct BenchArgs {
     /// The length of the measurement
     #[arg(long, value_name = "D", default_value = "10s", value_parser = parse_duration)]
     duration: Duration,
+    /// Measure the native protocol and then HTTP, and compare them
+    #[arg(long, value_enum, value_name = "VERSION", num_args = 0..=1, default_missing_value = "1.1")]
+    http: Option<Version>,
     /// Write all latencies to this file, as a log for the tools of HdrHistogram
     #[arg(long, value_name = "FILE")]
     histogram: Option<PathBuf>,
@@ -140,21 +146,54 @@ pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode
     session.check_read(&args.bucket, args.r, args.pr)?;
     session.check_write(&args.bucket, args.w, args.pw)?;
     let files = OutputFiles::create(args.histogram.as_deref(), args.chart.as_deref())?;
-    let requests = Arc::new(Requests::new(&args, &session)?);
-    let line = live_line(out);
-    let filled = prepare(&args, &requests, &line, out).await?;
-    let (load, left_out) = (args.load(filled.keys.count()), filled.keys.left_out());
-    let admin = AdminSession::open(global).await;
-    let measurement = measure(load, Client::all(&requests, filled), &admin, &line).await?;
-    line.finish_and_clear();
-    if let Err(reason) = &measurement.nodes {
-        out.note(format!("the CPU time of the nodes is not known: {reason}"));
-    }
-    let report = report(&args, &measurement, left_out, requests.not_found.load(Ordering::Relaxed));
+    let (measurement, report) = match args.http {
+        None => run_once(&args, &session, None, global, out).await?,
+        Some(version) => compare(&args, &session, version, global, out).await?,
+    };
     out.print(&report)?;
     files.write(&measurement.measured, measurement.started, &report.chart_title())?;
     let has_failed = report.operations.iter().all(|operation| operation.count == 0);
     Ok(if has_failed { FAILED.into() } else { ExitCode::SUCCESS })
+}
+
+/// The result is that of HTTP, unless the first part was interrupted.
+async fn compare(
+    args: &BenchArgs,
+    session: &Session,
+    version: Version,
+    global: &Global,
+    out: &Out,
+) -> Result<(Measurement, BenchReport), Failure> {
+    let http = HttpCluster::find(version, args, session).await?;
+    out.note("measuring the native protocol first");
+    let (measurement, native) = run_once(args, session, None, global, out).await?;
+    if native.interrupted {
+        return Ok((measurement, native));
+    }
+    out.note(format!("measuring HTTP/{}", version.name()));
+    let (measurement, report) = run_once(args, session, Some(&http), global, out).await?;
+    Ok((measurement, BenchReport { http: Some(HttpComparison::new(version.name(), &report, &native)), ..report }))
+}
+
+async fn run_once(
+    args: &BenchArgs,
+    session: &Session,
+    http: Option<&Arc<HttpCluster>>,
+    global: &Global,
+    out: &Out,
+) -> Result<(Measurement, BenchReport), Failure> {
+    let requests = Arc::new(Requests::new(args, session)?);
+    let line = live_line(out);
+    let filled = prepare(args, &requests, &line, out).await?;
+    let (load, left_out) = (args.load(filled.keys.count()), filled.keys.left_out());
+    let admin = AdminSession::open(global).await;
+    let measurement = measure(load, Client::all(&requests, filled, http), &admin, &line).await?;
+    line.finish_and_clear();
+    if let Err(reason) = &measurement.nodes {
+        out.note(format!("the CPU time of the nodes is not known: {reason}"));
+    }
+    let report = report(args, &measurement, left_out, requests.not_found.load(Ordering::Relaxed));
+    Ok((measurement, report))
 }
 
 fn check(args: &BenchArgs) -> Result<(), Failure> {
@@ -242,6 +281,7 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_foun
         errors: errors.collect(),
         nodes: measurement.nodes.clone().ok().flatten(),
         load_generator_cpu_us_per_operation: measurement.own_cpu,
+        http: None,
     }
 }
 

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_client::{Bucket, ClientError, Context, Fetched, KeyedRequest, Stored};
+use starling_client::{Bucket, ClientError, Context, Fetched, KeyedRequest, Metadata, Stored};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -185,7 +185,7 @@ impl Worker {
             }
             Action::Store { replace: true, w, pw } => {
                 let read = self.read(content).await?;
-                if matches!(read.siblings(), [only] if only.value == content.value) {
+                if read.siblings().len() == 1 && holds(&read, content) {
                     return Ok(Attempt::Done(Outcome::Unchanged));
                 }
                 let stored = self.write(content, read.context(), read.context(), w, pw).await?;
@@ -219,9 +219,10 @@ impl Worker {
         w: Level,
         pw: Level,
     ) -> Result<Stored, Failure> {
-        let Content { key, value, expiry } = content;
-        let request = request_id(self.bucket.name().as_str(), key, value, after.as_ref());
-        let put = self.bucket.put(key.clone(), value.clone()).request(request).context(context);
+        let Content { key, value, expiry, metadata } = content;
+        let request = request_id(self.bucket.name().as_str(), key, (value, metadata), after.as_ref());
+        let put =
+            self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone()).request(request).context(context);
         let put = match expiry {
             Expiry::BucketDefault => put,
             Expiry::Never => put.for_good(),
@@ -247,13 +248,13 @@ fn outcome(stored: &Stored, content: &Content) -> Outcome {
 
 /// Whether the record is one of the siblings.
 fn holds(read: &Fetched, content: &Content) -> bool {
-    read.siblings().iter().any(|sibling| sibling.value == content.value)
+    (0..read.siblings().len()).any(|sibling| content.is_sibling(read, sibling))
 }
 
 /// Only exported values may have siblings.
 fn compare(read: &Fetched, content: &Content) -> Attempt {
     match read.siblings() {
-        [only] if only.value == content.value => Attempt::Done(Outcome::Matching),
+        [_] if holds(read, content) => Attempt::Done(Outcome::Matching),
         _ if content.is_exported() && holds(read, content) => Attempt::Done(Outcome::Matching),
         [] if read.is_deleted() => Attempt::Mismatch(Problem::Missing, "it was deleted".to_owned()),
         [] => Attempt::Mismatch(Problem::Missing, "not found".to_owned()),
@@ -288,13 +289,19 @@ pub fn may_pass(kind: Kind) -> bool {
 
 /// The same record gets the same id, so importing it twice is one write. The context is part of the id if the write replaces
 /// something: then it is a different write.
-fn request_id(bucket: &str, key: &Bytes, value: &Bytes, context: Option<&Context>) -> RequestId {
+fn request_id(
+    bucket: &str,
+    key: &Bytes,
+    (value, metadata): (&Bytes, &Metadata),
+    context: Option<&Context>,
+) -> RequestId {
     let mut hash = Xxh3::new();
     let context = context.map(|context| context.as_bytes().as_ref()).unwrap_or_default();
     for part in [b"starling import 1", bucket.as_bytes(), key, value, context] {
         hash.update(&(part.len() as u64).to_le_bytes());
         hash.update(part);
     }
+    hash.update(metadata.as_bytes());
     RequestId(hash.digest128())
 }
 
@@ -304,17 +311,19 @@ mod tests {
 
     #[test]
     fn the_same_record_is_the_same_write() {
-        let id = |key: &'static str, value: &'static str| request_id("b", &key.into(), &value.into(), None);
+        let id = |key: &'static str, value: &'static str| {
+            request_id("b", &key.into(), (&value.into(), &Metadata::default()), None)
+        };
         assert_eq!(id("k", "v"), id("k", "v"));
         assert_ne!(id("k", "v"), id("k", "w"));
         assert_ne!(id("kv", ""), id("k", "v"));
         let context = Context::from_bytes(vec![1]);
-        assert_ne!(request_id("b", &"k".into(), &"v".into(), Some(&context)), id("k", "v"));
+        assert_ne!(request_id("b", &"k".into(), (&"v".into(), &Metadata::default()), Some(&context)), id("k", "v"));
     }
 
     #[test]
     fn ids_are_frozen_because_a_newer_build_may_repeat_an_import() {
-        let id = request_id("b", &"k".into(), &"v".into(), None);
+        let id = request_id("b", &"k".into(), (&"v".into(), &Metadata::default()), None);
         assert_eq!(id.to_string(), "b392cd14c67dc49f5d86b8caa572849f");
     }
 }

@@ -11,6 +11,7 @@ use serde::ser::SerializeMap;
 use serde_json::value::RawValue;
 use starling_admin::blob::Blob;
 use starling_admin::units::{parse_moment, plural, size};
+use starling_client::{Fetched, Metadata};
 use starling_core::coordinate::MAX_OBJECT_BYTES;
 use starling_core::name::{InvalidName, MAX_KEY_BYTES};
 use starling_core::wall::WallTime;
@@ -47,9 +48,20 @@ pub struct Content {
     pub key: Bytes,
     pub value: Bytes,
     pub expiry: Expiry,
+    /// Only exports have any.
+    pub metadata: Metadata,
 }
 
 impl Content {
+    fn plain(key: Bytes, value: Bytes) -> Content {
+        Content { key, value, expiry: Expiry::BucketDefault, metadata: Metadata::default() }
+    }
+
+    /// Whether a read has found this record at that position. Only an export says which metadata a value has.
+    pub fn is_sibling(&self, read: &Fetched, sibling: usize) -> bool {
+        read.siblings()[sibling].value == self.value && (!self.is_exported() || read.metadata(sibling) == self.metadata)
+    }
+
     pub fn is_exported(&self) -> bool {
         self.expiry != Expiry::BucketDefault
     }
@@ -228,13 +240,17 @@ fn next_entry(lines: &mut Lines<Text<FromStart>>) -> Result<Option<Found>, Expor
     Ok(Some((lines.number, lines.source().position, content)))
 }
 
-fn entry_record(Entry { key: Blob(key), value: Packed(value), expires_at }: Entry) -> Result<Content, String> {
+fn entry_record(
+    Entry { key: Blob(key), value: Packed(value), expires_at, metadata }: Entry,
+) -> Result<Content, String> {
     let expiry = match expires_at {
         None => Expiry::Never,
         Some(at) => Expiry::At(parse_moment(&at).ok_or_else(|| format!("`{at}` is no time"))?),
     };
     match key.len() {
-        1..=MAX_KEY_BYTES => Ok(Content { key, value, expiry }),
+        1..=MAX_KEY_BYTES => {
+            Ok(Content { key, value, expiry, metadata: Metadata::new(metadata).map_err(|error| error.to_string())? })
+        }
         length => Err(InvalidName::KeyLength(length).to_string()),
     }
 }
@@ -274,12 +290,12 @@ fn parse_object(text: &[u8]) -> Result<HashMap<Cow<'_, str>, &RawValue>, String>
 }
 
 fn object_record(text: Vec<u8>, field: &str) -> Result<Content, String> {
-    Ok(Content { key: key_of(&text, field)?, value: text.into(), expiry: Expiry::BucketDefault })
+    Ok(Content::plain(key_of(&text, field)?, text.into()))
 }
 
 /// The layout of an array is not part of its records, so a value has no space between its parts.
 fn element_record(text: &[u8], field: &str) -> Result<Content, String> {
-    Ok(Content { key: key_of(text, field)?, value: compact(text).into(), expiry: Expiry::BucketDefault })
+    Ok(Content::plain(key_of(text, field)?, compact(text).into()))
 }
 
 fn key_of(text: &[u8], field: &str) -> Result<Bytes, String> {
@@ -383,7 +399,7 @@ fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String>
     let key = checked_key(cells::key(fields[*key_column], &header[*key_column])?)?;
     let value = serde_json::to_vec(&RowObject { header, fields: &fields })
         .map_err(|_| "it cannot be written as JSON".to_owned())?;
-    Ok(Content { key, value: value.into(), expiry: Expiry::BucketDefault })
+    Ok(Content::plain(key, value.into()))
 }
 
 /// A row as a JSON object, its fields in the order of the header.
