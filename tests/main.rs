@@ -19,6 +19,7 @@ mod figures;
 mod forced_removal;
 mod forgotten_connections;
 mod handoff;
+mod http;
 mod listings;
 mod local_clusters;
 mod lost_dots;

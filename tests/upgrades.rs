@@ -9,16 +9,9 @@ use starling_core::ids::RequestId;
 use starling_core::quorum::Level;
 use starling_proto::RpcError;
 use starling_proto::data::{Get, GetReply, Put, PutReply, RequestError};
-use starling_tests::{Cluster, DirectClient, Load, Recorder, Starling, eventually, level, list, put_request, texts};
-
-/// The node of the first release, which `scripts/older` builds. None if it was not built.
-fn first_release() -> Option<PathBuf> {
-    let found = std::env::var_os("STARLING_OLDER_NODE").filter(|path| !path.is_empty()).map(PathBuf::from);
-    if found.is_none() {
-        eprintln!("skipped: STARLING_OLDER_NODE does not name the node of the first release (`make unit` sets it)");
-    }
-    found
-}
+use starling_tests::{
+    Cluster, DirectClient, Load, Recorder, Starling, eventually, first_release, level, list, put_request, texts,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_upgrade_from_the_first_release_fails_no_request() {

@@ -62,7 +62,7 @@ pub enum Coordinated {
 /// Why a write was refused. Nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteRefused {
-    #[error("request {0} was used before, for a different value")]
+    #[error("request {0} was used before, for a different value: give each write an id of its own")]
     RequestReused(RequestId),
     #[error("the key would have {siblings} siblings, over the limit of {limit}: read it and write a resolution")]
     TooManySiblings { siblings: usize, limit: usize },

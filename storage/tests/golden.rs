@@ -9,8 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use starling_core::codec;
+use starling_core::coordinate::Write;
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::layout::LayoutVersion;
+use starling_core::metadata::Metadata;
+use starling_core::object::Value;
 use starling_core::paxos::Ballot;
 use starling_core::report::Role;
 use starling_core::ring::{Decree, Epoch};
@@ -113,6 +116,39 @@ fn an_expiring_record_and_its_index_entry() {
     let entries = engine.scan(Space::Trees, &[3], None, 9).unwrap();
     let entries: Vec<_> = entries.iter().map(|(key, value)| (hex(key), hex(value))).collect();
     assert_eq!(entries, [(["03", "0000", "0000000000001234", &hex(b"default\0b\0k7")].concat(), "01".to_owned())]);
+}
+
+#[test]
+fn a_record_with_metadata_and_the_entry_that_keeps_earlier_releases_out() {
+    let engine = engine();
+    let store = open(engine.clone());
+    let ([key], before) = (our_keys(), meta(&*engine, b"identity"));
+    let value = Value::new("a".into(), Some(WallTime(0x1234)), Metadata::new([("content-type", "a/b")]).unwrap());
+    block_on(store.coordinate(EPOCH, key.clone(), Write { value: value.clone(), ..put(1, "") }, None)).unwrap();
+    let expected = [
+        "06",   // the format
+        "01ff", // the class of its leaf
+        "0000", // no round has marked it, and it has no hints
+        "01",
+        "650101", // the clock
+        "01",
+        "650101",
+        "fc0000e903",
+        "01",
+        "HASH",
+        "03",       // a value with metadata
+        "0161",     // its bytes
+        "01fb3412", // when it expires
+        "11",
+        &hex(b"content-type:a/b\n"),
+        "00", // no requests remembered
+        "01010101",
+        "0000", // the replica's own counter, no hints, no confirmations
+    ];
+    assert_eq!(only(&*engine, Space::Objects).1, expected.concat());
+    assert_eq!((&before[..2], meta(&*engine, b"identity")), ("01", format!("02{}", &before[2..])));
+    drop(store);
+    assert_eq!(open(engine).get(&key).unwrap().unwrap().siblings()[0].value, value);
 }
 
 #[test]
@@ -361,10 +397,10 @@ fn a_newer_meta_value_keeps_an_older_build_from_starting() {
     for name in names {
         let before = engine.get(Space::Meta, name).unwrap();
         let mut newer = Batch::default();
-        newer.put(Space::Meta, name, vec![2, 0]);
+        newer.put(Space::Meta, name, vec![3, 0]);
         engine.commit(newer).unwrap();
         let refused = start().err().unwrap().to_string();
-        assert!(refused.contains("format 2, newer than this build"), "{refused}");
+        assert!(refused.contains("format 3, newer than this build"), "{refused}");
 
         let mut restored = Batch::default();
         match before {

@@ -189,6 +189,11 @@ impl Cluster {
         &self.addresses[index - 1]
     }
 
+    /// Where a node listens, even if others reach it through a relay.
+    pub(crate) fn listen_address(&self, index: usize) -> std::net::SocketAddr {
+        self.processes.view().addresses()[index - 1]
+    }
+
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }

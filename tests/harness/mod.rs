@@ -3,10 +3,11 @@
 //! A [`Cluster`] runs on free ports in a temporary directory, and is killed when its test ends. Tests wait for events,
 //! never for a fixed time: see [`eventually`]. A [`Recorder`] records the operations of clients, and checks the promises
 //! at the end. A [`DirectClient`] sends requests to one node, and never retries on another. [`Starling`] runs the command
-//! line.
+//! line, and [`Http`] sends HTTP requests.
 
 mod cleanup;
 mod cluster;
+mod http;
 mod load;
 mod local;
 mod recorder;
@@ -17,6 +18,8 @@ mod starling;
 mod wait;
 mod wrong_clock;
 
+use std::path::PathBuf;
+
 use starling_client::Fetched;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
@@ -24,6 +27,7 @@ use starling_core::quorum::Level;
 use starling_proto::data::Put;
 
 pub use cluster::{Cluster, PATIENT_NODES};
+pub use http::{Http, HttpConnection, Reply};
 pub use load::Load;
 pub use local::Local;
 pub use recorder::{RecordedCluster, Recorder};
@@ -39,6 +43,15 @@ const BUILD_FIRST: &str = "run `cargo build --workspace --bins` first";
 /// A write without context, with default quorums.
 pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> Put {
     starling_recorder::put_request(object_key(bucket, key), value, request)
+}
+
+/// The node of the first release, which `scripts/older` builds. None if it was not built.
+pub fn first_release() -> Option<PathBuf> {
+    let found = std::env::var_os("STARLING_OLDER_NODE").filter(|path| !path.is_empty()).map(PathBuf::from);
+    if found.is_none() {
+        eprintln!("skipped: STARLING_OLDER_NODE does not name the node of the first release (`make unit` sets it)");
+    }
+    found
 }
 
 /// Parses a quorum level, such as `all`.

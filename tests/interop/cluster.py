@@ -43,8 +43,8 @@ class Cluster:
         self._node_flags = ["--", *node_flags] if node_flags else []
 
     def __enter__(self) -> "Cluster":
-        # Below the ports that the process tests reserve. Another cluster may use some of them.
-        for port in random.sample(range(10_000, 19_800, 200), 5):
+        # Above 10080, which `fetch` refuses, and below the ports of the process tests. Another cluster may use some.
+        for port in random.sample(range(10_200, 19_800, 200), 5):
             up = self.run(*self._up, "--base-port", str(port), *self._node_flags, check=False)
             if up.returncode == 0:
                 self.refresh()

@@ -92,9 +92,10 @@ impl HttpError {
             RequestError::WriteOutcomeUnknown { quorum, acknowledged, .. } => {
                 (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n{legs}", missed("w", quorum, *acknowledged)))
             }
-            RequestError::Incomplete(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\nTry again when more nodes are up."))
-            }
+            RequestError::Incomplete(_) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("{error}\nTry again when more nodes are up, or with a longer timeout."),
+            ),
             RequestError::Internal(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
             }

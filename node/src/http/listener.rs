@@ -106,3 +106,39 @@ fn log_start(address: SocketAddr) {
     }
     tracing::info!(%address, "serving HTTP");
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    fn config(listen: SocketAddr, is_default: bool) -> Http {
+        Http { listen, is_default, hosts: Vec::new(), max_connections: 1 }
+    }
+
+    #[tokio::test]
+    async fn only_the_default_port_may_be_taken() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let bind = |is_default| HttpListener::bind(Some(&config(taken.local_addr().unwrap(), is_default)));
+        assert!(bind(true).unwrap().0.is_none() && bind(false).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_node_that_opens_its_store_is_live_and_not_ready() {
+        let mut http = HttpListener::bind(Some(&config(([127, 0, 0, 1], 0).into(), false))).unwrap();
+        let address = http.0.as_ref().unwrap().address;
+        tokio::spawn(async move { http.answer_probes().await });
+        for (path, status) in [("/livez", 200), ("/readyz", 503), ("/buckets/b/keys/k", 503)].repeat(MAX_PROBES) {
+            let (mut stream, mut answer) = (TcpStream::connect(address).await.unwrap(), String::new());
+            stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+            stream.read_to_string(&mut answer).await.unwrap();
+            assert!(
+                answer.starts_with(&format!("HTTP/1.1 {status} "))
+                    && (status == 200 || answer.contains("being opened")),
+                "{answer}"
+            );
+        }
+    }
+}

@@ -172,13 +172,13 @@ impl WatchedStream {
 
 impl AsyncRead for WatchedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if !self.start.is_empty() {
-            let length = self.start.len().min(buffer.remaining());
-            buffer.put_slice(self.start.drain(..length).as_slice());
-            return Poll::Ready(Ok(()));
-        }
-        let before = buffer.filled().len();
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        let (before, start) = (buffer.filled().len(), self.start.len().min(buffer.remaining()));
+        buffer.put_slice(self.start.drain(..start).as_slice());
+        // Together with what follows: hyper refuses garbage in its first read at once, but otherwise only at an empty line.
+        let polled = match Pin::new(&mut self.stream).poll_read(cx, buffer) {
+            Poll::Pending if start > 0 => Poll::Ready(Ok(())),
+            polled => polled,
+        };
         ready!(self.in_time(cx, polled))?;
         self.note_read(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))

@@ -7,6 +7,7 @@ use rand::RngExt as _;
 use starling_client::{ClientError, Context};
 use starling_core::condition::Condition;
 use starling_core::ids::{NodeId, RequestId};
+use starling_core::metadata::{CONTENT_TYPE, Metadata};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::report::{Outcome, ReplicaReport};
@@ -130,7 +131,8 @@ impl WorkloadClient {
         let context = write.context.map(Context::from_bytes);
         let stored = match write.value {
             Some(value) => {
-                let put = bucket.put(key.key().clone(), value).request(write.request).w(*replicas).pw(*primaries);
+                let put = bucket.put(key.key().clone(), value).metadata(metadata_of(write.request));
+                let put = put.request(write.request).w(*replicas).pw(*primaries);
                 let put = match write.condition {
                     None => put.context(context),
                     Some(Condition::Absent) => put.if_absent(),
@@ -164,7 +166,7 @@ impl WorkloadClient {
         let (ttl, condition) = (write.ttl.filter(|_| write.value.is_some()), write.condition);
         let put = data::Put {
             key: parameters.key.clone(),
-            value: write.value.map_or(Value::Tombstone, Value::Live),
+            value: write.value.map_or(Value::Tombstone, |bytes| Value::new(bytes, None, metadata_of(write.request))),
             context: write.context,
             request: write.request,
             w: parameters.levels.replicas,
@@ -239,4 +241,10 @@ fn describe_result(result: &WriteResult) -> String {
         WriteResult::ConditionNotMet => "condition not met".to_owned(),
         WriteResult::NotApplied => "not applied".to_owned(),
     }
+}
+
+/// One write in four has metadata, and the same in each attempt.
+fn metadata_of(request: RequestId) -> Metadata {
+    let fields = request.0.is_multiple_of(4).then_some((CONTENT_TYPE, "text/plain"));
+    Metadata::new(fields).expect("the field is valid")
 }

@@ -1,0 +1,143 @@
+//! HTTP requests to one node. Paths are sent exactly as given, and nothing is retried.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{HeaderMap, Request};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use starling_local::HTTP_PORT_OFFSET;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::Cluster;
+
+/// The HTTP port of a node. Each request gets a connection of its own.
+#[derive(Debug, Clone, Copy)]
+pub struct Http(pub SocketAddr);
+
+/// A connection that is kept alive.
+pub struct HttpConnection(SendRequest<Full<Bytes>>, SocketAddr);
+
+#[derive(Debug, Clone)]
+pub struct Reply {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Cluster {
+    pub fn http(&self, index: usize) -> Http {
+        let node = self.listen_address(index);
+        Http(SocketAddr::new(node.ip(), node.port() + HTTP_PORT_OFFSET))
+    }
+}
+
+impl Http {
+    pub async fn get(self, path: &str) -> Reply {
+        self.send("GET", path, &[], "").await
+    }
+
+    pub async fn put(self, path: &str, body: impl Into<Bytes>) -> Reply {
+        self.send("PUT", path, &[], body).await
+    }
+
+    pub async fn delete(self, path: &str) -> Reply {
+        self.send("DELETE", path, &[], "").await
+    }
+
+    pub async fn send(self, method: &str, path: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Reply {
+        self.connect().await.unwrap().send(method, path, headers, body).await.unwrap()
+    }
+
+    pub async fn connect(self) -> Result<HttpConnection, String> {
+        let stream = TcpStream::connect(self.0).await.map_err(|error| error.to_string())?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        tokio::spawn(connection);
+        Ok(HttpConnection(sender, self.0))
+    }
+
+    /// Sends these bytes, and returns all that comes back until the node closes the connection.
+    pub async fn raw(self, bytes: &[u8]) -> String {
+        let mut stream = TcpStream::connect(self.0).await.unwrap();
+        stream.write_all(bytes).await.unwrap();
+        read_all(stream).await
+    }
+
+    /// Like [`Http::raw`], and says that nothing more will be sent.
+    pub async fn raw_and_close(self, bytes: &[u8]) -> String {
+        let mut stream = TcpStream::connect(self.0).await.unwrap();
+        stream.write_all(bytes).await.unwrap();
+        stream.shutdown().await.unwrap();
+        read_all(stream).await
+    }
+
+    /// The sum of the series whose lines begin with this text.
+    pub async fn metric(self, start: &str) -> f64 {
+        let text = self.get("/metrics").await.expect(200).text();
+        let values = text.lines().filter(|line| line.starts_with(start)).filter_map(|line| line.rsplit(' ').next());
+        values.map(|value| value.parse::<f64>().unwrap()).sum()
+    }
+}
+
+impl HttpConnection {
+    pub async fn send(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> Result<Reply, String> {
+        let mut request = Request::builder().method(method).uri(path);
+        if headers.iter().all(|(name, _)| *name != "Host") {
+            request = request.header("Host", self.1.to_string());
+        }
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
+        let exchange = async {
+            self.0.ready().await?;
+            let (head, body) = self.0.send_request(request.body(Full::new(body.into())).unwrap()).await?.into_parts();
+            Ok(Reply { status: head.status.as_u16(), headers: head.headers, body: body.collect().await?.to_bytes() })
+        };
+        exchange.await.map_err(|error: hyper::Error| error.to_string())
+    }
+}
+
+impl Reply {
+    #[track_caller]
+    pub fn expect(self, status: u16) -> Reply {
+        assert_eq!(self.status, status, "{self:?}");
+        self
+    }
+
+    /// Checks the status, and that the text says this.
+    #[track_caller]
+    pub fn expect_saying(self, status: u16, part: &str) -> Reply {
+        assert!(self.text().contains(part), "no `{part}` in {self:?}");
+        self.expect(status)
+    }
+
+    #[track_caller]
+    pub fn header(&self, name: &str) -> &str {
+        let value = self.headers.get(name).unwrap_or_else(|| panic!("no {name} in {self:?}"));
+        std::str::from_utf8(value.as_bytes()).unwrap()
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        assert_eq!(self.header("Content-Type"), "application/json", "{self:?}");
+        serde_json::from_slice(&self.body).unwrap()
+    }
+}
+
+async fn read_all(mut stream: TcpStream) -> String {
+    let mut answer = Vec::new();
+    let read = tokio::time::timeout(crate::wait::wait_limit(), stream.read_to_end(&mut answer)).await;
+    read.expect("the node closes the connection").unwrap();
+    String::from_utf8_lossy(&answer).into_owned()
+}

@@ -1,0 +1,15 @@
+//! The HTTP interface, through real sockets. `docs/http.md` states what these tests check.
+
+mod conditions;
+mod connections;
+mod failures;
+mod lists;
+mod monitoring;
+mod objects;
+mod properties;
+mod siblings;
+mod upgrades;
+mod wrong_input;
+
+const ALICE: &str = "/buckets/carts/keys/alice";
+const VCLOCK: &str = "X-Riak-Vclock";
