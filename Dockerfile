@@ -11,9 +11,10 @@ RUN useradd --uid 7401 --user-group --create-home --shell /usr/sbin/nologin star
 # Each node needs a name of its own (STARLING_NAME), and others have to know where it is (STARLING_ADVERTISE, STARLING_SEEDS).
 ENV STARLING_DATA_DIR=/var/lib/starling \
     STARLING_LISTEN=0.0.0.0:7401 \
+    STARLING_HTTP_LISTEN=0.0.0.0:7480 \
     STARLING_NODES=127.0.0.1:7401
 VOLUME /var/lib/starling
-EXPOSE 7401/tcp 7401/udp
+EXPOSE 7401/tcp 7401/udp 7480/tcp
 # It ends what it has begun: give it 30 s before it is killed (`docker stop -t 30`).
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \

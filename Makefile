@@ -1,6 +1,6 @@
 # What people type. Everything here works from a fresh checkout.
 
-.PHONY: help build release package test-package install setup setup-test demo containers check test lint deny unit process simulation \
+.PHONY: help build release package test-package install setup setup-test demo containers check test lint deny unit process interop simulation \
 	simulate trial figures doc soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the programs there.
@@ -49,7 +49,7 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 	@scripts/check
 
 test: setup-test ## Everything that CI checks, and how long each step takes
-	@DEMO=--small scripts/steps lint deny unit+doc+simulation demo containers
+	@DEMO=--small scripts/steps lint deny unit+doc+simulation interop demo containers
 
 lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
@@ -68,6 +68,11 @@ unit: setup-test ## Unit, property, conformance, CLI and process tests
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
+
+interop: setup   ## The clients for Python and JavaScript, the page in a browser, OpenAPI, Prometheus [ONLY=page]
+	@scripts/setup --interop
+	cargo build $(PROGRAMS) --example siblings
+	scripts/interop $(if $(ONLY),-k $(ONLY))
 
 simulation: setup ## What CI simulates: the same seeds twice, broken builds, many seeds
 	cargo build --workspace --bin starling-simulate

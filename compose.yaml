@@ -3,6 +3,7 @@
 #   docker compose up -d            or docker-compose
 #   docker compose exec n1 starling cluster status
 #   docker compose exec n1 starling put carts alice '3 apples'
+#   curl http://127.0.0.1:7480/buckets/carts/keys/alice
 #   docker compose kill n2
 #
 # Ports are published on this machine's loopback only: there is neither TLS nor authentication yet.
@@ -22,7 +23,7 @@ services:
       STARLING_NAME: n1
       STARLING_ADVERTISE: n1:7401
       STARLING_ZONE: z1
-    ports: ["127.0.0.1:7401:7401"]
+    ports: ["127.0.0.1:7401:7401", "127.0.0.1:7480:7480"]
     volumes: ["n1:/var/lib/starling"]
   n2:
     <<: *node

@@ -135,7 +135,7 @@ fn a_record_with_metadata_and_the_entry_that_keeps_earlier_releases_out() {
         "650101",
         "fc0000e903",
         "01",
-        "HASH",
+        "fda8b7d23cbd45c4fa",
         "03",       // a value with metadata
         "0161",     // its bytes
         "01fb3412", // when it expires

@@ -1,0 +1,38 @@
+"""The transcripts of docs/http.md run as printed."""
+
+import re
+import subprocess
+
+from cluster import ROOT, Cluster
+
+FIRST_PORT = 7480
+END = "\x1e"
+# Contexts, tags and times differ from run to run.
+VARYING = r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=Vclock: )\S+|(?<![\w-])[\w-]{22}(?=\"|$)"
+
+
+def transcript():
+    """Pairs of a command and its output."""
+    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs" / "http.md").read_text(), re.MULTILINE | re.DOTALL)
+    return [step.split("\n", 1) for step in re.split(r"^\$ ", "".join(blocks), flags=re.MULTILINE)[1:]]
+
+
+def outputs_of(commands):
+    """Runs them in one shell, against a new cluster."""
+    with Cluster(3) as cluster:
+        ports = [url.rpartition(":")[2] for url in cluster.urls]
+        script = "".join(f"{command}\nprintf '{END}'\n" for command in commands)
+        script = re.sub(r"\b748\d\b", lambda port: ports[int(port[0]) - FIRST_PORT], script)
+        done = subprocess.run(["sh", "-e"], input=script, capture_output=True, text=True, timeout=600, check=True)
+    return done.stdout.split(END)[:-1]
+
+
+def stable(output):
+    return re.sub(VARYING, "…", output.rstrip("\n"), flags=re.MULTILINE)
+
+
+def test_each_command_prints_what_the_manual_shows():
+    steps = transcript()
+    assert len(steps) > 20
+    for (command, shown), printed in zip(steps, outputs_of(command for command, _ in steps), strict=True):
+        assert stable(printed) == stable(shown), command
