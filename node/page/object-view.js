@@ -106,10 +106,10 @@ async function outcomeOf(write, { sibling }) {
       isFinal: true,
     };
   } catch (error) {
-    if (error.status === 409 || error.status === 404) {
+    if ([404, 409, 412].includes(error.status)) {
       return {
         tone: "warn",
-        text: "The object has changed meanwhile, so nothing was written. Choose again.",
+        text: "The object has changed or expired meanwhile, so nothing was written. Choose again.",
         isFinal: true,
       };
     }

@@ -23,9 +23,12 @@ export async function readObject(target, signal) {
   return { context: headers.get("x-riak-vclock"), siblings, isDeleted: headers.has("x-riak-deleted") };
 }
 
-/** Fails with 409 if the object is no longer that of `context`. A repetition with the same `requestId` is harmless. */
+/**
+ * Fails with 409 if the object is no longer that of `context`, and with 412 if it has expired. A repetition with the
+ * same `requestId` is harmless.
+ */
 export async function resolveObject(target, { context, sibling, bytes, requestId }) {
-  const headers = new Headers({ "x-riak-if-not-modified": context, "idempotency-key": requestId });
+  const headers = new Headers({ "x-riak-if-not-modified": context, "if-match": "*", "idempotency-key": requestId });
   if (sibling.isDeleted) return request(objectUrl(target), { method: "DELETE", headers });
   for (const [name, value] of sibling.headers) {
     if (STORED_HEADER.test(name)) headers.set(name, value);

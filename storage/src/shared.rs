@@ -154,7 +154,7 @@ impl Shared {
         })
     }
 
-    /// Has earlier releases refuse this store. To be called before a record with metadata is committed.
+    /// Marks the store, so that earlier releases refuse to open it. Call it before a record with metadata is committed.
     pub fn allow_metadata(&self) -> Result<(), StoreError> {
         if !self.has_metadata.load(Ordering::Acquire) {
             let mut batch = Batch::default();

@@ -24,6 +24,7 @@ async fn a_missed_quorum_says_how_many_answered_and_how_to_repeat_a_write() {
         let missed = http.get(&format!("{ALICE}?{parameter}")).await.expect_saying(503, "r unsatisfied: got ");
         assert_eq!(missed.header("X-Starling-Error"), "quorum_not_met");
     }
+    http.send("PUT", "/buckets/other/keys/new?pr=3", &[("If-None-Match", "*")], "v").await.expect_saying(503, "r uns");
     http.delete(&format!("{ALICE}?rw=all")).await.expect(503);
     for word in ["one", "quorum", "default", "2"] {
         http.get(&format!("/buckets/carts/keys/none?r={word}&notfound_ok=false")).await.expect(404);
@@ -33,6 +34,30 @@ async fn a_missed_quorum_says_how_many_answered_and_how_to_repeat_a_write() {
     let again = [("Idempotency-Key", unknown.header("Idempotency-Key"))];
     http.send("PUT", &format!("{ALICE}?w=all"), &again, "figs").await.expect(204);
     assert_eq!(http.get(ALICE).await.expect(200).text(), "figs", "one write, and no sibling");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_that_is_repeated_on_a_stale_node_leaves_a_later_value() {
+    let mut cluster = Cluster::start_without_anti_entropy(3).await;
+    let (paths, once) = ([0, 1, 2, 3, 4].map(|key| format!("{ALICE}{key}")), [("Idempotency-Key", "delete 1")]);
+    for path in &paths {
+        cluster.http(1).put(&format!("{path}?w=all"), "figs").await.expect(204);
+    }
+    cluster.kill(1);
+    for path in &paths {
+        cluster.http(2).send("DELETE", path, &once, "").await.expect(204);
+        cluster.http(2).put(path, "nuts").await.expect(204);
+    }
+    cluster.restart(1).await;
+    // Read repair waits for n3, so n1 still lacks the first attempt when it coordinates the second.
+    cluster.pause(3);
+    for path in &paths {
+        cluster.http(1).send("DELETE", path, &once, "").await.expect(204);
+    }
+    cluster.resume(3);
+    for path in &paths {
+        assert_eq!(cluster.http(1).get(path).await.expect(200).text(), "nuts");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -158,6 +158,7 @@ async fn a_deleted_key_is_not_found_and_has_a_context() {
         .await
         .expect(204);
     assert_eq!(http.get(ALICE).await.expect(200).text(), "milk", "a delete removes only what its context covers");
+    http.delete(&format!("{ALICE}?vtag=any")).await.expect_saying(400, "cannot choose a sibling");
     http.delete(&format!("{ALICE}?r=all&w=all")).await.expect(204);
     let deleted = http.get(ALICE).await.expect(404);
     assert_eq!((deleted.text(), deleted.header("X-Riak-Deleted")), ("not found\n".to_owned(), "true"));
@@ -216,11 +217,13 @@ async fn a_value_expires_after_its_ttl() {
         .await
         .expect(204);
     assert_eq!(http.get(ALICE).await.header("X-Starling-Expires-At"), written.header("X-Starling-Expires-At"));
-    http.send("PUT", &format!("{ALICE}?ttl=0.05"), &[typed, (VCLOCK, kept.header(VCLOCK))], "nuts").await.expect(204);
+    let last = http.send("PUT", &format!("{ALICE}?ttl=0.05"), &[typed, (VCLOCK, kept.header(VCLOCK))], "nuts").await;
     eventually("it has expired", || async {
         (http.get(ALICE).await.status == 404).then_some(()).ok_or("found".to_owned())
     })
     .await;
+    let unchanged = [("X-Riak-If-Not-Modified", last.header(VCLOCK)), ("If-Match", "*")];
+    http.send("PUT", &format!("{ALICE}?ttl=keep"), &unchanged, "nuts").await.expect_saying(412, "has no value");
 }
 
 #[tokio::test(flavor = "multi_thread")]

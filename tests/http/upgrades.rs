@@ -24,6 +24,11 @@ async fn metadata_waits_until_all_members_are_upgraded() {
     for index in 1..=3 {
         if index > 1 {
             cluster.http(1).send("PUT", ALICE, &TYPED, "figs").await.expect_saying(503, "runs an earlier build");
+            cluster
+                .http(1)
+                .put("/buckets/plain/props", r#"{"props":{"pw":2}}"#)
+                .await
+                .expect_saying(409, "earlier build");
             cluster.http(1).put(&format!("/buckets/plain/keys/{index}?w=all"), "figs").await.expect(204);
         }
         cluster.stop(index);

@@ -78,6 +78,8 @@ class Bucket {
       const headers = {
         ...writeHeaders({ context: read.context, ifUnchanged: true }),
         ...valueHeaders(value, contentType ?? oldestFirst.at(-1)?.contentType, metadata ?? keptMetadata),
+        // Otherwise a value that expires meanwhile would be written again, without its expiry.
+        "if-match": read.siblings.length > 0 ? "*" : undefined,
       };
       const request = this.#request("PUT", key, { r, w, ttl: secondsOf(ttl) }, headers, bytesOf(value));
       try {

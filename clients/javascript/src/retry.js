@@ -26,7 +26,7 @@ const FINAL_ERRORS = new Map([
   ["invalid", InvalidRequest],
   ["condition_not_met", ConditionNotMet],
 ]);
-const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "unavailable", "overloaded", "quorum_not_met", "internal"];
+const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "unavailable", "overloaded", "quorum_not_met"];
 const NODE_FAILURES = ["unreachable", "silent", "disconnected", "unavailable", "overloaded"];
 
 const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);

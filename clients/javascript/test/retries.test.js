@@ -34,7 +34,7 @@ for (const [script, kind, attempts] of [
   [[404], InvalidRequest, 1],
   [["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3],
   [["quorum_not_met"], QuorumNotMet, 3],
-  [["internal"], Unavailable, 3],
+  [["internal"], OutcomeUnknown, 3],
   [["outcome_unknown"], OutcomeUnknown, 3],
   [["silent", "invalid"], OutcomeUnknown, 2],
   [["resets", "condition_not_met"], OutcomeUnknown, 2],

@@ -12,7 +12,7 @@ from datetime import timedelta
 import httpx
 import pytest
 
-from cluster import Cluster, eventually
+from cluster import WAIT_LIMIT, Cluster, eventually
 from starling import AsyncClient, Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, UnresolvedSiblings
 
 # A busy machine must not fail a test.
@@ -128,6 +128,16 @@ def test_an_update_keeps_the_expiry_the_content_type_and_the_metadata(bucket):
     bucket.update("k", lambda value: value, ttl="never", metadata={})
     (changed,) = bucket.get("k").siblings
     assert (changed.expires_at, changed.metadata) == (None, {})
+
+
+def test_an_update_does_not_bring_back_a_value_that_expires_meanwhile(bucket):
+    def change(value):
+        eventually("it has expired", lambda: not bucket.get("k").siblings)
+        return value or "new"
+
+    bucket.put("k", "old", ttl=1)
+    bucket.update("k", change, timeout=WAIT_LIMIT)
+    assert bucket.get("k").text == "new"
 
 
 def test_concurrent_updates_lose_no_increment(bucket):

@@ -67,7 +67,7 @@ def nodes(monkeypatch):
         ([404], InvalidRequest, 1),
         (["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3),
         (["quorum_not_met"], QuorumNotMet, 3),
-        (["internal"], Unavailable, 3),
+        (["internal"], OutcomeUnknown, 3),
         (["outcome_unknown"], OutcomeUnknown, 3),
         (["silent"], OutcomeUnknown, 3),
         (["resets", "condition_not_met"], OutcomeUnknown, 2),

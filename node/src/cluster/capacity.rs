@@ -5,7 +5,7 @@ use starling_core::object::Object;
 use starling_proto::connection::{MAX_LARGE_BYTES, MAX_MESSAGE_BYTES, payload_of};
 use starling_proto::hello::{Class, Features};
 
-/// An object beyond it is refused as too large, which all releases understand. So it stays where it is, with its metadata, until
+/// An object that the other end cannot receive is refused as too large, which all releases understand. So it stays where it is, with its metadata, until
 /// the other node is upgraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capacity {

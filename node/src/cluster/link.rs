@@ -33,7 +33,7 @@ use crate::latency::Latency;
 pub struct Link {
     pub node: NodeId,
     /// The name that the member had when the link was made.
-    name: NodeName,
+    pub name: NodeName,
     pub class: Class,
     client: ArcSwapOption<PeerClient>,
     /// Watches the last connection.

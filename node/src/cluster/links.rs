@@ -5,8 +5,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use starling_core::ids::NodeId;
 use starling_core::layout::Member;
+use starling_core::name::NodeName;
 use starling_proto::control::RecentRequests;
-use starling_proto::hello::Class;
+use starling_proto::hello::{Class, Features};
 
 use crate::cluster::link::Link;
 
@@ -37,6 +38,13 @@ impl Links {
         let links = self.read();
         let nodes: BTreeSet<NodeId> = links.values().map(|link| link.node).collect();
         nodes.into_iter().filter(|node| problem_with(&links, *node).is_none()).collect()
+    }
+
+    /// A connected peer that lacks these features.
+    pub fn connected_without(&self, features: Features) -> Option<NodeName> {
+        let links = self.read();
+        let lacking = links.values().find(|link| !link.features().include(features) && link.is_connected());
+        lacking.map(|link| link.name.clone())
     }
 
     /// Why requests to a node would fail now; none if they would not, or if there is no link to it.

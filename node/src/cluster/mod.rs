@@ -144,14 +144,15 @@ impl Cluster {
         self.connected_run(node).is_some_and(|run| Some(run) != known_run)
     }
 
-    /// A member of which gossip says that its build lacks these features. A member that is down and unknown does not count,
-    /// because writes have to stay possible without it.
+    /// A member whose build lacks these features, by gossip or by its connection, which may know it sooner. A member that is
+    /// down and unknown does not count, because writes have to stay possible without it.
     pub fn member_without(&self, features: Features) -> Option<NodeName> {
         let view = self.view();
         let mut lacking = view.peers.values().filter(|peer| !Features(peer.announcement.features).include(features));
         let is_member =
             |peer: &&Peer| self.store.ring().is_some_and(|ring| ring.is_member(peer.node) && !ring.is_dead(peer.node));
-        lacking.find(is_member).map(|peer| peer.announcement.name.clone())
+        let gossiped = lacking.find(is_member).map(|peer| peer.announcement.name.clone());
+        gossiped.or_else(|| self.links.connected_without(features))
     }
 
     /// The nodes that hold hints for a node.

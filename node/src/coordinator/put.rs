@@ -9,7 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use starling_core::condition::{Condition, RequestIdentity};
 use starling_core::name::{MAX_WRITTEN_BUCKET_BYTES, NodeName};
-use starling_core::object::Value;
+use starling_core::object::{Sibling, Value};
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
@@ -63,8 +63,20 @@ impl Coordinator {
             Ttl::Keep => Arc::clone(&self).with_present_expiry(request.clone(), put).await?,
             Ttl::BucketDefault | Ttl::Never | Ttl::For(_) => put,
         };
-        let until = put.value.until();
-        let written = self.put(request, Write { put, condition }).await?;
+        self.put_checked(request, Write { put, condition }).await
+    }
+
+    /// Like [`Coordinator::put`], with the expiry time in the reply.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn put_checked(
+        self: Arc<Self>,
+        request: Request,
+        write: Write,
+    ) -> Result<PutReplyWithExpiry, RequestError> {
+        let until = write.put.value.until();
+        let written = self.put(request, write).await?;
         let expiry = if written.repeated { Expiry::Unknown } else { until.map_or(Expiry::Never, Expiry::At) };
         Ok(PutReplyWithExpiry { written, expiry })
     }
@@ -127,7 +139,14 @@ impl Coordinator {
     pub async fn with_present_expiry(self: Arc<Self>, request: Request, put: Put) -> Result<Put, RequestError> {
         let found = self.read_before(&request, &put).await?;
         let mode = found.ring.read().rules(put.key.bucket()).mode;
-        let present = found.answer.object.present(mode, self.cluster.expiry_time().now);
+        self.with_expiry_of(put, &found.answer.object.present(mode, self.cluster.expiry_time().now))
+    }
+
+    /// Gives a checked value the latest expiry time of these, or the bucket's default if there are none.
+    ///
+    /// # Errors
+    /// Those of [`Coordinator::check_put`].
+    pub fn with_expiry_of(&self, put: Put, present: &[&Sibling]) -> Result<Put, RequestError> {
         match present.iter().map(|sibling| sibling.value.until()).max_by_key(|until| (until.is_none(), *until)) {
             None => self.with_expiry(put, Ttl::BucketDefault),
             Some(None) => Ok(put),
@@ -161,13 +180,23 @@ impl Coordinator {
                 write.put.context = (!object.is_unwritten()).then(|| context_of(&found.ring, &write.put.key, seen));
             }
         } else if write.put.context.is_none() && write.put.value == Value::Tombstone {
-            // The delete removes the siblings that exist now, including those that a wrong clock may hide.
-            let found = self.read_before(&request, &write.put).await?;
-            let object = found.answer.object;
-            let context = || context_of(&found.ring, &write.put.key, object.seen());
-            write.put.context = (!object.is_unwritten()).then(context);
+            write.put.context = self.context_to_delete(&request, &write.put).await?;
         }
         self.route(request, write).await
+    }
+
+    /// Covers the siblings that exist now, including those that a wrong clock may hide.
+    ///
+    /// A repeated delete covers nothing: its coordinator may lack the first attempt, and would remove what was written since
+    /// (R7). Instead, a quorum is made to store the first attempt.
+    async fn context_to_delete(self: &Arc<Self>, request: &Request, put: &Put) -> Result<Option<Bytes>, RequestError> {
+        let found = self.read_before(request, put).await?;
+        let object = found.answer.object;
+        if object.traces_of(put.request).any(|trace| trace.value_hash == put.value.hash()) {
+            let get = Get { key: put.key.clone(), r: put.r, pr: Level::Default, wait_for_repair: true };
+            return Box::pin(Arc::clone(self).read(request.clone(), get)).await.map(|_repaired| None);
+        }
+        Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, object.seen())))
     }
 
     /// The read before a write that depends on the present value.

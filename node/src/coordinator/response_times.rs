@@ -8,7 +8,7 @@ use crate::counters::Counter;
 
 /// Longer times count as this one, in microseconds: almost three hours.
 const LONGEST: u64 = 9_900_000_000;
-/// Numbers of two digits, which each further digit adds.
+/// Counters for each power of ten: 10 to 99.
 const PER_DIGIT: usize = 90;
 
 /// Counts by microseconds, rounded down to two digits: a few hundred numbers, each exact to 10%.

@@ -24,6 +24,9 @@ const MIN_RATE: f64 = 32_768.0;
 
 pub struct BodyBudget(Arc<Semaphore>);
 
+/// A part of a budget, until it is dropped.
+pub type Share = OwnedSemaphorePermit;
+
 /// The most bytes of a body, and the name of that limit.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
@@ -34,7 +37,7 @@ pub struct Limit {
 /// A body that counts towards the budget until its last byte has left.
 struct Held {
     bytes: Bytes,
-    _share: OwnedSemaphorePermit,
+    _share: Share,
 }
 
 impl Default for BodyBudget {
@@ -49,7 +52,7 @@ impl BodyBudget {
     /// # Errors
     /// 413, before anything is read if the length was announced. 408 if it is too slow, 400 if it is incomplete, and 503 if
     /// the budget is used up.
-    pub async fn receive(&self, mut body: Body, limit: Limit) -> Result<Bytes, HttpError> {
+    pub async fn receive(&self, mut body: Body, limit: Limit) -> Result<(Bytes, Share), HttpError> {
         let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         limit.check(announced)?;
         let (began, mut share) = (Instant::now(), self.take(0)?);
@@ -64,21 +67,21 @@ impl BodyBudget {
             share.merge(self.take(bytes.len())?);
             received.extend_from_slice(&bytes);
         }
-        Ok(received.into_boxed_slice().into())
+        Ok((received.into_boxed_slice().into(), share))
     }
 
-    /// The body of a response.
+    /// The body of a response, or a part of it.
     ///
     /// # Errors
     /// 503 if slow readers have used up the budget.
-    pub fn send(&self, bytes: Bytes) -> Result<Body, HttpError> {
+    pub fn send(&self, bytes: Bytes) -> Result<Bytes, HttpError> {
         if bytes.len() <= SMALL_BYTES {
-            return Ok(bytes.into());
+            return Ok(bytes);
         }
-        Ok(Bytes::from_owner(Held { _share: self.take(bytes.len().min(BUDGET_BYTES))?, bytes }).into())
+        Ok(Bytes::from_owner(Held { _share: self.take(bytes.len().min(BUDGET_BYTES))?, bytes }))
     }
 
-    fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, HttpError> {
+    fn take(&self, bytes: usize) -> Result<Share, HttpError> {
         let share = u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.0).try_acquire_many_owned(bytes).ok());
         share.ok_or_else(|| HttpError::overloaded(Duration::ZERO))
     }

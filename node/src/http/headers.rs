@@ -38,7 +38,7 @@ pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'
 
 pub fn utf8<'a>(name: &HeaderName, value: &'a HeaderValue) -> Result<&'a str, HttpError> {
     std::str::from_utf8(value.as_bytes())
-        .map_err(|_| HttpError::invalid(format!("the header {name} is not UTF-8: encode it so")))
+        .map_err(|_| HttpError::invalid(format!("the header {name} is not UTF-8: send it in UTF-8")))
 }
 
 /// Whether the client names this media type. Wildcards do not count.
@@ -135,7 +135,9 @@ fn is_riak_field(name: &str) -> bool {
 
 /// Each read adds this link, and clients send back what they have read.
 fn without_link_to_bucket(links: &str) -> String {
-    let others: Vec<&str> = links.split(',').filter(|link| !link.trim_end().ends_with("rel=\"up\"")).collect();
+    let is_added =
+        |link: &str| link.starts_with("</buckets/") && link.ends_with("rel=\"up\"") && !link.contains("/keys/");
+    let others: Vec<&str> = links.split(',').filter(|link| !is_added(link.trim())).collect();
     others.join(",").trim().to_owned()
 }
 

@@ -78,12 +78,12 @@ pub async fn keys(State(api): State<Arc<Api>>, request: Request) -> Answer {
     query.finish("keys, prefix and timeout")?;
     let mut writer = ListWriter::new(form);
     // Before the status, so that most failures get their own.
-    let first = writer.write(listing.page(None, MAX_PAGE).await?);
+    let first = listing.write_page(None, &mut writer).await?;
     let rest = stream::try_unfold((listing, writer), async |(listing, mut writer)| {
         let Some(after) = writer.next.take() else { return Ok(None) };
         // The response ends without its last chunk, so no client takes the list for complete.
-        let page = listing.page(after, MAX_PAGE).await.map_err(|_| io::Error::other("a page of a list has failed"))?;
-        io::Result::Ok(Some((writer.write(page), (listing, writer))))
+        let page = listing.write_page(after, &mut writer).await;
+        io::Result::Ok(Some((page.map_err(|_| io::Error::other("a page of a list has failed"))?, (listing, writer))))
     });
     Ok(response(JSON, Body::from_stream(stream::iter([Ok(first)]).chain(rest))))
 }
@@ -119,6 +119,10 @@ impl Listing {
     fn of(api: Arc<Api>, bucket: BucketName, query: &mut Query<'_>, trace: Trace) -> Result<Listing, HttpError> {
         let prefix = query.bytes("prefix")?.unwrap_or_default().into_owned().into();
         Ok(Listing { api, bucket, prefix, trace, timeout: timeout(query)? })
+    }
+
+    async fn write_page(&self, after: Option<Bytes>, writer: &mut ListWriter) -> Result<Bytes, HttpError> {
+        self.api.outgoing.send(writer.write(self.page(after, MAX_PAGE).await?).into())
     }
 
     async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<KeysPage, HttpError> {

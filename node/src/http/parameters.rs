@@ -153,6 +153,8 @@ fn parse_ttl(text: &str) -> Option<Ttl> {
 pub fn parse_lifetime(text: &str) -> Option<Lifetime> {
     let duration = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        // humantime panics on some sums near 2^64 seconds, which need more letters.
+        Err(_) if text.len() > 20 => None,
         Err(_) => humantime::parse_duration(text).ok(),
     };
     Lifetime::try_from(duration?).ok()
@@ -212,5 +214,6 @@ mod tests {
         let millis = |text| parse_lifetime(text).map(|lifetime| lifetime.get().as_millis());
         assert_eq!(["90", "0.25", "30m"].map(millis), [Some(90_000), Some(250), Some(1_800_000)]);
         assert_eq!(["0", "-1", "NaN", "inf", "1e300", "101years", ""].map(millis), [None; 7]);
+        assert_eq!(millis("18446744073709551615s1000000000ns"), None);
     }
 }

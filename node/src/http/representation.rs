@@ -121,7 +121,7 @@ impl Snapshot {
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
         response.headers_mut().insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        *response.body_mut() = budget.send(body)?;
+        *response.body_mut() = budget.send(body)?.into();
         Ok(response)
     }
 

@@ -18,12 +18,13 @@ use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum};
-use starling_proto::data::{Expiry, Put, PutLasting, PutReplyWithExpiry, Ttl};
+use starling_proto::data::{Expiry, Put, PutLasting, PutReplyWithExpiry, RequestError, Ttl};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::coordinator::Request;
+use crate::coordinator::put::Write;
 use crate::coordinator::response::seen_by_writer;
-use crate::http::body::Limit;
+use crate::coordinator::{Coordinator, Request};
+use crate::http::body::{Limit, Share};
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
@@ -53,7 +54,7 @@ pub async fn put(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
-    let value = asked.receive_value(&api, body).await?;
+    let (value, _share) = asked.receive_value(&api, body).await?;
     asked.carry_out(&api, value).await
 }
 
@@ -66,7 +67,7 @@ pub async fn create(State(api): State<Arc<Api>>, request: extract::Request) -> A
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
     let asked = Asked::new(key, id, Query::of(&head.uri), &head.headers)?;
-    let value = asked.receive_value(&api, body).await?;
+    let (value, _share) = asked.receive_value(&api, body).await?;
     let mut response = asked.carry_out(&api, value).await?;
     *response.status_mut() = StatusCode::CREATED;
     response.headers_mut().insert(LOCATION, location);
@@ -86,16 +87,22 @@ impl<'a> Asked<'a> {
     fn new(key: ObjectKey, id: RequestId, query: Query<'_>, headers: &'a HeaderMap) -> Result<Asked<'a>, HttpError> {
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
         let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
-        if is_if_not_modified && (preconditions.if_match.is_some() || preconditions.if_none_match.is_some()) {
+        let names_tags = matches!(preconditions.if_match, Some(Tags::Listed(_)));
+        if is_if_not_modified && (names_tags || preconditions.if_none_match.is_some()) {
             return Err(HttpError::invalid(
-                "X-Riak-If-Not-Modified cannot be combined with If-Match or If-None-Match: leave one out",
+                "X-Riak-If-Not-Modified cannot be combined with If-None-Match, or with tags in If-Match: leave one out",
+            ));
+        }
+        if parameters.vtag.is_some() {
+            return Err(HttpError::invalid(
+                "a write cannot choose a sibling by vtag: put the value that should stay, with the context of your read",
             ));
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
         Ok(Asked { key, id, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
-    async fn receive_value(&self, api: &Api, body: Body) -> Result<Value, HttpError> {
+    async fn receive_value(&self, api: &Api, body: Body) -> Result<(Value, Share), HttpError> {
         if self.headers.contains_key(CONTENT_RANGE) {
             return Err(HttpError::invalid(
                 "a part of a value cannot be written: send all of it, without Content-Range",
@@ -109,9 +116,10 @@ impl<'a> Asked<'a> {
             }
             _ => Limit { bytes: config.intake.value, name: "max_value_size" },
         };
-        let value = Value::new(api.incoming.receive(body, limit).await?, None, metadata);
+        let (bytes, share) = api.incoming.receive(body, limit).await?;
+        let value = Value::new(bytes, None, metadata);
         api.node.coordinator.check_builds(&value).map_err(HttpError::unavailable)?;
-        Ok(value)
+        Ok((value, share))
     }
 
     async fn carry_out(&self, api: &Api, value: Value) -> Answer {
@@ -130,12 +138,15 @@ impl<'a> Asked<'a> {
 
     async fn write(&self, api: &Api, request: Request, value: Value) -> Result<Done<Response>, HttpError> {
         let mut write = self.plain_write(api, &request, value)?;
-        if write.put.value == Value::Tombstone || self.preconditions.need_a_read() {
-            let snapshot = api.read(&request, &self.key, write.put.r, self.parameters.pr).await?;
+        let (r, coordinator) = (write.put.r, Arc::clone(&api.node.coordinator));
+        let written = if self.needs_a_read(&write) {
+            let snapshot = api.read(&request, &self.key, r, self.parameters.pr).await?;
             self.apply_read(api, &request, &snapshot, &mut write)?;
-        }
-        let r = write.put.r;
-        let written = Arc::clone(&api.node.coordinator).put_lasting(request.clone(), write).await.map_err(|error| {
+            Box::pin(write_over(coordinator, request.clone(), write, snapshot)).await
+        } else {
+            coordinator.put_lasting(request.clone(), write).await
+        };
+        let written = written.map_err(|error| {
             let error = api.error(error);
             let is_conflict = self.is_if_not_modified && error.outcome() == Outcome::ConditionNotMet;
             if is_conflict { error.with_status(StatusCode::CONFLICT) } else { error }
@@ -161,6 +172,15 @@ impl<'a> Asked<'a> {
         Ok(PutLasting { put, ttl: parameters.ttl, condition })
     }
 
+    /// The coordinator's own reads before a write know no `pr`.
+    fn needs_a_read(&self, write: &PutLasting) -> bool {
+        let reads_primaries = self.parameters.pr != Level::Default && write.condition.is_some();
+        write.put.value == Value::Tombstone
+            || write.ttl == Ttl::Keep
+            || reads_primaries
+            || self.preconditions.need_a_read()
+    }
+
     /// Checks the conditions on what a read has found, and completes the write.
     fn apply_read(
         &self,
@@ -171,7 +191,7 @@ impl<'a> Asked<'a> {
     ) -> Result<(), HttpError> {
         let is_delete = write.put.value == Value::Tombstone;
         // An earlier attempt has met the conditions, and changed the key.
-        if snapshot.object().traces_of(self.id).next().is_some() {
+        if snapshot.object().traces_of(self.id).any(|trace| trace.value_hash == write.put.value.hash()) {
             return Ok(());
         }
         self.preconditions.check_write(validators(&snapshot.values()).as_ref())?;
@@ -196,6 +216,19 @@ impl<'a> Asked<'a> {
         let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
         snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
     }
+}
+
+/// `ttl=keep` refers to the values on which the conditions were checked. They may have expired since.
+async fn write_over(
+    coordinator: Arc<Coordinator>,
+    request: Request,
+    PutLasting { put, ttl, condition }: PutLasting,
+    snapshot: Snapshot,
+) -> Result<PutReplyWithExpiry, RequestError> {
+    let put = coordinator.check_put(put, ttl)?;
+    let put = if ttl == Ttl::Keep { coordinator.with_expiry_of(put, &snapshot.values())? } else { put };
+    drop(snapshot);
+    coordinator.put_checked(request, Write { put, condition }).await
 }
 
 fn no_content(PutReplyWithExpiry { written, expiry }: &PutReplyWithExpiry) -> Response {

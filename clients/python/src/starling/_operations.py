@@ -90,6 +90,9 @@ class Operations:
             kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
             headers = _write_headers(read.context, if_unchanged=True, idempotency_key=None)
             headers |= _value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
+            if read.siblings:
+                # Otherwise a value that expires meanwhile would be written again, without its expiry.
+                headers["if-match"] = "*"
             request = self._request("PUT", key, {"r": r, "w": w, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
             try:
                 return written_of((yield from self.router.send(request, deadline)))

@@ -28,7 +28,7 @@ PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
 IDEMPOTENCY_KEY = "idempotency-key"
 FINAL_ERRORS = {"invalid": InvalidRequest, "condition_not_met": ConditionNotMet}
-NOT_APPLIED = {*FINAL_ERRORS, "unreachable", "unavailable", "overloaded", "quorum_not_met", "internal"}
+NOT_APPLIED = {*FINAL_ERRORS, "unreachable", "unavailable", "overloaded", "quorum_not_met"}
 NODE_FAILURES = {"unreachable", "silent", "disconnected", "unavailable", "overloaded"}
 
 

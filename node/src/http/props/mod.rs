@@ -89,7 +89,7 @@ async fn requested_update(
     bucket: Option<BucketName>,
     request: Request,
 ) -> Result<Result<Update, Reasons>, HttpError> {
-    let body = api.incoming.receive(request.into_body(), LIMIT).await?;
+    let (body, _share) = api.incoming.receive(request.into_body(), LIMIT).await?;
     Ok(match serde_json::from_slice(&body) {
         Ok(Document { props }) => properties(api, bucket)?.update(&props),
         Err(error) => {
