@@ -202,7 +202,7 @@ pub enum HelloError {
     Unreachable(#[source] io::Error),
     #[error("the connection broke during the handshake: {0}")]
     Io(#[from] io::Error),
-    #[error("the other side does not speak Starling")]
+    #[error("the other side does not speak Starling's native protocol: is this the port for HTTP?")]
     NotStarling,
     #[error("the other side uses version {0} of the handshake, which this build does not know")]
     UnknownVersion(u8),

@@ -34,7 +34,8 @@ Examples:
   starling export carts | gzip >carts.jsonl.gz
   starling import carts carts.jsonl        restore it, with all siblings
 
-Each line has a value, its key, and its time of expiry. The export is no snapshot: it has each key as it was when it was read.
+Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
+was read.
 
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
 starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.";

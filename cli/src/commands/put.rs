@@ -67,7 +67,7 @@ pub struct PutArgs {
     /// Overwrite exactly what the read with this context returned
     #[arg(long)]
     context: Option<Context>,
-    /// Read first, and overwrite all siblings
+    /// Read first, and overwrite all siblings, with their content types and other metadata
     #[arg(long, conflicts_with = "context", group = "reads")]
     resolve: bool,
     /// Write only if the key has no value
