@@ -5,7 +5,7 @@
 //! `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands it to the same
 //! coordinator as the native protocol. A get begins in `read.rs`.
 //!
-//! Every failure is an [`HttpError`](error::HttpError): a status, a kind for programs, and a text for people.
+//! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
 mod body;
 mod browsers;
