@@ -62,6 +62,14 @@ hex_id! {
     /// A write, drawn by the client. Retries carry the same id.
     RequestId, u128, "32"
 }
+hex_id! {
+    /// An access token. The id is not secret: it names the token in listings and revokes it.
+    TokenId, u64, "16"
+}
+hex_id! {
+    /// A change of users or roles, drawn by the node that makes it.
+    ChangeId, u64, "16"
+}
 
 /// One start of a node on a data directory. Peers remember the latest run of each directory, and so detect an old copy
 /// of it.

@@ -234,6 +234,14 @@ impl Layout {
         Layout { version: LayoutVersion(1), cluster, parent: None, members, ..self.clone() }
     }
 
+    /// The layout for a client that may not know all buckets. Its checksum differs if a bucket is left out.
+    #[must_use]
+    pub fn with_rules_of(&self, keep: impl Fn(&BucketName) -> bool) -> Layout {
+        let mut layout = self.clone();
+        layout.buckets.retain(|bucket, _| keep(bucket));
+        layout
+    }
+
     pub fn version(&self) -> LayoutVersion {
         self.version
     }

@@ -5,8 +5,8 @@
 //! state of peers come in as arguments, and actions go out. So property tests and the simulator drive the code that
 //! runs in production.
 //!
-//! Left out on purpose: storage (`starling-storage`), the wire protocol (`starling-proto`) and gossip
-//! (`starling-gossip`).
+//! Left out on purpose: storage (`starling-storage`), the wire protocol (`starling-proto`), gossip
+//! (`starling-gossip`) and cryptography: keys and hashes are only bytes here.
 //!
 //! Where to read next:
 //!
@@ -19,8 +19,10 @@
 //!   [`restoration`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
-//! - settings of buckets: [`settings`]; the rate of background work: [`pacing`].
+//! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
+//! - users, roles and tokens: [`access`]; the keys that seal gossip and sign contexts: [`keyring`].
 
+pub mod access;
 pub mod agreement;
 mod attempt;
 pub mod change;
@@ -36,6 +38,7 @@ mod former_names;
 pub mod get;
 pub mod hlc;
 pub mod ids;
+pub mod keyring;
 pub mod layout;
 pub mod metadata;
 pub mod name;
@@ -53,6 +56,7 @@ pub mod report;
 pub mod request;
 pub mod restoration;
 pub mod ring;
+pub mod secret;
 pub mod settings;
 pub mod token;
 pub mod tombstone_gc;

@@ -15,6 +15,8 @@ pub const MAX_LABEL_BYTES: usize = 63;
 pub const MAX_BUCKET_BYTES: usize = 255;
 /// Longest name of a bucket that clients can write to. Buckets from before this limit may have longer names.
 pub const MAX_WRITTEN_BUCKET_BYTES: usize = 128;
+/// Longest name of a user, in bytes.
+pub const MAX_USER_BYTES: usize = 128;
 /// Longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 2048;
 
@@ -31,8 +33,13 @@ pub enum InvalidName {
     KeyLength(usize),
 }
 
+/// Text that is not a user's name. The error leaves the text out, because it may be a password in the wrong field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a user's name has 1 to {MAX_USER_BYTES} ASCII letters, digits, `.`, `_`, `-`, `@`, `+` or `|`")]
+pub struct InvalidUserName;
+
 macro_rules! checked_string {
-    ($(#[$doc:meta])* $name:ident, $check:ident, $refusal:expr) => {
+    ($(#[$doc:meta])* $name:ident, $check:ident, $error:ty, $refusal:expr) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
         #[serde(try_from = "String")]
@@ -51,17 +58,17 @@ macro_rules! checked_string {
         }
 
         impl TryFrom<String> for $name {
-            type Error = InvalidName;
+            type Error = $error;
 
-            fn try_from(text: String) -> Result<Self, InvalidName> {
+            fn try_from(text: String) -> Result<Self, $error> {
                 if $check(&text) { Ok($name(text)) } else { Err($refusal(text)) }
             }
         }
 
         impl FromStr for $name {
-            type Err = InvalidName;
+            type Err = $error;
 
-            fn from_str(text: &str) -> Result<Self, InvalidName> {
+            fn from_str(text: &str) -> Result<Self, $error> {
                 text.to_owned().try_into()
             }
         }
@@ -82,15 +89,36 @@ macro_rules! checked_string {
 
 checked_string! {
     /// The name of a node, unique within its cluster.
-    NodeName, is_label, InvalidName::Label
+    NodeName, is_label, InvalidName, InvalidName::Label
 }
 checked_string! {
     /// A failure domain. The replicas of a partition lie in different zones if there are enough zones.
-    Zone, is_label, InvalidName::Label
+    Zone, is_label, InvalidName, InvalidName::Label
 }
 checked_string! {
     /// A namespace of keys with common settings.
-    BucketName, is_bucket, |_| InvalidName::Bucket
+    BucketName, is_bucket, InvalidName, |_| InvalidName::Bucket
+}
+checked_string! {
+    /// A person or a program that logs in. Mail addresses and the subjects of OpenID Connect fit.
+    UserName, is_user, InvalidUserName, |_| InvalidUserName
+}
+checked_string! {
+    /// A named set of grants.
+    RoleName, is_label, InvalidName, InvalidName::Label
+}
+
+const ROOT: &str = "root";
+
+impl UserName {
+    /// The user that always exists and has all rights. It logs in by certificate only.
+    pub fn root() -> UserName {
+        UserName(ROOT.to_owned())
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.0 == ROOT
+    }
 }
 
 fn is_label(text: &str) -> bool {
@@ -102,6 +130,11 @@ fn is_label(text: &str) -> bool {
 
 fn is_bucket(text: &str) -> bool {
     (1..=MAX_BUCKET_BYTES).contains(&text.len()) && !text.chars().any(char::is_control)
+}
+
+fn is_user(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@' | '+' | '|');
+    (1..=MAX_USER_BYTES).contains(&text.len()) && text.chars().all(allowed)
 }
 
 /// The full name of an object: a bucket, and a key in it. Clones share the name and its token, because each step of a

@@ -289,6 +289,13 @@ impl Settings {
         self.0.iter()
     }
 
+    /// The settings for a client that may not know all buckets.
+    #[must_use]
+    pub fn only_of(&self, keep: impl Fn(&BucketName) -> bool) -> Settings {
+        let kept = self.buckets().filter(|(bucket, _)| keep(bucket));
+        Settings::from_parts(kept.map(|(bucket, registers)| (bucket.clone(), registers.clone())))
+    }
+
     pub fn registers(&self, bucket: &BucketName) -> Option<&Registers> {
         self.0.get(bucket)
     }

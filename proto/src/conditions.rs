@@ -1,6 +1,7 @@
 //! The conditions of a node that change what it does. In [`NodeStatus`] they travel among the counters.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use starling_core::wall::WallTime;
 
@@ -32,6 +33,29 @@ pub enum ChaosMode {
     HasFaults,
 }
 
+/// A certificate is warned of for this long before it expires.
+pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SecurityConditions {
+    pub protection: Protection,
+    /// The earliest expiry among the node's certificate and its authorities; none without TLS.
+    pub certificate_expires: Option<WallTime>,
+}
+
+/// Who can use a node. The numbers travel in the counters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    /// Anybody on its machine: it has no TLS, and listens on loopback only.
+    Loopback = 0,
+    /// Anybody who reaches it: it has no TLS, and listens beyond loopback.
+    Exposed = 1,
+    /// Still anybody: it accepts both TLS and plain text.
+    Prefer = 2,
+    /// Its users: it accepts only TLS.
+    Require = 3,
+}
+
 const REBUILDING_PARTITIONS: &str = "filling_partitions";
 const DRAINED: &str = "drained";
 const DISK_FULL: &str = "disk_full";
@@ -41,6 +65,9 @@ const SEES_CLUSTER: &str = "sees_cluster";
 const CHAOS: &str = "chaos";
 /// In milliseconds since the Unix epoch.
 const TIME: &str = "time_ms";
+const PROTECTION: &str = "protection";
+/// In milliseconds since the Unix epoch.
+const CERTIFICATE_EXPIRES: &str = "certificate_expires_ms";
 
 impl NodeConditions {
     pub fn counters(self) -> BTreeMap<String, u64> {
@@ -61,7 +88,37 @@ impl NodeConditions {
     }
 }
 
+impl SecurityConditions {
+    pub fn counters(self) -> BTreeMap<String, u64> {
+        let expires = self.certificate_expires.map(|time| (CERTIFICATE_EXPIRES.to_owned(), time.0));
+        [(PROTECTION.to_owned(), self.protection as u64)].into_iter().chain(expires).collect()
+    }
+}
+
+impl Protection {
+    pub const ALL: [Protection; 4] =
+        [Protection::Loopback, Protection::Exposed, Protection::Prefer, Protection::Require];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Protection::Loopback => "loopback",
+            Protection::Exposed => "exposed",
+            Protection::Prefer => "prefer",
+            Protection::Require => "require",
+        }
+    }
+}
+
 impl NodeStatus {
+    /// None from builds without TLS.
+    pub fn security(&self) -> Option<SecurityConditions> {
+        let number = *self.counters.get(PROTECTION)?;
+        Some(SecurityConditions {
+            protection: Protection::ALL.into_iter().find(|protection| *protection as u64 == number)?,
+            certificate_expires: self.counters.get(CERTIFICATE_EXPIRES).copied().map(WallTime),
+        })
+    }
+
     pub fn conditions(&self) -> NodeConditions {
         let number = |name: &str| self.counters.get(name).copied();
         let is_set = |name: &str| number(name).is_some_and(|number| number > 0);

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use starling_core::access::Accounts;
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
@@ -18,6 +19,7 @@ use starling_core::tombstone_gc::Stage;
 use starling_core::transition::WaitReason;
 use starling_core::wall::ClockSkew;
 
+use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
 use crate::trace::Span;
 
 #[tarpc::service]
@@ -121,6 +123,27 @@ pub trait ControlService {
     ///
     /// [`Features::TELEMETRY`]: crate::hello::Features::TELEMETRY
     async fn spans(trace: u128) -> Vec<Span>;
+    /// Who the caller is, and what it may do. Requires [`Features::SECURITY`].
+    ///
+    /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
+    async fn whoami() -> Whoami;
+    /// The users, roles and tokens that this node knows. Requires [`Features::SECURITY`].
+    ///
+    /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
+    async fn accounts() -> Result<Accounts, AccessError>;
+    /// Changes users, roles, tokens or keys on a majority of the members. Requires [`Features::SECURITY`].
+    ///
+    /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
+    async fn change_access(request: AccessRequest) -> Result<AccessReply, AccessError>;
+    /// The generations of the keys that this node has. Requires [`Features::SECURITY`].
+    ///
+    /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
+    async fn keyrings() -> Result<KeySummaries, AccessError>;
+    /// Merges another node's users and keys, and returns this node's. Only nodes call it, and only over TLS.
+    /// Requires [`Features::SECURITY`].
+    ///
+    /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
+    async fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError>;
 }
 
 /// Names of the first release.

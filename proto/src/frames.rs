@@ -127,6 +127,8 @@ pub struct Frames<S> {
     chunks: Framed<S, ChunkCodec>,
     budget: Option<(PollSemaphore, u32)>,
     incoming: Option<Incoming>,
+    /// A flush has begun and not ended. The stream may hold bytes in a buffer of its own, as TLS does.
+    is_flushing: bool,
 }
 
 /// A message that has not arrived completely.
@@ -203,6 +205,7 @@ impl<S: AsyncRead + AsyncWrite> Frames<S> {
             chunks: Framed::new(stream, ChunkCodec { limits, left: 0, read_bytes: FIRST_READ_BYTES }),
             budget,
             incoming: None,
+            is_flushing: false,
         }
     }
 
@@ -220,7 +223,12 @@ impl<S: AsyncRead + AsyncWrite> Frames<S> {
         self.incoming.is_some()
     }
 
-    /// The messages that are not sent yet.
+    /// Whether bytes wait for a flush, here or in the stream.
+    pub(crate) fn needs_flush(&self) -> bool {
+        self.is_flushing || !self.chunks.write_buffer().is_empty()
+    }
+
+    /// The messages that the stream has not taken yet.
     pub(crate) fn unsent(&mut self) -> &mut BytesMut {
         self.chunks.write_buffer_mut()
     }
@@ -230,7 +238,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for Frames<S> {
     type Item = io::Result<BytesMut>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Frames { chunks, budget, incoming } = &mut *self;
+        let Frames { chunks, budget, incoming, .. } = &mut *self;
         let mut received = 0;
         loop {
             let has_budget = budget.is_some();
@@ -254,6 +262,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for Frames<S> {
                 }
                 (Poll::Pending, None) => return Poll::Pending,
                 (Poll::Ready(None), _) => return Poll::Ready(None),
+                // TLS reports this if the other side closes without saying so. Lengths keep a cut message from passing.
+                (Poll::Ready(Some(Err(error))), _) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Poll::Ready(None);
+                }
                 (Poll::Ready(Some(Err(error))), _) => return Poll::Ready(Some(Err(error))),
                 (Poll::Ready(Some(Ok(Chunk::Message(message)))), _) => return Poll::Ready(Some(Ok(message))),
                 (Poll::Ready(Some(Ok(Chunk::Length(length)))), incoming) => {
@@ -287,7 +299,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sink<Bytes> for Frames<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.chunks).poll_flush(cx)
+        let flushed = Pin::new(&mut self.chunks).poll_flush(cx);
+        self.is_flushing = flushed.is_pending();
+        flushed
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

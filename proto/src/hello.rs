@@ -14,9 +14,10 @@ use starling_core::name::NodeName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::BUILD;
+use crate::login::Denied;
 
-const MAGIC: &[u8; 8] = b"STARLING";
 const VERSION: u8 = 1;
+const HELLO: Format = Format { magic: b"STARLING", max_bytes: MAX_HELLO_BYTES, what: "a hello" };
 
 /// Longest body of a hello. An acceptor reads no more than this before it knows the dialer.
 pub const MAX_HELLO_BYTES: usize = 4096;
@@ -101,8 +102,10 @@ impl Features {
     pub const METADATA: Features = Features(1 << 19);
     /// Reports its HTTP address, its busiest keys, and the spans of traces.
     pub const TELEMETRY: Features = Features(1 << 20);
+    /// Has [users and keys](crate::access), and understands [`HelloRefused::NeedsTls`]. It does not say that TLS is on.
+    pub const SECURITY: Features = Features(1 << 21);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 21) - 1);
+    pub const ALL: Features = Features((1 << 22) - 1);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
@@ -165,6 +168,10 @@ pub enum HelloRefused {
     Busy,
     /// The acceptor is shutting down.
     Stopping,
+    /// The hello came in plain text, and the acceptor requires TLS. Sent only to dialers with [`Features::SECURITY`].
+    NeedsTls,
+    /// The dialer's hello names another node than its certificate.
+    WrongName { certified: NodeName },
 }
 
 impl std::fmt::Display for HelloRefused {
@@ -184,6 +191,14 @@ impl std::fmt::Display for HelloRefused {
             HelloRefused::Retired => f.write_str("it is retired, because its directory is an old copy"),
             HelloRefused::Busy => f.write_str("it has as many connections as it takes"),
             HelloRefused::Stopping => f.write_str("it is shutting down"),
+            HelloRefused::NeedsTls => f.write_str(
+                "it accepts only TLS: name the cluster's certificates, with `--certs-dir` for `starling` and \
+                 `certs_dir` for a node",
+            ),
+            HelloRefused::WrongName { certified } => write!(
+                f,
+                "this node's certificate belongs to `{certified}`: make one for its own name with `starling certs node`"
+            ),
         }
     }
 }
@@ -212,6 +227,29 @@ pub enum HelloError {
     NotWelcome(HelloRefused),
     #[error("the handshake was not answered in time")]
     TimedOut,
+    /// The login was refused.
+    #[error(transparent)]
+    Denied(Denied),
+    /// The TLS handshake was refused or has failed, in plain words.
+    #[error("{0}")]
+    Tls(String),
+}
+
+impl HelloError {
+    /// Whether the dialer needs other credentials or certificates, so that a retry does not help.
+    pub fn is_denied(&self) -> bool {
+        match self {
+            HelloError::Denied(denied) => !denied.kind.is_temporary(),
+            HelloError::NotWelcome(refused) => *refused == HelloRefused::NeedsTls,
+            HelloError::Tls(_) => true,
+            HelloError::Unreachable(_)
+            | HelloError::Io(_)
+            | HelloError::NotStarling
+            | HelloError::UnknownVersion(_)
+            | HelloError::Malformed(_)
+            | HelloError::TimedOut => false,
+        }
+    }
 }
 
 /// Performs the dialer's side of the handshake.
@@ -219,8 +257,8 @@ pub enum HelloError {
 /// # Errors
 /// [`HelloError`]. The stream cannot be used afterwards.
 pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, hello: &Hello) -> Result<ServerHello, HelloError> {
-    send(stream, hello).await?;
-    receive::<Reply, S>(stream).await?.map_err(HelloError::NotWelcome)
+    HELLO.send(stream, hello).await?;
+    HELLO.receive::<Reply, S>(stream).await?.map_err(HelloError::NotWelcome)
 }
 
 /// Reads the dialer's hello. The acceptor replies with [`answer`].
@@ -228,7 +266,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, hello: &Hel
 /// # Errors
 /// [`HelloError`]. The stream cannot be used afterwards.
 pub async fn accept<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, HelloError> {
-    receive(stream).await
+    HELLO.receive(stream).await
 }
 
 /// Sends the acceptor's reply.
@@ -236,35 +274,54 @@ pub async fn accept<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, Hello
 /// # Errors
 /// [`HelloError`]. The stream cannot be used afterwards.
 pub async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, reply: &Reply) -> Result<(), HelloError> {
-    send(stream, reply).await
+    HELLO.send(stream, reply).await
 }
 
-async fn send<T: Serialize, S: AsyncWrite + Unpin>(stream: &mut S, message: &T) -> Result<(), HelloError> {
-    stream.write_all(&frame(message)).await?;
-    stream.flush().await?;
-    Ok(())
+/// The frames of a handshake. A [login](crate::login) has the same ones as a hello, with other first bytes.
+pub(crate) struct Format {
+    pub(crate) magic: &'static [u8; 8],
+    /// Longest body that is received.
+    pub(crate) max_bytes: usize,
+    /// Names the body in errors.
+    pub(crate) what: &'static str,
 }
 
-fn frame<T: Serialize>(message: &T) -> Vec<u8> {
-    let body = codec::encode(message);
-    let length = u16::try_from(body.len()).expect("a hello is far below 64 KiB, since names and builds are short");
-    [MAGIC.as_slice(), &[VERSION], &length.to_be_bytes(), &body].concat()
-}
-
-async fn receive<T: DeserializeOwned, S: AsyncRead + Unpin>(stream: &mut S) -> Result<T, HelloError> {
-    let mut magic = [0; MAGIC.len()];
-    stream.read_exact(&mut magic).await?;
-    if magic != *MAGIC {
-        return Err(HelloError::NotStarling);
+impl Format {
+    pub(crate) async fn send<T, S>(&self, stream: &mut S, message: &T) -> Result<(), HelloError>
+    where
+        T: Serialize,
+        S: AsyncWrite + Unpin,
+    {
+        stream.write_all(&self.frame(message)?).await?;
+        stream.flush().await?;
+        Ok(())
     }
-    let version = stream.read_u8().await?;
-    if version != VERSION {
-        return Err(HelloError::UnknownVersion(version));
+
+    fn frame<T: Serialize>(&self, message: &T) -> io::Result<Vec<u8>> {
+        let body = codec::encode(message);
+        let length = u16::try_from(body.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+        Ok([self.magic.as_slice(), &[VERSION], &length.to_be_bytes(), &body].concat())
     }
-    let length = usize::from(stream.read_u16().await?);
-    let mut body = vec![0; length.min(MAX_HELLO_BYTES + 1)];
-    stream.read_exact(&mut body).await?;
-    Ok(codec::decode(&body, MAX_HELLO_BYTES, "a hello")?)
+
+    pub(crate) async fn receive<T, S>(&self, stream: &mut S) -> Result<T, HelloError>
+    where
+        T: DeserializeOwned,
+        S: AsyncRead + Unpin,
+    {
+        let mut magic = [0; 8];
+        stream.read_exact(&mut magic).await?;
+        if magic != *self.magic {
+            return Err(HelloError::NotStarling);
+        }
+        let version = stream.read_u8().await?;
+        if version != VERSION {
+            return Err(HelloError::UnknownVersion(version));
+        }
+        let length = usize::from(stream.read_u16().await?);
+        let mut body = vec![0; length.min(self.max_bytes + 1)];
+        stream.read_exact(&mut body).await?;
+        Ok(codec::decode(&body, self.max_bytes, self.what)?)
+    }
 }
 
 #[cfg(test)]
@@ -325,6 +382,10 @@ mod tests {
         let range = |oldest, newest| ProtocolRange { oldest, newest };
         assert_eq!(range(1, 3).common(range(2, 5)), Some(3));
         assert_eq!(range(1, 1).common(range(2, 5)), None);
+    }
+
+    fn frame<T: Serialize>(message: &T) -> Vec<u8> {
+        HELLO.frame(message).unwrap()
     }
 
     fn hex(bytes: &[u8]) -> String {

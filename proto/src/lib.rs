@@ -14,6 +14,8 @@
 //! of messages and the number of concurrent calls. [`liveness`] notices a connection that has died without a reset.
 //! [`trace`] ties together the calls of one request.
 //!
+//! Inside TLS, a [`login`] comes before the hello. [`access`] has the messages about users, roles and keys.
+//!
 //! # Changing the protocol
 //!
 //! Nodes of two versions talk to each other during every upgrade. tarpc identifies a method by its position in the
@@ -22,8 +24,10 @@
 //! a new variant, only if the other side's hello has the [feature](hello::Features) for it. `tests/golden` pins the
 //! bytes.
 //!
-//! Not in this crate: what the calls do (node), retries (client), and TLS, which would be another [`network::Network`].
+//! Not in this crate: what the calls do and who may make them (node), retries (client), and TLS itself
+//! (`starling-security`, as another [`network::Network`]).
 
+pub mod access;
 pub mod calls;
 pub mod conditions;
 pub mod connection;
@@ -32,11 +36,13 @@ pub mod data;
 mod frames;
 pub mod hello;
 pub mod liveness;
+pub mod login;
 pub mod names;
 pub mod network;
 pub mod peer;
 pub mod trace;
 
+pub use tarpc::ServerError;
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;
 pub use tarpc::trace::TraceId;

@@ -215,11 +215,12 @@ pub struct Watched<S> {
     stream: S,
     liveness: Arc<Liveness>,
     is_blocked: bool,
+    is_flushing: bool,
 }
 
 impl<S> Watched<S> {
     pub fn new(stream: S, liveness: &Arc<Liveness>) -> Watched<S> {
-        Watched { stream, liveness: Arc::clone(liveness), is_blocked: false }
+        Watched { stream, liveness: Arc::clone(liveness), is_blocked: false, is_flushing: false }
     }
 }
 
@@ -239,7 +240,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         let was_blocked = std::mem::replace(&mut self.is_blocked, written.is_pending());
         if was_blocked != self.is_blocked {
-            self.liveness.signs().is_blocked = self.is_blocked;
+            self.liveness.signs().is_blocked = self.is_blocked || self.is_flushing;
         }
         if let Poll::Ready(Ok(1..)) = written {
             if was_blocked {
@@ -250,8 +251,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         written
     }
 
+    /// TLS takes the end of a message into its own buffer, so there it is the flush that waits for buffer space.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        let was_flushing = std::mem::replace(&mut self.is_flushing, flushed.is_pending());
+        if was_flushing != self.is_flushing {
+            self.liveness.signs().is_blocked = self.is_blocked || self.is_flushing;
+        }
+        if was_flushing && let Poll::Ready(Ok(())) = flushed {
+            self.liveness.signs().heard(Instant::now());
+            self.liveness.note_sent();
+        }
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,7 +1,7 @@
 //! Opens and accepts connections.
 //!
 //! Code that dials takes a [`Network`], and code that accepts takes a [`Listener`]; everything above them sees only
-//! byte streams. In production both are TCP. The simulator brings its own, and TLS would be another implementation.
+//! byte streams. In production both are TCP. The simulator brings its own, and `starling-security` wraps a network in TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -37,12 +37,32 @@ pub type BoxedStream = Box<dyn ByteStream>;
 pub trait Network: Send + Sync + 'static {
     /// Connects to an address (`host:port`). There is no timeout here: the caller sets one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
+
+    /// Connects and performs the handshake. A network with TLS also logs in, and compares the answer with the other side's
+    /// certificate. So a network that wraps such a network has to pass this call on.
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+    ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
+        async move {
+            let mut stream = self.connect(address).await.map_err(HelloError::Unreachable)?;
+            let answer = hello::dial(&mut stream, hello).await?;
+            Ok((stream, answer))
+        }
+        .boxed()
+    }
 }
 
 /// Accepts connections.
 pub trait Listener: Send + 'static {
     /// Waits for the next connection. Dropping the future loses no connection.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedStream>>;
+
+    /// Like [`Listener::accept`], with the address of the other side if it is known.
+    fn accept_from(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, Option<SocketAddr>)>> {
+        self.accept().map_ok(|stream| (stream, None)).boxed()
+    }
 }
 
 /// TCP, as the operating system provides it.
@@ -77,12 +97,16 @@ impl Tcp {
 
 impl Listener for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedStream>> {
+        self.accept_from().map_ok(|(stream, _from)| stream).boxed()
+    }
+
+    fn accept_from(&mut self) -> BoxFuture<'_, io::Result<(BoxedStream, Option<SocketAddr>)>> {
         async move {
             loop {
-                let (stream, _from) = TcpListener::accept(self).await?;
+                let (stream, from) = TcpListener::accept(self).await?;
                 // If this fails, the connection is already closed.
                 if let Ok(stream) = with_options(stream) {
-                    return Ok(stream);
+                    return Ok((stream, Some(from)));
                 }
             }
         }
@@ -145,12 +169,7 @@ pub async fn dial(
     hello: &Hello,
     within: Duration,
 ) -> Result<(BoxedStream, ServerHello), HelloError> {
-    let connect = async {
-        let mut stream = network.connect(address).await.map_err(HelloError::Unreachable)?;
-        let answer = hello::dial(&mut stream, hello).await?;
-        Ok((stream, answer))
-    };
-    tokio::time::timeout(within, connect).await.unwrap_or(Err(HelloError::TimedOut))
+    tokio::time::timeout(within, network.open(address, hello)).await.unwrap_or(Err(HelloError::TimedOut))
 }
 
 #[cfg(test)]

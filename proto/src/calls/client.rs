@@ -298,7 +298,7 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
     /// Sends what has gathered. Ready when no caller is left.
     fn send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            if self.frames.unsent().is_empty() {
+            if !self.frames.needs_flush() {
                 let mut state = self.connection.state();
                 if state.callers == 0 {
                     return Poll::Ready(Ok(()));

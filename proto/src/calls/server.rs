@@ -196,7 +196,7 @@ where
     }
 
     fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.frames.unsent().is_empty()
+        if self.frames.needs_flush()
             && let Poll::Ready(flushed) = Pin::new(&mut self.frames).poll_flush(cx)
         {
             flushed?;

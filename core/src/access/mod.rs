@@ -1,0 +1,151 @@
+//! Who may do what: users, their roles, and their tokens.
+//!
+//! Every node has a copy of [`Access`]. Any node changes its copy alone ([`Access::apply`]), and nodes merge each other's
+//! copies ([`Access::merge`]). The merge is commutative, associative and idempotent, so all copies become equal.
+//!
+//! 1. A change supersedes what its node had seen. No clock takes part in this.
+//! 2. Concurrent changes are all kept, and the narrower one counts: a user has the roles, and a role the rights, that
+//!    all of them give. Of two different passwords neither works. The next change settles the conflict.
+//! 3. A removal beats every concurrent change. A name that is added again starts a new [`Incarnation`], so a new user
+//!    does not get the old one's tokens, and a new role does not get the old one's users.
+//!
+//! `register.rs` has the first two rules, `roster.rs` the third. [`Rights`] answers whether a request is allowed.
+
+mod accounts;
+mod apply;
+mod change;
+mod grant;
+mod register;
+mod rights;
+mod roster;
+mod tokens;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::accounts::{Accounts, RoleAccount, TokenAccount, UserAccount};
+pub use self::change::{
+    AccessChange, InvalidChange, MAX_GRANTS_OF_ROLE, MAX_REMEMBERED, MAX_ROLES, MAX_ROLES_OF_USER,
+    MAX_TOKEN_LABEL_BYTES, MAX_TOKENS, MAX_USERS,
+};
+pub use self::grant::{BucketPattern, Grant, InvalidGrant};
+pub use self::register::MAX_HISTORY;
+use self::register::Register;
+pub use self::rights::{Need, Rights};
+use self::rights::{admin_role, built_in_grants};
+pub use self::roster::Incarnation;
+use self::roster::{Merge, Roster};
+use self::tokens::Tokens;
+pub use self::tokens::{KEEP_EXPIRED, TokenRecord};
+pub use crate::ids::{ChangeId, TokenId};
+use crate::name::{RoleName, UserName};
+use crate::secret::Secret;
+
+/// The users, roles and tokens of a cluster. Root and the built-in roles are not stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Access {
+    users: Roster<UserName, User>,
+    roles: Roster<RoleName, Role>,
+    tokens: Tokens,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct User {
+    roles: Register<HeldRoles>,
+    /// Its hash.
+    password: Register<Option<Secret>>,
+}
+
+type HeldRoles = BTreeMap<RoleName, Incarnation>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Role {
+    grants: Register<BTreeSet<Grant>>,
+}
+
+impl Access {
+    /// Returns whether this copy has changed.
+    pub fn merge(&mut self, other: &Access) -> bool {
+        let before = self.clone();
+        self.users.merge(&other.users);
+        self.roles.merge(&other.roles);
+        self.tokens.merge(&other.tokens);
+        self.drop_orphaned_tokens();
+        *self != before
+    }
+
+    /// None if there is no such user.
+    pub fn rights_of(&self, user: &UserName) -> Option<Rights> {
+        self.incarnation_of(user).map(|_| self.rights_of_roles(&self.roles_of(user)))
+    }
+
+    /// Empty if there is no such user.
+    pub fn roles_of(&self, user: &UserName) -> BTreeSet<RoleName> {
+        if user.is_root() {
+            return BTreeSet::from([admin_role()]);
+        }
+        let concurrent = || self.users.get(user).into_iter().flat_map(|user| user.roles.values());
+        let is_held = |role: &&RoleName| {
+            let present = self.incarnation_of_role(role);
+            present.is_some() && concurrent().all(|held| held.get(*role).copied() == present)
+        };
+        concurrent().flat_map(HeldRoles::keys).filter(is_held).cloned().collect()
+    }
+
+    /// The rights of a user with these roles. Unknown roles grant nothing.
+    pub fn rights_of_roles<'a>(&self, roles: impl IntoIterator<Item = &'a RoleName>) -> Rights {
+        Rights::of_user(roles.into_iter().flat_map(|role| self.grants_of(role)))
+    }
+
+    /// Tells a user from an earlier one of the same name. None if there is no such user.
+    pub fn incarnation_of(&self, user: &UserName) -> Option<Incarnation> {
+        if user.is_root() { Some(Incarnation::BUILT_IN) } else { self.users.incarnation(user) }
+    }
+
+    /// Whether the user was removed, and not added again.
+    pub fn was_removed(&self, user: &UserName) -> bool {
+        self.users.was_removed(user)
+    }
+
+    /// None if the user has no password, or several concurrent ones.
+    pub fn password_hash(&self, user: &UserName) -> Option<&Secret> {
+        let mut concurrent = self.users.get(user)?.password.values();
+        let first = concurrent.next()?;
+        first.as_ref().filter(|_| concurrent.all(|other| other == first))
+    }
+
+    /// None if the token was revoked, or its user removed. The caller checks whether it has expired.
+    pub fn token(&self, id: TokenId) -> Option<&TokenRecord> {
+        self.tokens.get(id)
+    }
+
+    fn grants_of(&self, role: &RoleName) -> BTreeSet<Grant> {
+        if let Some(grants) = built_in_grants(role) {
+            return grants.iter().cloned().collect();
+        }
+        let concurrent = self.roles.get(role).into_iter().flat_map(|role| role.grants.values());
+        concurrent.cloned().reduce(|one, other| grant::intersection(&one, &other)).unwrap_or_default()
+    }
+
+    fn incarnation_of_role(&self, role: &RoleName) -> Option<Incarnation> {
+        if built_in_grants(role).is_some() { Some(Incarnation::BUILT_IN) } else { self.roles.incarnation(role) }
+    }
+
+    fn drop_orphaned_tokens(&mut self) {
+        self.tokens.keep_of(|user| self.users.incarnation(user));
+    }
+}
+
+impl Merge for User {
+    fn merge(&mut self, other: &User) {
+        self.roles.merge(&other.roles);
+        self.password.merge(&other.password);
+    }
+}
+
+impl Merge for Role {
+    fn merge(&mut self, other: &Role) {
+        self.grants.merge(&other.grants);
+    }
+}

@@ -1,0 +1,110 @@
+//! What a request needs, and whether a caller's grants allow it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::grant::{BucketPattern, Grant};
+use crate::name::{BucketName, RoleName};
+
+/// The right that a request needs. It is displayed as the end of the sentence "alice may not …".
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Need {
+    /// Any user will do, also one without roles.
+    Login,
+    Read(BucketName),
+    Write(BucketName),
+    List(BucketName),
+    Settings(BucketName),
+    Metrics,
+    Operate,
+    Admin,
+}
+
+impl fmt::Display for Need {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Need::Login => f.write_str("log in"),
+            Need::Read(bucket) => write!(f, "read `{bucket}`"),
+            Need::Write(bucket) => write!(f, "write `{bucket}`"),
+            Need::List(bucket) => write!(f, "list `{bucket}`"),
+            Need::Settings(bucket) => write!(f, "manage the settings of `{bucket}`"),
+            Need::Metrics => f.write_str("see the cluster's status and metrics"),
+            Need::Operate => f.write_str("operate the cluster"),
+            Need::Admin => f.write_str("manage users, roles and keys"),
+        }
+    }
+}
+
+/// Everything that a caller may do. The default is for a caller who is not a user, and allows not even [`Need::Login`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Rights {
+    is_user: bool,
+    grants: BTreeSet<Grant>,
+}
+
+impl Rights {
+    pub fn all() -> Rights {
+        Rights::of_user([Grant::Admin])
+    }
+
+    /// The rights of a user with these grants.
+    pub fn of_user(grants: impl IntoIterator<Item = Grant>) -> Rights {
+        Rights { is_user: true, grants: grants.into_iter().collect() }
+    }
+
+    pub fn allows(&self, need: &Need) -> bool {
+        self.is_user && (*need == Need::Login || self.grants.iter().any(|grant| meets(grant, need)))
+    }
+
+    /// Whether the caller may know that the bucket exists, and its settings. Metrics name all buckets.
+    pub fn sees(&self, bucket: &BucketName) -> bool {
+        self.grants.iter().any(|grant| match grant {
+            Grant::Read(buckets) | Grant::Write(buckets) | Grant::List(buckets) | Grant::Settings(buckets) => {
+                buckets.matches(bucket)
+            }
+            Grant::Metrics | Grant::Operate | Grant::Admin => true,
+        })
+    }
+
+    pub fn grants(&self) -> Vec<Grant> {
+        self.grants.iter().cloned().collect()
+    }
+}
+
+fn meets(grant: &Grant, need: &Need) -> bool {
+    match (grant, need) {
+        (Grant::Admin, _) | (Grant::Operate, Need::Operate | Need::Metrics) | (Grant::Metrics, Need::Metrics) => true,
+        (Grant::Read(buckets), Need::Read(bucket))
+        | (Grant::Write(buckets), Need::Write(bucket))
+        | (Grant::List(buckets), Need::List(bucket))
+        | (Grant::Settings(buckets), Need::Settings(bucket)) => buckets.matches(bucket),
+        _ => false,
+    }
+}
+
+const ADMIN: &str = "admin";
+const ALL: BucketPattern = BucketPattern::ALL;
+
+/// The roles that every cluster has. They cannot be changed.
+static BUILT_IN: [(&str, &[Grant]); 4] = [
+    (ADMIN, &[Grant::Admin]),
+    ("operator", &[Grant::Settings(ALL), Grant::Operate]),
+    ("reader", &[Grant::Read(ALL), Grant::List(ALL)]),
+    ("writer", &[Grant::Read(ALL), Grant::Write(ALL), Grant::List(ALL)]),
+];
+
+pub(super) fn built_in_grants(role: &RoleName) -> Option<&'static [Grant]> {
+    BUILT_IN.iter().find(|(name, _)| *name == role.as_str()).map(|(_, grants)| *grants)
+}
+
+pub(super) fn built_in_roles() -> impl Iterator<Item = RoleName> {
+    BUILT_IN.iter().map(|(name, _)| role_named(name))
+}
+
+pub(super) fn admin_role() -> RoleName {
+    role_named(ADMIN)
+}
+
+fn role_named(name: &str) -> RoleName {
+    name.parse().expect("built-in roles have valid names")
+}

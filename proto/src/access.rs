@@ -1,0 +1,166 @@
+//! The messages of the control service about users, roles, tokens and keys.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use starling_core::access::{Access, Grant, InvalidChange, TokenId};
+use starling_core::ids::ClusterId;
+use starling_core::keyring::{Generation, KeyPurpose, Keyring, KeyringSummary};
+use starling_core::name::{NodeName, RoleName, UserName};
+use starling_core::secret::Secret;
+use starling_core::wall::WallTime;
+
+/// The caller, as a node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Whoami {
+    /// The name of a user or a node; none if the caller is anonymous.
+    pub user: Option<String>,
+    pub method: LoginMethod,
+    pub roles: BTreeSet<RoleName>,
+    pub grants: Vec<Grant>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoginMethod {
+    /// A connection without TLS.
+    None,
+    /// The certificate of a node.
+    Node,
+    /// The certificate of a client.
+    Certificate,
+    Password,
+    Token,
+    Oidc,
+}
+
+impl LoginMethod {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            LoginMethod::None => "none",
+            LoginMethod::Node => "node",
+            LoginMethod::Certificate => "certificate",
+            LoginMethod::Password => "password",
+            LoginMethod::Token => "token",
+            LoginMethod::Oidc => "oidc",
+        }
+    }
+}
+
+/// A change that an administrator asks for. The node hashes the passwords, and makes the tokens and keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessRequest {
+    AddUser { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },
+    RemoveUser(UserName),
+    SetPassword { user: UserName, password: Option<Secret> },
+    GrantRoles { user: UserName, roles: BTreeSet<RoleName> },
+    RevokeRoles { user: UserName, roles: BTreeSet<RoleName> },
+    SetRole { role: RoleName, grants: BTreeSet<Grant> },
+    RemoveRole(RoleName),
+    CreateToken { user: UserName, lifetime: Duration, label: String },
+    RevokeToken(TokenId),
+    AddKey(KeyPurpose),
+    SwitchKey(KeyPurpose, Generation),
+    RetireKeys(KeyPurpose),
+}
+
+/// The act for the audit log, without secrets.
+impl fmt::Display for AccessRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AccessRequest::AddUser { user, roles, password } => {
+                let password = if password.is_some() { " and a password" } else { "" };
+                write!(f, "add user {user} with {}{password}", listed("roles", roles))
+            }
+            AccessRequest::RemoveUser(user) => write!(f, "remove user {user}"),
+            AccessRequest::SetPassword { user, password: Some(_) } => write!(f, "set the password of {user}"),
+            AccessRequest::SetPassword { user, password: None } => write!(f, "remove the password of {user}"),
+            AccessRequest::GrantRoles { user, roles } => write!(f, "grant {} to {user}", listed("roles", roles)),
+            AccessRequest::RevokeRoles { user, roles } => write!(f, "revoke {} from {user}", listed("roles", roles)),
+            AccessRequest::SetRole { role, grants } => write!(f, "set role {role} to {}", listed("grants", grants)),
+            AccessRequest::RemoveRole(role) => write!(f, "remove role {role}"),
+            AccessRequest::CreateToken { user, lifetime, label: _ } => {
+                write!(f, "create a token for {user} that lasts {} s", lifetime.as_secs())
+            }
+            AccessRequest::RevokeToken(id) => write!(f, "revoke token {id}"),
+            AccessRequest::AddKey(purpose) => write!(f, "add a {purpose}"),
+            AccessRequest::SwitchKey(purpose, generation) => write!(f, "switch to {purpose} {generation}"),
+            AccessRequest::RetireKeys(purpose) => write!(f, "retire the older {purpose}s"),
+        }
+    }
+}
+
+/// "the roles reader, writer", or "no roles".
+fn listed<T: ToString>(noun: &str, items: &BTreeSet<T>) -> String {
+    let items: Vec<String> = items.iter().map(T::to_string).collect();
+    if items.is_empty() { format!("no {noun}") } else { format!("the {noun} {}", items.join(", ")) }
+}
+
+/// A change that a majority of the members has stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AccessReply {
+    /// For [`AccessRequest::CreateToken`].
+    pub token: Option<NewToken>,
+    /// For [`AccessRequest::AddKey`].
+    pub generation: Option<Generation>,
+    /// Members that have not confirmed the change yet.
+    pub missing: Vec<NodeName>,
+}
+
+/// The only time that a token's secret leaves the cluster. The nodes keep its hash.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewToken {
+    pub id: TokenId,
+    pub token: Secret,
+    pub expires: WallTime,
+}
+
+/// Each variant holds the whole message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum AccessError {
+    #[error("{0}")]
+    Invalid(String),
+    /// The user, role or token does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// Too few members have stored the change. It still spreads.
+    #[error("{0}")]
+    NoMajority(String),
+    /// This node cannot serve the request at present.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<InvalidChange> for AccessError {
+    fn from(invalid: InvalidChange) -> AccessError {
+        let message = invalid.to_string();
+        if invalid.is_not_found() { AccessError::NotFound(message) } else { AccessError::Invalid(message) }
+    }
+}
+
+/// The users and keys that every node of a cluster has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecurityState {
+    pub access: Access,
+    pub gossip_keys: Keyring,
+    pub context_keys: Keyring,
+}
+
+/// One side of an exchange between two nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecurityOffer {
+    pub cluster_name: String,
+    /// None until the sender belongs to a cluster.
+    pub cluster: Option<ClusterId>,
+    /// Of the sender's state.
+    pub checksum: [u8; 32],
+    /// None if the sender only compares checksums.
+    pub state: Option<SecurityState>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeySummaries {
+    pub gossip: KeyringSummary,
+    pub contexts: KeyringSummary,
+}
