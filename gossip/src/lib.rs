@@ -4,9 +4,10 @@
 //! crate turns that into an immutable [`View`] of the cluster, which contains this node too and is replaced when
 //! something changes.
 //!
-//! A view is a hint, not a proof. It may be seconds old, two nodes may have different views, and nothing in it is
-//! authenticated. Use it to decide which node to ask first. Before deleting a copy or ending a phase of a layout
-//! change, ask the nodes by RPC.
+//! A view is a hint, not a proof. It may be seconds old, and two nodes may have different views. Use it to decide which
+//! node to ask first. Before deleting a copy or ending a phase of a layout change, ask the nodes by RPC.
+//!
+//! Plain gossip is not authenticated. With a [`seal`], only nodes that have the cluster's key can read or write it.
 //!
 //! Where to read next: [`announcement`] for what a node publishes, `encoding.rs` for its format, `view_builder.rs` for
 //! how a [`view`] is made, [`settings`] for how soon a silent node counts as dead, and `gossip.rs` for the task that
@@ -16,7 +17,7 @@
 //!
 //! - Layouts. They are sent by RPC, because a gossip value is limited to [`MAX_VALUE_BYTES`].
 //! - Deciding which of two runs really is the node. The handshake between nodes does that.
-//! - Encryption.
+//! - Making, storing and distributing the keys of the seal. The node does that, over TLS.
 //! - A goodbye. A node that stops is detected by its silence, like one that was killed.
 //!
 //! Chitchat sends the list of all nodes in one datagram, so a cluster can have hundreds of nodes, not thousands.
@@ -25,6 +26,7 @@ pub mod announcement;
 mod encoding;
 mod error;
 mod gossip;
+pub mod seal;
 mod seed_contacts;
 pub mod settings;
 mod socket;

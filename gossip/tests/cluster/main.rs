@@ -2,5 +2,6 @@
 
 mod failure;
 mod liveness;
+mod sealed;
 mod support;
 mod udp;
