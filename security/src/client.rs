@@ -1,0 +1,164 @@
+//! The TLS of a client.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, io};
+
+use arc_swap::ArcSwap;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustls::ClientConfig;
+use starling_core::name::UserName;
+use starling_proto::hello::{Hello, HelloError, ServerHello};
+use starling_proto::login::Login;
+use starling_proto::network::{BoxedStream, Network, Tcp};
+
+use crate::authority::Authority;
+use crate::configs::{self, Identity};
+use crate::dialer::Dialer;
+use crate::pem::PemFile;
+use crate::verifiers::Trust;
+use crate::{Folder, PlainText, SecurityError};
+
+/// The PEM files of a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientFiles {
+    /// The authorities that sign nodes.
+    pub authority: PathBuf,
+    /// The client's certificate and its key. A client with a password or a token needs neither.
+    pub identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// Connects over TCP with TLS, and logs in. It never sends a login in plain text.
+///
+/// The files are read again before each new connection. If they cannot be used then, the earlier ones stay in use.
+#[derive(Clone)]
+pub struct ClientTls(Arc<Shared>);
+
+struct Shared {
+    files: ClientFiles,
+    login: Login,
+    loaded: ArcSwap<Loaded>,
+    has_warned: AtomicBool,
+}
+
+struct Loaded {
+    contents: Contents,
+    config: Arc<ClientConfig>,
+}
+
+#[derive(PartialEq)]
+struct Contents {
+    authority: PemFile,
+    identity: Option<(PemFile, PemFile)>,
+}
+
+impl ClientTls {
+    /// # Errors
+    /// A file cannot be read or used, or the key is open to other users.
+    pub fn new(files: ClientFiles, login: Login) -> Result<ClientTls, SecurityError> {
+        let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load()?);
+        Ok(ClientTls(Arc::new(Shared { files, login, loaded, has_warned: AtomicBool::new(false) })))
+    }
+
+    /// Logs in with the user's certificate from a folder of `starling certs`.
+    ///
+    /// # Errors
+    /// As [`ClientTls::new`], or `user` is not a valid name.
+    pub fn from_folder(path: impl AsRef<Path>, user: &str) -> Result<ClientTls, SecurityError> {
+        let user = user.parse::<UserName>().map_err(|error| SecurityError::Invalid(error.to_string()))?;
+        let files = Folder::new(path.as_ref()).client_files(Some(&user));
+        if let Some((certificate, _)) = &files.identity
+            && files.authority.exists()
+            && !certificate.exists()
+        {
+            let advice = format!("`starling certs client {user}` makes it");
+            return Err(SecurityError::Missing { path: certificate.clone(), advice });
+        }
+        ClientTls::new(files, Login::Certificate)
+    }
+
+    pub fn login(&self) -> &Login {
+        &self.0.login
+    }
+
+    /// Connects to a node's HTTP port, and offers the protocol `alpn`. It sends no login, and a refusal of the client's
+    /// certificate is an error of the first read. The caller sets the timeout.
+    ///
+    /// # Errors
+    /// The node cannot be reached, does not speak TLS, or has no certificate of the authority.
+    pub async fn https(&self, address: &str, alpn: &[u8]) -> Result<BoxedStream, HelloError> {
+        let mut dialer = self.dialer(address).await;
+        Arc::make_mut(&mut dialer.config).alpn_protocols = if alpn.is_empty() { vec![] } else { vec![alpn.to_vec()] };
+        dialer.https().await
+    }
+
+    async fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
+        let shared = Arc::clone(&self.0);
+        // It fails only when the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || shared.refresh()).await;
+        let config = Arc::clone(&self.0.loaded.load().config);
+        Dialer { network: &Tcp, config, login: &self.0.login, plain: PlainText::Refused, address }
+    }
+}
+
+impl Network for ClientTls {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        async move { self.dialer(address).await.connect().await }.boxed()
+    }
+
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+    ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
+        async move { self.dialer(address).await.open(hello).await }.boxed()
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTls").field("files", &self.0.files).finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    fn refresh(&self) {
+        let reloaded = self.reload();
+        let has_warned = self.has_warned.swap(reloaded.is_err(), Ordering::Relaxed);
+        if let (Err(error), false) = (reloaded, has_warned) {
+            tracing::warn!(%error, "the earlier certificates stay in use");
+        }
+    }
+
+    fn reload(&self) -> Result<(), SecurityError> {
+        let identity = self.files.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
+        if identity.chain([&self.files.authority]).any(|path| PemFile::is_pipe(path)) {
+            return Ok(());
+        }
+        let contents = Contents::read(&self.files)?;
+        if contents != self.loaded.load().contents {
+            self.loaded.store(Arc::new(contents.load()?));
+        }
+        Ok(())
+    }
+}
+
+impl Contents {
+    fn read(files: &ClientFiles) -> Result<Contents, SecurityError> {
+        let authority = PemFile::read(&files.authority)?;
+        let identity = match &files.identity {
+            Some((certificate, key)) => Some((PemFile::read(certificate)?, PemFile::read_secret(key)?)),
+            None => None,
+        };
+        Ok(Contents { authority, identity })
+    }
+
+    fn load(self) -> Result<Loaded, SecurityError> {
+        let trust = Trust::new(Authority::parse(&self.authority)?, None);
+        let identity =
+            self.identity.as_ref().map(|(certificate, key)| Identity::parse(certificate, key)).transpose()?;
+        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), contents: self })
+    }
+}

@@ -1,0 +1,163 @@
+//! Opens a connection: the TLS handshake, the login, the hello.
+//!
+//! A refusal becomes [`HelloError::Tls`], which nobody retries. A connection that merely breaks stays an I/O error.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig};
+use starling_core::name::NodeName;
+use starling_proto::hello::{self, Class, Hello, HelloError, HelloRefused, ServerHello};
+use starling_proto::login::{self, Login};
+use starling_proto::network::{BoxedStream, Network};
+use tokio::io::AsyncReadExt as _;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::certificate::Certificate;
+use crate::reasons::{self, NO_TLS, is_not_tls, tls_error};
+
+/// What a node does if a peer does not speak TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlainText {
+    Refused,
+    /// Falls back to plain text. It never does after a certificate was refused.
+    Allowed,
+}
+
+pub(crate) struct Dialer<'a> {
+    pub network: &'a dyn Network,
+    pub config: Arc<ClientConfig>,
+    pub login: &'a Login,
+    pub plain: PlainText,
+    pub address: &'a str,
+}
+
+/// The outcome of one TLS handshake, unless it was refused.
+enum Attempt {
+    Established(Box<TlsStream<BoxedStream>>),
+    NotTls,
+    Broken(io::Error),
+}
+
+impl Dialer<'_> {
+    pub async fn open(self, hello: &Hello) -> Result<(BoxedStream, ServerHello), HelloError> {
+        let (mut stream, certified) = self.log_in().await?;
+        let answer = hello::dial(&mut stream, hello).await?;
+        match certified {
+            Some(certified) if certified != answer.node.name => Err(HelloError::Tls(format!(
+                "the node says that it is {}, but its certificate is that of {certified}",
+                answer.node.name
+            ))),
+            Some(_) | None => Ok((stream, answer)),
+        }
+    }
+
+    /// A stream that is ready for the hello.
+    pub async fn connect(self) -> io::Result<BoxedStream> {
+        match self.log_in().await {
+            Ok((stream, _)) => Ok(stream),
+            Err(HelloError::Unreachable(error) | HelloError::Io(error)) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    /// The TLS handshake alone.
+    pub async fn https(self) -> Result<BoxedStream, HelloError> {
+        match self.attempt().await {
+            Ok(Attempt::Established(stream)) => Ok(stream),
+            Ok(Attempt::NotTls) => Err(no_tls()),
+            Ok(Attempt::Broken(error)) => Err(error.into()),
+            Err(HelloError::NotStarling) => Err(HelloError::Tls("this is not the port for HTTP".to_owned())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The stream, and the name in the node's certificate unless the stream is plain.
+    async fn log_in(&self) -> Result<(BoxedStream, Option<NodeName>), HelloError> {
+        let Some(mut stream) = self.handshake().await? else {
+            return match self.plain {
+                PlainText::Refused => Err(no_tls()),
+                PlainText::Allowed => Ok((self.connect_plain().await?, None)),
+            };
+        };
+        let certified = certified_name(&stream).ok_or_else(|| HelloError::Tls("the node has no name".to_owned()))?;
+        // In TLS 1.3 the dialer finishes first. It learns that its certificate was refused only when it reads.
+        match login::dial(&mut stream, self.login).await {
+            Ok(()) => Ok((stream, Some(certified))),
+            Err(HelloError::Io(error)) => {
+                // If writing has failed, the alert is still unread.
+                let unread = || refusal(&stream.read_u8().now_or_never()?.err()?);
+                Err(refusal(&error).or_else(unread).unwrap_or(HelloError::Io(error)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// None if the node does not speak TLS.
+    ///
+    /// A node without TLS may hang up without a word, and so does one that dies. The first kind answers a plain hello,
+    /// and then hangs up on TLS again.
+    async fn handshake(&self) -> Result<Option<Box<TlsStream<BoxedStream>>>, HelloError> {
+        let attempt = match self.attempt().await? {
+            Attempt::Broken(error) if !self.answers_plain_text().await => return Err(error.into()),
+            Attempt::Broken(_) => self.attempt().await?,
+            attempt => attempt,
+        };
+        match attempt {
+            Attempt::Established(stream) => Ok(Some(stream)),
+            Attempt::NotTls => Ok(None),
+            // It may have died just now.
+            Attempt::Broken(error) if !self.answers_plain_text().await => Err(error.into()),
+            Attempt::Broken(_) => Ok(None),
+        }
+    }
+
+    async fn attempt(&self) -> Result<Attempt, HelloError> {
+        let stream = self.connect_plain().await?;
+        match TlsConnector::from(Arc::clone(&self.config)).connect(server_name(self.address), stream).await {
+            Ok(stream) => Ok(Attempt::Established(Box::new(stream))),
+            Err(error) if tls_error(&error).is_some_and(is_not_tls) => Ok(Attempt::NotTls),
+            Err(error) => refusal(&error).map_or(Ok(Attempt::Broken(error)), Err),
+        }
+    }
+
+    /// Sends nothing but the hello of an anonymous client.
+    async fn answers_plain_text(&self) -> bool {
+        let Ok(mut stream) = self.connect_plain().await else { return false };
+        match hello::dial(&mut stream, &Hello::of_client(Class::Control, None)).await {
+            Ok(_) => true,
+            Err(HelloError::NotWelcome(refused)) => matches!(refused, HelloRefused::Protocol(_)),
+            Err(_) => false,
+        }
+    }
+
+    async fn connect_plain(&self) -> Result<BoxedStream, HelloError> {
+        self.network.connect(self.address).await.map_err(HelloError::Unreachable)
+    }
+}
+
+fn no_tls() -> HelloError {
+    HelloError::Tls(format!("{NO_TLS}: give the node certificates, or connect without them"))
+}
+
+fn refusal(error: &io::Error) -> Option<HelloError> {
+    Some(match tls_error(error)? {
+        rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => HelloError::NotStarling,
+        error => HelloError::Tls(reasons::of_handshake(error, "the node")),
+    })
+}
+
+fn certified_name(stream: &TlsStream<BoxedStream>) -> Option<NodeName> {
+    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
+    Certificate::parse(leaf.clone().into_owned())?.node_name()
+}
+
+/// The host of an address, for proxies that route by it. rustls sends none for an IP address.
+fn server_name(address: &str) -> ServerName<'static> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
+    ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()))
+}

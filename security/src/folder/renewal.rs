@@ -1,0 +1,92 @@
+//! Replaces certificates while their cluster runs.
+//!
+//! An authority is rotated in three steps, and each must have reached every machine before the next: `rotate_authority`
+//! makes all trust a new key too, `renew` moves each certificate to it, and `retire_old_authorities` ends the old trust.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::certificate::Certificate;
+use crate::folder::stem::Stem;
+use crate::folder::{CertificateInfo, Folder, issue, unwritable};
+use crate::{SecurityError, secret_file};
+
+impl Folder {
+    /// Replaces the certificate `stem`, such as `node-n1`. A node or a client gets a new key, and keeps its name and hosts.
+    /// An authority keeps its key, so all that it has signed stays valid.
+    ///
+    /// # Errors
+    /// The certificate or the key of its authority is missing, or the folder cannot be written.
+    pub fn renew(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
+        let stem: Stem = stem.parse()?;
+        let old = self.certificates(&stem)?;
+        let issued = match &stem {
+            Stem::Node(name) => self.signer(&Stem::NodesAuthority)?.node(name, &old[0].hosts(), lifetime)?,
+            Stem::Client(name) => self.signer(&Stem::ClientsAuthority)?.client(name, lifetime)?,
+            Stem::NodesAuthority | Stem::ClientsAuthority => {
+                let signer = self.signer(&stem)?;
+                let renewed = signer.renewed(lifetime)?;
+                return self.write_bundle(&stem, [&renewed].into_iter().chain(&signer.others));
+            }
+        };
+        replace(&self.key_path(&stem), issued.key.expose())?;
+        self.write_bundle(&stem, [&issued.certificate])
+    }
+
+    /// Gives an authority a new key, which signs from now on. Its file keeps the old certificates, so they stay trusted.
+    ///
+    /// # Errors
+    /// `stem` is not an authority of this folder, or the folder cannot be written.
+    pub fn rotate_authority(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
+        let stem = authority(stem)?;
+        let (old, new) = (self.certificates(&stem)?, issue::new_authority(&stem, lifetime)?);
+        // The certificates come first: after a crash in between, the old key still has its own and goes on signing.
+        self.write_bundle(&stem, [&new.certificate].into_iter().chain(&old))?;
+        replace(&self.key_path(&stem), new.key.expose())?;
+        self.info(&stem)
+    }
+
+    /// Removes all certificates from an authority's file but the one that signs.
+    ///
+    /// # Errors
+    /// A certificate in the folder is still signed by an old key.
+    pub fn retire_old_authorities(&self, stem: &str) -> Result<CertificateInfo, SecurityError> {
+        let stem = authority(stem)?;
+        let signer = self.signer(&stem)?;
+        let mut outdated = Vec::new();
+        for leaf in self.stems()?.iter().filter(|leaf| leaf.authority().as_ref() == Some(&stem)) {
+            let chain = self.certificates(leaf)?;
+            let is_signed_by = |issuer| chain.iter().any(|link| link.is_signed_by(issuer));
+            if !is_signed_by(&signer.certificate) && signer.others.iter().any(is_signed_by) {
+                outdated.push(leaf.to_string());
+            }
+        }
+        if !outdated.is_empty() {
+            return Err(SecurityError::Invalid(format!(
+                "an old key of {stem} has signed certificates that would be refused: first run `starling certs renew {}`",
+                outdated.join(" ")
+            )));
+        }
+        self.write_bundle(&stem, [&signer.certificate])
+    }
+
+    fn write_bundle<'a>(
+        &self,
+        stem: &Stem,
+        certificates: impl IntoIterator<Item = &'a Certificate>,
+    ) -> Result<CertificateInfo, SecurityError> {
+        replace(&self.certificate_path(stem), &issue::to_pem(certificates))?;
+        self.info(stem)
+    }
+}
+
+fn authority(text: &str) -> Result<Stem, SecurityError> {
+    text.parse().ok().filter(|stem| Stem::AUTHORITIES.contains(stem)).ok_or_else(|| {
+        SecurityError::Invalid(format!("`{text}` is not an authority: use nodes-authority or clients-authority"))
+    })
+}
+
+/// Keeps the owner, so that a node can still read what root has renewed.
+fn replace(path: &Path, text: &str) -> Result<(), SecurityError> {
+    secret_file::replace(path, text.as_bytes(), path.metadata().ok().as_ref()).map_err(unwritable(path))
+}

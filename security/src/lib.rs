@@ -1,0 +1,39 @@
+//! TLS for Starling's connections, its certificates, and files that hold secrets.
+//!
+//! A cluster has two authorities: one signs the certificates of nodes, the other those of clients. The authority that
+//! verifies a certificate decides what its holder is, so a client never passes for a node. Only TLS 1.3 is spoken, and no
+//! session is resumed: every connection is judged by the present authorities.
+//!
+//! | to | use |
+//! | --- | --- |
+//! | accept and dial as a node | [`NodeTls`], after [`sniff`] has told TLS from plain text |
+//! | dial as a client | [`ClientTls`] |
+//! | make and renew certificates | [`Folder`] |
+//! | read and write secrets | [`read_secret`], [`write_secret`] |
+//!
+//! Read `verifiers.rs` next for who is accepted, and `dialer.rs` for how a connection is opened.
+//!
+//! Not in this crate: users and their rights (core), and the check of a login (node).
+
+mod authority;
+mod certificate;
+mod client;
+mod configs;
+mod dialer;
+mod error;
+mod folder;
+mod node;
+mod pem;
+mod reasons;
+mod secret_file;
+mod sniff;
+mod verifiers;
+
+pub use client::{ClientFiles, ClientTls};
+pub use dialer::PlainText;
+pub use error::SecurityError;
+pub use folder::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, CertificateKind, Folder};
+pub use node::{Handshake, NodeFiles, NodeTls, Port};
+pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes, write_secret};
+pub use sniff::sniff;
+pub use verifiers::{Certified, Subject};

@@ -1,0 +1,173 @@
+//! The TLS of a node: it accepts and dials with one certificate, and takes new files while it runs.
+
+mod files;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use arc_swap::ArcSwap;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustls::pki_types::UnixTime;
+use starling_core::name::NodeName;
+use starling_core::wall::WallTime;
+use starling_proto::hello::{Hello, HelloError, ServerHello};
+use starling_proto::login::Login;
+use starling_proto::network::{BoxedStream, Network};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_rustls::TlsAcceptor;
+
+use crate::authority::{Chain, Usage};
+use crate::dialer::Dialer;
+use crate::node::files::{Contents, Loaded};
+use crate::pem::PemFile;
+use crate::{Certified, PlainText, SecurityError, reasons};
+
+/// A refused connection stays open for this long, or this many bytes, unless the caller closes it. Closing a socket with
+/// unread data resets it, and the reset can overtake the alert that tells the caller why.
+const LINGER: Duration = Duration::from_millis(100);
+const LINGER_BYTES: u64 = 64 << 10;
+
+/// The PEM files of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeFiles {
+    /// The authorities that sign nodes.
+    pub authority: PathBuf,
+    /// The node's certificate, followed by any intermediates.
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    /// The authorities that sign clients. Without them no client logs in by certificate.
+    pub client_authority: Option<PathBuf>,
+}
+
+/// Where a connection has arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    Native,
+    /// Offers `h2` and `http/1.1`, and asks for a certificate only if there is an authority of clients.
+    Http,
+}
+
+/// What a handshake has shown about the caller.
+#[derive(Debug, Clone)]
+pub struct Handshake {
+    /// None if the caller has shown no certificate.
+    pub certified: Option<Certified>,
+}
+
+/// A node's certificate and the authorities that it trusts.
+pub struct NodeTls {
+    files: NodeFiles,
+    name: NodeName,
+    loaded: ArcSwap<Loaded>,
+}
+
+impl NodeTls {
+    /// # Errors
+    /// A file cannot be read, or other nodes would refuse this one: its certificate has another name, does not fit the key,
+    /// has expired, or is of another authority. Or nodes and clients have the same authority.
+    pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
+        let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);
+        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded }))
+    }
+
+    /// Reads the files again, and says whether they had changed. It blocks. Standing connections are not affected.
+    ///
+    /// # Errors
+    /// As [`NodeTls::load`]. The earlier files stay in use, so a certificate and its key may be replaced one after the other.
+    pub fn reload(&self) -> Result<bool, SecurityError> {
+        let NodeFiles { authority, certificate, key, client_authority } = &self.files;
+        if [authority, certificate, key].into_iter().chain(client_authority).any(|path| PemFile::is_pipe(path)) {
+            return Ok(false);
+        }
+        let contents = Contents::read(&self.files)?;
+        let has_changed = contents != self.loaded.load().contents;
+        if has_changed {
+            self.loaded.store(Arc::new(contents.load(&self.name)?));
+        }
+        Ok(has_changed)
+    }
+
+    /// The earliest end of the certificate, its intermediates and the authorities.
+    pub fn expires(&self) -> WallTime {
+        self.loaded.load().expires
+    }
+
+    /// Performs the acceptor's side of the handshake. A caller need not show a certificate. There is no timeout here.
+    ///
+    /// # Errors
+    /// [`SecurityError::Handshake`] if either side refuses, [`SecurityError::Broken`] if the caller goes away.
+    pub async fn accept(&self, stream: BoxedStream, port: Port) -> Result<(BoxedStream, Handshake), SecurityError> {
+        let loaded = self.loaded.load_full();
+        let config = match port {
+            Port::Native => &loaded.native,
+            Port::Http => &loaded.http,
+        };
+        let stream = match TlsAcceptor::from(Arc::clone(config)).accept(stream).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, stream)) => {
+                let Some(refusal) = reasons::tls_error(&error).map(refused) else {
+                    return Err(SecurityError::Broken(error));
+                };
+                let _ = tokio::time::timeout(LINGER, linger(stream)).await;
+                return Err(refusal);
+            }
+        };
+        // rustls does not hand out what its verifier has found.
+        let chain = stream.get_ref().1.peer_certificates().and_then(Chain::of);
+        let certified = chain.map(|chain| loaded.trust.identify(chain, Usage::Client, UnixTime::now())).transpose();
+        let certified = certified.map_err(|error| refused(&error))?;
+        Ok((Box::new(stream), Handshake { certified }))
+    }
+
+    /// Dials other nodes over `inner`, and logs in by certificate. A node whose hello has another name than its certificate
+    /// is refused.
+    pub fn network(self: &Arc<Self>, inner: Arc<dyn Network>, plain: PlainText) -> Arc<dyn Network> {
+        Arc::new(NodeNetwork { tls: Arc::clone(self), inner, plain, login: Login::Certificate })
+    }
+}
+
+impl fmt::Debug for NodeTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeTls").field("files", &self.files).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+fn refused(error: &rustls::Error) -> SecurityError {
+    SecurityError::Handshake(reasons::of_handshake(error, "the caller"))
+}
+
+async fn linger(mut stream: BoxedStream) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await
+}
+
+struct NodeNetwork {
+    tls: Arc<NodeTls>,
+    inner: Arc<dyn Network>,
+    plain: PlainText,
+    login: Login,
+}
+
+impl NodeNetwork {
+    fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
+        let config = Arc::clone(&self.tls.loaded.load().dialing);
+        Dialer { network: &*self.inner, config, login: &self.login, plain: self.plain, address }
+    }
+}
+
+impl Network for NodeNetwork {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        self.dialer(address).connect().boxed()
+    }
+
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+    ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
+        self.dialer(address).open(hello).boxed()
+    }
+}

@@ -1,0 +1,108 @@
+//! Checks a node's files as its peers would, so that a mistake shows here and not as refusals on other machines.
+
+use std::sync::Arc;
+
+use rustls::pki_types::UnixTime;
+use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
+use starling_core::name::NodeName;
+use starling_core::wall::WallTime;
+
+use crate::authority::{Authority, Chain, Usage};
+use crate::certificate::NODE_URI;
+use crate::configs::{self, Identity};
+use crate::pem::PemFile;
+use crate::verifiers::Trust;
+use crate::{NodeFiles, Port, SecurityError, Subject, reasons};
+
+/// The files at one moment.
+#[derive(PartialEq)]
+pub(super) struct Contents {
+    authority: PemFile,
+    certificate: PemFile,
+    key: PemFile,
+    client_authority: Option<PemFile>,
+}
+
+/// Files that fit together, ready for use.
+pub(super) struct Loaded {
+    pub contents: Contents,
+    pub trust: Arc<Trust>,
+    pub native: Arc<ServerConfig>,
+    pub http: Arc<ServerConfig>,
+    pub dialing: Arc<ClientConfig>,
+    pub expires: WallTime,
+}
+
+impl Contents {
+    pub fn read(files: &NodeFiles) -> Result<Contents, SecurityError> {
+        Ok(Contents {
+            authority: PemFile::read(&files.authority)?,
+            certificate: PemFile::read(&files.certificate)?,
+            key: PemFile::read_secret(&files.key)?,
+            client_authority: files.client_authority.as_deref().map(PemFile::read).transpose()?,
+        })
+    }
+
+    pub fn load(self, name: &NodeName) -> Result<Loaded, SecurityError> {
+        let now = UnixTime::now();
+        let identity = Identity::parse(&self.certificate, &self.key)?;
+        let nodes = Authority::parse(&self.authority)?;
+        let clients = self.client_authority.as_ref().map(|file| self.clients_beside(&nodes, file)).transpose()?;
+        let ends =
+            identity.chain.iter().map(|link| link.expires).chain(clients.iter().map(|clients| clients.expires(now)));
+        let expires = ends.fold(nodes.expires(now), WallTime::min);
+        let trust = Trust::new(nodes, clients);
+        let chain = Chain::of(&identity.signer.cert).expect("a file without certificates is refused");
+        for usage in [Usage::Server, Usage::Client] {
+            let certified = trust.identify(chain, usage, now).map_err(|error| self.refused(&error))?;
+            self.check_name(&certified.subject, name)?;
+        }
+        Ok(Loaded {
+            native: configs::server(&trust, &identity, Port::Native),
+            http: configs::server(&trust, &identity, Port::Http),
+            dialing: configs::client(&trust, Some(&identity)),
+            contents: self,
+            trust,
+            expires,
+        })
+    }
+
+    fn clients_beside(&self, nodes: &Authority, file: &PemFile) -> Result<Authority, SecurityError> {
+        let clients = Authority::parse(file)?;
+        if clients.overlaps(nodes) {
+            return Err(file.unusable(format!(
+                "and {} have an authority in common, so a client could pass for a node: use two authorities; \
+                 under one root, put only the intermediate that signs clients or nodes into each file",
+                self.authority.path.display()
+            )));
+        }
+        Ok(clients)
+    }
+
+    fn refused(&self, error: &Error) -> SecurityError {
+        self.certificate.unusable(match error {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
+                "is not signed by an authority in {}: renew it, or append the intermediate certificates to it",
+                self.authority.path.display()
+            ),
+            error => reasons::of_certificate(error),
+        })
+    }
+
+    fn check_name(&self, subject: &Subject, name: &NodeName) -> Result<(), SecurityError> {
+        let holder = match subject {
+            Subject::Node(certified) if certified == name => return Ok(()),
+            Subject::Node(certified) => format!("the node {certified}"),
+            Subject::User(user) => format!("the client {user}"),
+        };
+        let naming = if name.as_str().contains('.') {
+            format!("the URI `{NODE_URI}{name}`")
+        } else {
+            format!("the common name `{name}`")
+        };
+        Err(self.certificate.unusable(format!(
+            "is the certificate of {holder}, but this node is {name}: run `starling certs node {name}`, \
+             or have one issued with {naming}"
+        )))
+    }
+}

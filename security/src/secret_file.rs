@@ -1,0 +1,185 @@
+//! Files that hold secrets: only their owner may read them.
+
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::Path;
+
+use rustix::process::{Resource, Rlimit, geteuid, setrlimit};
+use starling_core::secret::Secret;
+
+use crate::SecurityError;
+use crate::configs::random;
+
+/// Longest file with a secret, a key or certificates. A longer one is refused.
+pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// Reads a password or a token, without a byte order mark and one line end.
+///
+/// # Errors
+/// The file cannot be read, is open to other users, is empty, is not text, or has more than 1 MiB.
+pub fn read_secret(path: &Path) -> Result<Secret, SecurityError> {
+    let bytes = read_secret_bytes(path, MAX_FILE_BYTES)?;
+    let text = decode(&bytes).ok_or_else(|| SecurityError::unusable(path, "is not text: save it as UTF-8"))?;
+    let line = text.strip_suffix('\n').unwrap_or(&text);
+    match line.strip_suffix('\r').unwrap_or(line) {
+        "" => Err(SecurityError::unusable(path, "is empty: write the secret into it")),
+        secret => Ok(Secret::new(secret)),
+    }
+}
+
+/// Reads a file that no other user may have access to. Its group may, if the file belongs to root and this process to
+/// another user: Kubernetes mounts secrets that way.
+///
+/// # Errors
+/// The file cannot be read, is open to other users, or has more than `limit` bytes.
+pub fn read_secret_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, SecurityError> {
+    // The open file is checked, not the path, which may name another file a moment later.
+    let file = File::open(path).map_err(unreadable(path))?;
+    let metadata = file.metadata().map_err(unreadable(path))?;
+    let holds_data = metadata.is_file() || metadata.file_type().is_fifo();
+    if holds_data && is_loose(metadata.mode(), metadata.uid(), geteuid().as_raw()) {
+        return Err(SecurityError::LooseMode { path: path.to_owned(), mode: metadata.mode() & 0o7777 });
+    }
+    read_at_most(file, path, limit)
+}
+
+/// Replaces a file in one step by one with mode 0600, and syncs it and its directory.
+///
+/// # Errors
+/// The directory cannot be written. The old file is then unchanged.
+pub fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace(path, bytes, None)
+}
+
+/// Keeps the keys in this process's memory out of core dumps.
+pub fn forbid_core_dumps() {
+    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
+        tracing::warn!(%error, "cannot set the size limit of core dumps to 0");
+    }
+    // Linux ignores that limit when it pipes dumps to a program.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable) {
+        tracing::warn!(%error, "cannot turn core dumps off");
+    }
+}
+
+/// Reads a file whose mode does not matter.
+pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, SecurityError> {
+    read_at_most(File::open(path).map_err(unreadable(path))?, path, MAX_FILE_BYTES)
+}
+
+/// Writes a file with mode 0600 that must not exist yet.
+pub(crate) fn create_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    create(path, bytes, None)?;
+    sync_directory_of(path)
+}
+
+/// As [`write_secret`]. The new file gets the owner of `owned_like`.
+pub(crate) fn replace(path: &Path, bytes: &[u8], owned_like: Option<&Metadata>) -> io::Result<()> {
+    let temporary = path.with_file_name(format!(".{:016x}.tmp", u64::from_be_bytes(random())));
+    create(&temporary, bytes, owned_like)?;
+    fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    sync_directory_of(path)
+}
+
+/// The text of a file in UTF-8, or in UTF-16 as Windows PowerShell writes it, without its byte order mark.
+pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            String::from_utf8(rest.to_vec()).ok().filter(|text| !text.contains('\0'))
+        }
+    }
+}
+
+fn is_loose(mode: u32, owner: u32, reader: u32) -> bool {
+    let forbidden = if owner == 0 && reader != 0 { 0o007 } else { 0o077 };
+    mode & forbidden != 0
+}
+
+fn read_at_most(file: File, path: &Path, limit: usize) -> Result<Vec<u8>, SecurityError> {
+    let mut bytes = Vec::new();
+    file.take((limit as u64).saturating_add(1)).read_to_end(&mut bytes).map_err(unreadable(path))?;
+    if bytes.len() > limit {
+        return Err(SecurityError::unusable(path, format!("has more than {limit} bytes: is it the right file?")));
+    }
+    Ok(bytes)
+}
+
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> SecurityError {
+    |source| SecurityError::Read { path: path.to_owned(), source }
+}
+
+fn create(path: &Path, bytes: &[u8], owned_like: Option<&Metadata>) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let owned = match owned_like {
+        // Only root can give a file away.
+        Some(old) if geteuid().is_root() => fchown(&file, Some(old.uid()), Some(old.gid())),
+        Some(_) | None => Ok(()),
+    };
+    let written = owned.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
+    written.inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+fn sync_directory_of(path: &Path) -> io::Result<()> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn read(bytes: &[u8]) -> Result<String, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        write_secret(&path, bytes).unwrap();
+        read_secret(&path).map(|secret| secret.expose().to_owned()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_secret_is_the_same_whichever_editor_has_saved_it() {
+        let utf16: Vec<u8> = "\u{feff} pä ss \r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let saved = [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n"];
+        for bytes in saved.map(str::as_bytes).into_iter().chain([utf16.as_slice()]) {
+            assert_eq!(read(bytes).unwrap(), " pä ss ");
+        }
+    }
+
+    #[test]
+    fn a_file_without_a_secret_is_refused_and_not_quoted() {
+        assert!(read(b"\n").unwrap_err().contains("is empty"));
+        assert!(read(&vec![b'x'; MAX_FILE_BYTES + 1]).unwrap_err().contains("more than 1048576 bytes"));
+        let latin1 = read(b"hunter\xe4").unwrap_err();
+        assert!(latin1.contains("UTF-8") && !latin1.contains("hunter"), "{latin1}");
+    }
+
+    #[test]
+    fn the_group_may_read_only_what_root_has_mounted_for_another_user() {
+        assert!(!is_loose(0o600, 1000, 1000) && !is_loose(0o400, 0, 0) && !is_loose(0o440, 0, 1000));
+        assert!(is_loose(0o640, 1000, 1000) && is_loose(0o640, 0, 0) && is_loose(0o640, 1001, 1000));
+        assert!(is_loose(0o644, 0, 1000) && is_loose(0o602, 1000, 1000));
+    }
+
+    #[test]
+    fn a_loose_file_is_refused_with_the_command_to_run_and_a_rewritten_one_is_tight() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("my secret");
+        fs::write(&path, "old").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+        let error = read_secret(&path).unwrap_err().to_string();
+        assert!(error.ends_with(&format!("(mode 0644): run `chmod 600 '{}'`", path.display())), "{error}");
+
+        write_secret(&path, b"new").unwrap();
+        assert_eq!(read_secret(&path).unwrap().expose(), "new");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,155 @@
+//! Decides whose certificate the other side has shown.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
+use starling_core::name::{NodeName, UserName};
+use starling_core::wall::WallTime;
+
+use crate::authority::{Authority, Chain, Usage};
+use crate::certificate::Certificate;
+use crate::configs::PROVIDER;
+
+/// A node names up to this many authorities of clients in the handshake, so that a browser offers the right certificate.
+/// Beyond that it names none.
+const MAX_HINTS: usize = 16;
+
+/// What a verified certificate proves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Certified {
+    pub subject: Subject,
+    pub expires: WallTime,
+}
+
+/// The holder of a certificate. The authority that verifies it decides the variant, never its content.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Subject {
+    Node(NodeName),
+    User(UserName),
+}
+
+/// Why a certificate with good signatures is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unfit {
+    #[error("is verified by the authorities of both nodes and clients: give each an authority of its own")]
+    BothAuthorities,
+    #[error("is a client's, not a node's")]
+    NotANode,
+    #[error("names no node: its one common name, or without any its first DNS name, must begin with the node's name")]
+    NoNodeName,
+    #[error("names no user: its one common name must be the user's name")]
+    NoUserName,
+}
+
+impl From<Unfit> for Error {
+    fn from(unfit: Unfit) -> Error {
+        CertificateError::Other(OtherError(Arc::new(unfit))).into()
+    }
+}
+
+/// The authorities that one side trusts. Clients know only that of the nodes.
+#[derive(Debug)]
+pub(crate) struct Trust {
+    nodes: Authority,
+    clients: Option<Authority>,
+    hints: Vec<DistinguishedName>,
+}
+
+impl Trust {
+    pub fn new(nodes: Authority, clients: Option<Authority>) -> Arc<Trust> {
+        let hints = clients.as_ref().map(Authority::subjects).filter(|hints| hints.len() <= MAX_HINTS);
+        Arc::new(Trust { nodes, clients, hints: hints.unwrap_or_default() })
+    }
+
+    pub fn has_clients(&self) -> bool {
+        self.clients.is_some()
+    }
+
+    pub fn identify(&self, chain: Chain, usage: Usage, now: UnixTime) -> Result<Certified, Error> {
+        let leaf = Certificate::parse(chain.leaf.clone().into_owned()).ok_or(CertificateError::BadEncoding)?;
+        let as_client = self.clients.as_ref().map(|clients| clients.verify(chain, usage, now));
+        let subject = match (self.nodes.verify(chain, usage, now), as_client) {
+            (Ok(()), Some(Ok(()))) => return Err(Unfit::BothAuthorities.into()),
+            (Ok(()), _) => Subject::Node(leaf.node_name().ok_or(Unfit::NoNodeName)?),
+            (Err(_), Some(Ok(()))) => Subject::User(leaf.user_name().ok_or(Unfit::NoUserName)?),
+            // The authority that knows the issuer has the better reason.
+            (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(Err(error))) | (Err(error), _) => {
+                return Err(error);
+            }
+        };
+        Ok(Certified { subject, expires: leaf.expires })
+    }
+}
+
+/// The methods that both verifiers leave to rustls.
+macro_rules! signature_checks {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signed, &PROVIDER.signature_verification_algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signed, &PROVIDER.signature_verification_algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            PROVIDER.signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Trust {
+    /// Ignores the host name, because nodes are dialled at whatever address gossip reports. The dialer compares the
+    /// certificate with the name in the node's hello instead.
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.identify(Chain { leaf, intermediates }, Usage::Server, now)?.subject {
+            Subject::Node(_) => Ok(ServerCertVerified::assertion()),
+            Subject::User(_) => Err(Unfit::NotANode.into()),
+        }
+    }
+
+    signature_checks!();
+}
+
+impl ClientCertVerifier for Trust {
+    /// A client without a certificate logs in with a password or a token.
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.identify(Chain { leaf, intermediates }, Usage::Client, now).map(|_| ClientCertVerified::assertion())
+    }
+
+    signature_checks!();
+}
