@@ -1,11 +1,13 @@
 //! The tests of the core's modules. They are one program, so the models that they share are compiled once.
 
+mod access;
 mod agreement;
 mod causality;
 mod change;
 mod expiry;
 mod former_names;
 mod get_machine;
+mod keyring;
 mod layout;
 mod limits;
 mod merge_laws;

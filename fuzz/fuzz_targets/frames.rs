@@ -1,4 +1,4 @@
-//! What a stranger sends on a connection: the hello, then messages of each service, in frames.
+//! What a stranger sends on a connection: the login, the hello, then messages of each service, in frames.
 #![no_main]
 
 use std::io::Cursor;
@@ -9,11 +9,13 @@ use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel};
 use starling_proto::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::hello::{self, Class};
+use starling_proto::login;
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
 
 fuzz_target!(|bytes: &[u8]| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
+        let _ = login::accept(&mut Cursor::new(bytes.to_vec())).await;
         let _ = hello::accept(&mut Cursor::new(bytes.to_vec())).await;
         let budget = ReceiveBudget::new(MAX_MESSAGE_BYTES);
         let stream = || Cursor::new(bytes.to_vec());

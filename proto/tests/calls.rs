@@ -1,21 +1,28 @@
 //! Calls over a connection: what each side promises, whether the other side is ours or tarpc's.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod buffered;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{join, join_all, ready};
+use futures::{FutureExt as _, StreamExt as _};
 use starling_proto::calls::client::{self, Caller};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{ReceiveBudget, calls_at_once, channel, client_limits, client_transport, drive};
 use starling_proto::hello::Class;
+use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
+use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::network::ByteStream;
 use starling_proto::{CallContext, RpcError, call_within};
 use tarpc::client::stub::Stub;
 use tarpc::server::{Channel as _, Serve as _};
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::buffered::Buffered;
 
 #[tarpc::service]
 trait Service {
@@ -69,7 +76,7 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
     AbortOnDropHandle::new(tokio::spawn(task))
 }
 
-fn serve_here(stream: DuplexStream, server: &Server) -> AbortOnDropHandle<()> {
+fn serve_here(stream: impl ByteStream, server: &Server) -> AbortOnDropHandle<()> {
     let service = server.clone().serve();
     spawn(async move {
         let handle = |context, request| Box::pin(service.clone().serve(context, request));
@@ -82,7 +89,7 @@ fn serve_by_tarpc(stream: DuplexStream, server: &Server) -> AbortOnDropHandle<()
     spawn(drive(channel(stream, Class::Data, &ReceiveBudget::new(1 << 30)).execute(service)))
 }
 
-fn call_here(stream: DuplexStream) -> (Client, AbortOnDropHandle<()>) {
+fn call_here(stream: impl ByteStream) -> (Client, AbortOnDropHandle<()>) {
     let (caller, calls) = client::open(stream, Class::Data);
     (caller.into(), spawn(calls))
 }
@@ -150,6 +157,9 @@ async fn calls_above_the_limit_are_rejected() {
     let rejected = answers.iter().filter(|answer| matches!(answer, Err(RpcError::Server(_)))).count();
     let answered = answers.iter().filter(|answer| answer.is_ok()).count();
     assert_eq!((answered, rejected), (limit, 3));
+    let is_denied =
+        |answer: &Result<(), _>| matches!(answer, Err(RpcError::Server(error)) if Denied::of(error).is_some());
+    assert!(!answers.iter().any(is_denied), "overload is not a refusal of the user");
 }
 
 #[tokio::test]
@@ -210,4 +220,73 @@ async fn messages_that_fill_all_buffers_arrive() {
     let calls = (0..20).map(|_| client.echo(call_within(Duration::from_secs(60)), text.clone()));
     let answers = join_all(calls).await;
     assert!(answers.iter().all(|answer| answer.as_ref().is_ok_and(|echo| echo.len() == text.len())));
+}
+
+/// One call at a time, so that no later message pushes out an earlier one.
+async fn echoes_one_by_one(client: &Client) {
+    for length in [0, 10, 999, 5000, 100_000] {
+        let text = "x".repeat(length);
+        assert_eq!(client.echo(call_within(Duration::from_secs(60)), text.clone()).await.unwrap(), text);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_leave_a_stream_that_buffers_them() {
+    let (near, far) = tokio::io::duplex(1000);
+    let (client, _calls) = call_here(Buffered::new(near));
+    let _serving = serve_here(far, &Server::new());
+    echoes_one_by_one(&client).await;
+    echoes(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_leave_a_stream_that_buffers_them() {
+    let (near, far) = tokio::io::duplex(1000);
+    let (client, _calls) = call_here(near);
+    let _serving = serve_here(Buffered::new(far), &Server::new());
+    echoes_one_by_one(&client).await;
+    echoes(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_waits_in_a_flush_is_not_silence() {
+    let liveness = Liveness::new(WhenIdle::Sleep);
+    let (near, mut far) = tokio::io::duplex(10);
+    let mut near = Watched::new(Buffered::new(near), &liveness);
+    near.write_all(&[7; 30]).await.unwrap();
+    let slow_reader = async {
+        tokio::time::sleep(SILENCE * 3).await;
+        far.read_exact(&mut [0; 30]).await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        () = liveness.replacement(std::future::pending::<()>, || async { Some(()) }) => panic!("it was replaced"),
+        (flushed, ()) = join(near.flush(), slow_reader) => flushed.unwrap(),
+    }
+    assert!(!liveness.is_silent());
+}
+
+#[tokio::test]
+async fn a_close_without_notice_is_an_ordinary_end() {
+    let (near, far) = tokio::io::duplex(1000);
+    let mut transport = Box::pin(client_transport::<u8, u8>(Buffered::new(near), Class::Data));
+    drop(far);
+    assert!(transport.next().await.is_none());
+}
+
+#[tokio::test]
+async fn the_caller_learns_the_kind_and_the_message_of_a_refusal() {
+    for kind in DeniedKind::ALL {
+        let denied = Denied::new(kind, "permission denied: alice may not write `carts`");
+        let (near, far) = tokio::io::duplex(1000);
+        let (client, _calls) = call_here(near);
+        let refusal = denied.clone();
+        let _serving = spawn(async move {
+            let refuse = |_, _: ServiceRequest| ready(Err::<ServiceResponse, _>(refusal.clone().into()));
+            serve(far, Class::Data, &ReceiveBudget::new(1 << 20), refuse).await;
+        });
+        let answer = client.echo(call_within(Duration::from_secs(60)), String::new()).await;
+        let Err(RpcError::Server(error)) = answer else { panic!("{answer:?}") };
+        assert_eq!(Denied::of(&error), Some(denied));
+    }
 }

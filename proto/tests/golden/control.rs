@@ -23,6 +23,7 @@ use starling_proto::control::{
 };
 use starling_proto::trace::{Span, SpanKind};
 
+use crate::access;
 use crate::examples::{bucket, key, layout, member, rules, text};
 use crate::table::{Table, every};
 
@@ -71,6 +72,11 @@ pub fn add_rows(table: &mut Table) {
         HttpAddress => ControlServiceRequest::HttpAddress {},
         BusiestKeys => ControlServiceRequest::BusiestKeys {},
         Spans => ControlServiceRequest::Spans { trace: 7 },
+        Whoami => ControlServiceRequest::Whoami {},
+        Accounts => ControlServiceRequest::Accounts {},
+        ChangeAccess => ControlServiceRequest::ChangeAccess { request: access::request() },
+        Keyrings => ControlServiceRequest::Keyrings {},
+        ExchangeSecurity => ControlServiceRequest::ExchangeSecurity { offer: access::offer(None) },
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -179,6 +185,11 @@ pub fn add_rows(table: &mut Table) {
             keys: vec![BusyKey { key: key(), reads: 3, writes: 4 }],
         }),
         Spans => ControlServiceResponse::Spans([SpanKind::Server, SpanKind::Client, SpanKind::Internal].map(span).into()),
+        Whoami => ControlServiceResponse::Whoami(access::whoami()),
+        Accounts => ControlServiceResponse::Accounts(Ok(access::state().access.accounts())),
+        ChangeAccess => ControlServiceResponse::ChangeAccess(Ok(access::reply())),
+        Keyrings => ControlServiceResponse::Keyrings(Ok(access::summaries())),
+        ExchangeSecurity => ControlServiceResponse::ExchangeSecurity(Ok(access::offer(Some(access::state())))),
     });
     table.heading("KeyLimit");
     every!(table, KeyLimit { Siblings => KeyLimit::Siblings, Bytes => KeyLimit::Bytes });
@@ -264,7 +275,7 @@ fn init() -> Init {
     }
 }
 
-fn status() -> NodeStatus {
+pub fn status() -> NodeStatus {
     NodeStatus {
         name: "n1".parse().unwrap(),
         node: NodeId(1),

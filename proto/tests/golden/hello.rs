@@ -33,5 +33,7 @@ pub fn add_rows(table: &mut Table) {
         Retired => HelloRefused::Retired,
         Busy => HelloRefused::Busy,
         Stopping => HelloRefused::Stopping,
+        NeedsTls => HelloRefused::NeedsTls,
+        WrongName => HelloRefused::WrongName { certified: "n2".parse().unwrap() },
     });
 }

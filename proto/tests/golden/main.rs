@@ -5,6 +5,7 @@
 //! the first release.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod access;
 mod control;
 mod data;
 mod enums;
@@ -37,6 +38,7 @@ fn the_wire_format_has_not_changed() {
     enums::add_rows(&mut table);
     hello::add_rows(&mut table);
     envelope(&mut table);
+    access::add_rows(&mut table);
     table.compare("wire.golden");
 }
 
