@@ -9,14 +9,14 @@
 //! 1. [`environment`], [`config`], `tasks`: clock, network, settings.
 //! 2. [`local_store`]: reads and changes of this node's store, with the pace of background transfers (`transfer_pace`).
 //! 3. [`cluster`]: the ring, connections, who is alive, whether this node may serve.
-//! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log) and [`telemetry`] (metrics and
-//!    traces), which several services use.
+//! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log), [`telemetry`] (metrics and
+//!    traces) and [`security`] (logins, rights, audit), which several services use.
 //! 5. The services, side by side: [`coordinator`], [`replica`], `hinted_handoff`, `anti_entropy`, `disk_check`,
 //!    `tombstone_gc`, [`ring_change`], [`disk_recovery`], `bucket_settings`, `stats`.
 //! 6. [`node`] puts them together, `server` and `http` make them available to clients, peers and operators,
 //!    [`lifecycle`] starts and stops them, `run` makes a process of it, and `program` is its command line.
 //!
-//! Left out on purpose: decisions (`core`), durability (`storage`), failure detection (`gossip`). Missing: TLS.
+//! Left out on purpose: decisions (`core`), durability (`storage`), failure detection (`gossip`), TLS (`security`).
 
 mod admission;
 mod anti_entropy;
@@ -56,6 +56,7 @@ pub mod replica;
 pub mod ring_change;
 #[cfg(feature = "rocksdb")]
 mod run;
+pub mod security;
 mod server;
 mod stats;
 mod tasks;

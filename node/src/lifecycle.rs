@@ -11,12 +11,13 @@ use starling_storage::{Health, Store};
 use tracing::Instrument;
 
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, TlsMode};
 use crate::disk_recovery::RestartAs;
 use crate::environment::Environment;
 use crate::local_store::LocalStore;
 use crate::node::Node;
 use crate::own_address;
+use crate::security::Secured;
 use crate::server::accept_connections;
 
 /// How long a stopping node waits for requests in flight, and then for its tasks.
@@ -64,10 +65,19 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a node on the current runtime.
+    /// Starts a node without TLS on the current runtime.
     pub fn start(parts: Parts) -> Running {
+        Running::start_with_security(parts, None)
+    }
+
+    /// Starts a node on the current runtime. With `secured`, its gossip has to use [`Secured::seal`].
+    ///
+    /// # Panics
+    /// If the configuration turns TLS on, and `secured` is missing.
+    pub fn start_with_security(parts: Parts, secured: Option<Secured>) -> Running {
+        assert!(secured.is_some() || parts.config.security.mode == TlsMode::Off, "TLS is configured, but not loaded");
         let Parts { config, environment, store, gossip, listener } = parts;
-        let node = Node::new(config, environment, store, gossip.view());
+        let node = Node::with_security(config, environment, store, gossip.view(), secured);
         let tasks = &node.cluster.tasks;
         tasks.span().in_scope(|| log_start(&node.cluster));
         tasks.spawn_until_stopped(accept_connections(Arc::clone(&node), listener));
@@ -146,8 +156,13 @@ pub async fn gossip_parts(
 
 fn log_start(cluster: &Cluster) {
     let (listen, run) = (cluster.config.listen, cluster.store.run());
-    if !listen.ip().is_loopback() {
-        tracing::warn!(%listen, "connections are neither encrypted nor authenticated: use trusted networks only");
+    match (cluster.config.security.mode, cluster.config.exposed_address()) {
+        (TlsMode::Off, Some(listen)) => tracing::warn!(
+            %listen,
+            "connections are neither encrypted nor authenticated: use trusted networks only, or set `certs_dir` (docs/security.md)"
+        ),
+        (TlsMode::Prefer, _) => tracing::warn!("plain text needs no login until `tls` is `require`"),
+        (TlsMode::Off, None) | (TlsMode::Require, _) => {}
     }
     let placed = cluster.store.ring().and_then(|ring| Some(ring.members().get(&cluster.id())?.zone.clone()));
     if let Some(placed) = placed.filter(|placed| *placed != cluster.config.zone) {

@@ -36,6 +36,7 @@ use crate::ring_change::force_remove::ForcedRemoval;
 use crate::ring_change::init::{ClusterInit, Reservation};
 use crate::ring_change::phases::Phases;
 use crate::ring_change::streaming::Streaming;
+use crate::security::{Secured, Security};
 use crate::stats::Stats;
 use crate::telemetry::Telemetry;
 use crate::tombstone_gc::TombstoneGc;
@@ -65,6 +66,7 @@ pub struct Node {
     pub settings: Arc<SettingsSync>,
     pub stats: Stats,
     pub telemetry: Arc<Telemetry>,
+    pub security: Arc<Security>,
     /// Set once the node serves HTTP.
     pub http_address: OnceLock<SocketAddr>,
     /// Injects faults, if the node was started for that.
@@ -79,19 +81,32 @@ impl Node {
         store: Arc<Store>,
         gossip: watch::Receiver<Arc<View>>,
     ) -> Arc<Node> {
+        Node::with_security(config, environment, store, gossip, None)
+    }
+
+    /// Without `secured`, the node is open to everybody.
+    pub fn with_security(
+        config: Config,
+        environment: Environment,
+        store: Arc<Store>,
+        gossip: watch::Receiver<Arc<View>>,
+        secured: Option<Secured>,
+    ) -> Arc<Node> {
         let chaos = environment.chaos.clone();
         let names = Names::new(Arc::clone(&environment.resolver));
         let named = NamedNetwork { names: Arc::clone(&names), network: Arc::clone(&environment.network) };
-        let network: Arc<dyn Network> = match &chaos {
+        let below_tls: Arc<dyn Network> = match &chaos {
             Some(chaos) => chaos.network(Arc::new(named)),
             None => Arc::new(named),
         };
+        let network = secured.as_ref().map_or_else(|| below_tls.clone(), |secured| secured.network(below_tls.clone()));
         let store = LocalStore::new(store, environment, config.handoff_rate);
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
+        let security = Security::new(cluster.clone(), secured, below_tls);
         let telemetry = Telemetry::new(cluster.clone());
-        let coordinator = Coordinator::new(cluster.clone(), admission.clone(), counters.clone(), telemetry.clone());
+        let coordinator = Coordinator::new(cluster.clone(), admission.clone(), counters.clone(), telemetry.clone(), security.signer());
         let handoff = HintedHandoff::new(cluster.clone(), counters.clone());
         let tree_sync = TreeSync::new(cluster.clone(), counters.clone());
         let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), admission.clone(), counters.clone());
@@ -107,6 +122,7 @@ impl Node {
             handoff: handoff.clone(),
             anti_entropy: anti_entropy.clone(),
             counters: counters.clone(),
+            security: security.clone(),
             chaos: chaos.clone(),
             started: Instant::now(),
         };
@@ -134,6 +150,7 @@ impl Node {
             streaming,
             stats,
             telemetry,
+            security,
             http_address: OnceLock::new(),
             chaos,
             reservation,
@@ -143,6 +160,7 @@ impl Node {
     /// Starts all background work.
     pub fn start(&self, gossip: Gossip) {
         let tasks = &self.cluster.tasks;
+        self.security.start();
         tasks.spawn(Arc::clone(&self.cluster).announce(gossip));
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).follow_addresses());
         tasks.spawn_until_stopped(Arc::clone(&self.cluster).watch_advertised_address());

@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use starling_gossip::Gossip;
 use starling_gossip::transport::UdpTransport;
 use starling_proto::network::Tcp;
+use starling_security::{NodeTls, forbid_core_dumps};
 use starling_storage::{DataDirectory, DirectoryError, Inheritance, Store};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -21,6 +22,7 @@ use crate::environment::Environment;
 use crate::http::HttpListener;
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
 use crate::node::Node;
+use crate::security::Secured;
 use crate::telemetry::otlp;
 use crate::threads::Threads;
 use crate::{descriptors, disk_reserve};
@@ -44,17 +46,20 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     config.store.writers = Threads::of_this_machine().writers;
     let mut stop = pin!(Stop::listen()?.asked());
     let path = config.data_dir.clone();
+    let tls = load_tls(&config)?;
     // Before the store: each time it is opened, a new run begins, which a taken port would waste.
     let listener = Tcp::listen(config.listen).with_context(|| format!("cannot listen on {} (TCP)", config.listen))?;
-    let mut http = HttpListener::bind(config.http.as_ref())?;
-    let parts = tokio::select! {
-        parts = start(config, listener) => parts?,
+    let mut http = HttpListener::bind(config.http.as_ref(), tls.clone(), config.security.mode)?;
+    let (parts, secured) = tokio::select! {
+        started = start(config, listener, tls) => started?,
         never = http.answer_probes() => match never {},
         // A disk or a name server that does not answer can delay the start without a limit.
         () = &mut stop => return Ok(Ended::Stopped),
     };
     let held = Arc::clone(&parts.store);
-    let running = Running::start(parts);
+    let running = Running::start_with_security(parts, secured);
+    // For the reports under `/v1/`, which ask all nodes.
+    starling_admin::network::install(running.node().cluster.network());
     http.serve(running.node());
     export_traces(running.node());
     let ended = match running.run_until(stop.as_mut()).await {
@@ -73,11 +78,22 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     }
 }
 
-async fn start(config: Config, listener: TcpListener) -> anyhow::Result<Parts> {
+fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
+    let Some(files) = config.security.files.clone() else { return Ok(None) };
+    forbid_core_dumps();
+    Ok(Some(NodeTls::load(files, &config.name)?))
+}
+
+async fn start(config: Config, listener: TcpListener, tls: Option<Arc<NodeTls>>) -> anyhow::Result<(Parts, Option<Secured>)> {
     let environment = environment(&config);
     let store = open_store(&config, &environment).await?;
-    let gossip = start_gossip(&config, &environment, &store).await?;
-    Ok(Parts { config, environment, store, gossip, listener: Box::new(listener) })
+    let load = {
+        let (config, environment, store) = (config.clone(), environment.clone(), Arc::clone(&store));
+        move || tls.map(|tls| Secured::load(&config, environment, &store, tls)).transpose()
+    };
+    let secured = environment.block(load).await??;
+    let gossip = start_gossip(&config, &environment, &store, secured.as_ref()).await?;
+    Ok((Parts { config, environment, store, gossip, listener: Box::new(listener) }, secured))
 }
 
 fn export_traces(node: &Node) {
@@ -132,11 +148,12 @@ async fn open_store(config: &Config, environment: &Environment) -> anyhow::Resul
     Ok(Arc::new(store))
 }
 
-async fn start_gossip(config: &Config, environment: &Environment, store: &Store) -> anyhow::Result<Gossip> {
+async fn start_gossip(config: &Config, environment: &Environment, store: &Store, secured: Option<&Secured>) -> anyhow::Result<Gossip> {
     let (settings, announcement) = gossip_parts(config, store, environment).await?;
-    let started = match &environment.chaos {
-        None => Gossip::start(settings, announcement).await,
-        Some(chaos) => Gossip::start_with_transport(settings, announcement, &chaos.transport(UdpTransport)).await,
+    let started = match (secured, &environment.chaos) {
+        (Some(secured), _) => Gossip::start_with_transport(settings, announcement, &secured.seal().transport()).await,
+        (None, None) => Gossip::start(settings, announcement).await,
+        (None, Some(chaos)) => Gossip::start_with_transport(settings, announcement, &chaos.transport(UdpTransport)).await,
     };
     started.with_context(|| format!("cannot gossip on {} (UDP)", config.listen))
 }

@@ -25,6 +25,7 @@ use crate::cluster::Cluster;
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;
 use crate::hinted_handoff::HintedHandoff;
+use crate::security::Security;
 
 /// Nodes that are dialled at once to see whether they can be reached.
 const PARALLEL_DIALS: usize = 32;
@@ -39,6 +40,7 @@ pub struct Stats {
     pub handoff: Arc<HintedHandoff>,
     pub anti_entropy: Arc<AntiEntropy>,
     pub counters: Arc<Counters>,
+    pub security: Arc<Security>,
     pub chaos: Option<Arc<Chaos>>,
     pub started: Instant,
 }
@@ -79,6 +81,7 @@ impl Stats {
     fn all_counters(&self) -> BTreeMap<String, u64> {
         let mut counters = self.counters.snapshot();
         counters.extend(self.conditions().counters());
+        counters.extend(self.security.conditions().counters());
         if let Some(age) = self.anti_entropy.oldest_comparison() {
             counters.insert("oldest_comparison_s".to_owned(), age.as_secs());
         }

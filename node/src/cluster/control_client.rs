@@ -8,7 +8,7 @@ use starling_core::name::NodeName;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::control::ControlServiceClient;
 use starling_proto::hello::{Class, Hello, HelloError, ServerHello};
-use starling_proto::network::dial;
+use starling_proto::network::{Network, dial};
 
 use crate::cluster::Cluster;
 
@@ -28,8 +28,17 @@ impl Cluster {
     /// # Errors
     /// As for [`Cluster::control_at`].
     pub async fn control_and_hello_at(&self, address: &str) -> Result<(ControlServiceClient, ServerHello), HelloError> {
+        self.dial_control(&*self.network, address).await
+    }
+
+    /// As [`Cluster::control_and_hello_at`], over another network than the node's usual one.
+    pub(crate) async fn dial_control(
+        &self,
+        network: &dyn Network,
+        address: &str,
+    ) -> Result<(ControlServiceClient, ServerHello), HelloError> {
         let hello = Hello { from: Some(self.node_identity()), ..Hello::of_client(Class::Control, None) };
-        let (stream, answer) = dial(&*self.network, address, &hello, DIAL_TIMEOUT).await?;
+        let (stream, answer) = dial(network, address, &hello, DIAL_TIMEOUT).await?;
         let transport = client_transport(stream, Class::Control);
         Ok((ControlServiceClient::new(client_limits(Class::Control), transport).spawn(), answer))
     }
@@ -53,8 +62,17 @@ impl Cluster {
 
     /// A control connection to a node at any of its known addresses; none if it cannot be reached.
     pub async fn control_of(&self, node: NodeId) -> Option<(ControlServiceClient, ServerHello)> {
+        self.control_over(&*self.network, node).await
+    }
+
+    /// As [`Cluster::control_of`], over another network than the node's usual one.
+    pub(crate) async fn control_over(
+        &self,
+        network: &dyn Network,
+        node: NodeId,
+    ) -> Option<(ControlServiceClient, ServerHello)> {
         for address in self.addresses_of(node) {
-            match self.control_and_hello_at(&address).await {
+            match self.dial_control(network, &address).await {
                 Ok((control, hello)) if hello.node.node == node => return Some((control, hello)),
                 Ok(_) => tracing::debug!(%node, address, "another node answers there"),
                 Err(error) => tracing::debug!(%node, address, %error, "cannot connect"),
@@ -63,7 +81,7 @@ impl Cluster {
         None
     }
 
-    /// The address from gossip, then the one in the layout: gossip is not authenticated, so it may be wrong. A node that
+    /// The address from gossip, then the one in the layout: gossip of an open cluster may be forged. A node that
     /// gossip does not know may have moved, so its last IP address follows. For names, [`Names`] remembers the last addresses.
     ///
     /// [`Names`]: starling_proto::names::Names

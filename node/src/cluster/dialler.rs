@@ -179,6 +179,8 @@ impl Cluster {
             | HelloRefused::OtherCluster(_)
             | HelloRefused::Retired
             | HelloRefused::Busy
+            | HelloRefused::NeedsTls
+            | HelloRefused::WrongName { .. }
             | HelloRefused::Stopping => {}
         }
     }

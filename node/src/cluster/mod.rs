@@ -110,6 +110,11 @@ impl Cluster {
         NodeIdentity { node: self.id(), name: self.config.name.clone(), run: self.store.run() }
     }
 
+    /// The network over which this node reaches the others.
+    pub fn network(&self) -> Arc<dyn Network> {
+        Arc::clone(&self.network)
+    }
+
     /// What gossip knows at this moment.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.gossip.borrow())

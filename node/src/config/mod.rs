@@ -7,6 +7,7 @@ mod file;
 mod http;
 mod keys;
 mod reader;
+mod security;
 mod settings;
 mod variables;
 
@@ -28,6 +29,7 @@ use self::reader::Reader;
 use self::reader::usize_of;
 pub use http::{Collector, Http, Tracing};
 pub use keys::{KEYS, Key};
+pub use security::{Oidc, SecurityConfig, TlsMode};
 pub use settings::{Settings, Source};
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
@@ -54,6 +56,7 @@ pub struct Config {
     pub cluster_name: String,
     /// None if it is turned off.
     pub http: Option<Http>,
+    pub security: SecurityConfig,
     pub log: Log,
     /// Requests that take this long are logged.
     pub slow_request: Option<Duration>,
@@ -208,11 +211,18 @@ impl Config {
                 write_buffer: usize_of(write_buffer),
                 min_free: room_for_tables(disk_reserve, write_buffer),
             },
+            security: read.security(name.as_ref()),
             name: name.unwrap_or_else(placeholder),
             listen: listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 0))),
         };
         read.check(&config);
         if read.mistakes.is_empty() { Ok(config) } else { Err(Mistakes(read.mistakes)) }
+    }
+
+    /// An address at which the node listens beyond loopback.
+    pub fn exposed_address(&self) -> Option<SocketAddr> {
+        let http = self.http.as_ref().map(|http| http.listen);
+        [self.listen].into_iter().chain(http).find(|address| !address.ip().is_loopback())
     }
 }
 

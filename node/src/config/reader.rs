@@ -7,7 +7,7 @@ use std::time::Duration;
 use starling_gossip::Address;
 use tracing_subscriber::EnvFilter;
 
-use super::{Config, Mistake, Settings, Source};
+use super::{Config, Mistake, Settings, Source, TlsMode};
 
 pub(super) struct Reader<'a> {
     pub settings: &'a Settings,
@@ -175,6 +175,9 @@ impl Reader<'_> {
         if readable && config.intake.value as u64 > config.max_request_bytes {
             self.note("max_request_bytes", "is below max_value_size: values that long are never taken".to_owned());
         }
+        if config.chaos && config.security.mode != TlsMode::Off {
+            self.note("chaos", "is refused where TLS is on: run experiments on an open cluster".to_owned());
+        }
         let unspecified = config.listen.ip().is_unspecified();
         let derived = self.settings.get("advertise").is_none_or(|(_, source)| *source == Source::Default);
         if unspecified && derived {
@@ -186,7 +189,7 @@ impl Reader<'_> {
         self.mistakes.iter().any(|mistake| mistake.key == key)
     }
 
-    fn note(&mut self, key: &str, what: String) {
+    pub fn note(&mut self, key: &str, what: String) {
         let from = self.settings.get(key).map_or(Source::Default, |(_, source)| source.clone());
         self.mistakes.push(Mistake { key: key.to_owned(), from, what });
     }

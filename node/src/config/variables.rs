@@ -17,7 +17,10 @@ const OTHERS_VARIABLES: &[&str] = &[
     "STARLING_NODES",
     "STARLING_NODE_BIN",
     "STARLING_OLDER_NODE",
+    "STARLING_PASSWORD_FILE",
     "STARLING_SOAK",
+    "STARLING_TOKEN_FILE",
+    "STARLING_USER",
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

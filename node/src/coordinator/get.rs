@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use starling_core::get::{Action, Answer, Event, Get as Machine, HintHolder, Plan};
 use starling_core::ids::NodeId;
-use starling_core::object::Object;
+use starling_core::name::ObjectKey;
+use starling_core::object::{CausalContext, Object};
 use starling_core::preference::PreferenceList;
 use starling_core::quorum::{InvalidQuorum, Quorum};
 use starling_core::report::{Failure, Role};
@@ -19,9 +21,10 @@ use tokio::sync::oneshot;
 
 use crate::admission::Admitted;
 use crate::coordinator::calls_in_flight::CallsInFlight;
-use crate::coordinator::response::present;
+use crate::coordinator::response::{context_of, present};
 use crate::coordinator::{Coordinator, Request, Task, invalid};
 use crate::local_store::store_failure;
+use crate::security::ContextSigner;
 use crate::telemetry::labels::LegCall;
 
 /// The result of a read, and the ring by which it was made.
@@ -29,6 +32,14 @@ pub struct Found {
     pub ring: Arc<Ring>,
     pub answer: Answer,
     pub quorum: Quorum,
+    signer: ContextSigner,
+}
+
+impl Found {
+    /// The context for a client to which the read has shown `seen`.
+    pub fn context(&self, key: &ObjectKey, seen: CausalContext) -> Bytes {
+        self.signer.sign(key, context_of(&self.ring, key, seen))
+    }
 }
 
 impl Coordinator {
@@ -43,8 +54,8 @@ impl Coordinator {
         max_bytes: usize,
     ) -> Result<GetReplyWithMetadata, RequestError> {
         let key = get.key.clone();
-        let Found { ring, answer, quorum } = Arc::clone(&self).find(request, get).await?;
-        let mut reply = present(&ring, &key, &answer.object, &self.cluster.expiry_time(), max_bytes)?;
+        let Found { ring, answer, quorum, signer } = Arc::clone(&self).find(request, get).await?;
+        let mut reply = present(&ring, &key, &answer.object, &self.cluster.expiry_time(), max_bytes, &signer)?;
         (reply.got.got.quorum, reply.got.got.replicas) = (Some(quorum), answer.replicas);
         Ok(reply)
     }
@@ -78,6 +89,7 @@ impl Coordinator {
     }
 
     async fn read_once(self: Arc<Self>, request: Request, get: Get) -> Result<Found, RequestError> {
+        let signer = self.signer.clone();
         let ring = Arc::clone(&request.ring);
         let (answer, quorum) = Arc::clone(&self).coordinate_get(request, get).await?;
         self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
@@ -86,7 +98,7 @@ impl Coordinator {
             let (counted, replicas) = (answer.counted, answer.replicas);
             return Err(RequestError::ReadQuorumNotMet { quorum, counted, replicas });
         }
-        Ok(Found { ring, answer, quorum })
+        Ok(Found { ring, answer, quorum, signer })
     }
 
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.

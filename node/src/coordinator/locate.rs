@@ -23,7 +23,7 @@ impl Coordinator {
         let ring = self.cluster.serving_ring()?;
         let wanted = key.clone();
         let own = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(request_error)?;
-        Ok(present(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes)?.got)
+        Ok(present(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes, &self.signer)?.got)
     }
 
     /// The preference list of a key, and what each node on it holds.

@@ -47,6 +47,7 @@ use crate::coordinator::refused_writes::RecentRefusals;
 use crate::coordinator::response_times::ResponseTimes;
 use crate::counters::Counters;
 use crate::latency::Latency;
+use crate::security::ContextSigner;
 use crate::telemetry::Telemetry;
 
 /// A request that met a newer ring waits this long for this node to adopt it.
@@ -57,6 +58,7 @@ pub struct Coordinator {
     admission: Arc<Admission>,
     counters: Arc<Counters>,
     telemetry: Arc<Telemetry>,
+    signer: ContextSigner,
     hedges: HedgeBudget,
     full_reads: ReadSampler,
     /// How long this node's clients waited.
@@ -90,12 +92,14 @@ impl Coordinator {
         admission: Arc<Admission>,
         counters: Arc<Counters>,
         telemetry: Arc<Telemetry>,
+        signer: ContextSigner,
     ) -> Arc<Coordinator> {
         Arc::new(Coordinator {
             cluster,
             admission,
             counters,
             telemetry,
+            signer,
             hedges: HedgeBudget::default(),
             full_reads: ReadSampler::default(),
             reads: ResponseTimes::default(),

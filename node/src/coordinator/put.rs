@@ -155,11 +155,13 @@ impl Coordinator {
     }
 
     /// Carries out a checked put or delete.
-    pub async fn put(self: Arc<Self>, request: Request, write: Write) -> Result<PutReply, RequestError> {
-        let began = Instant::now();
+    pub async fn put(self: Arc<Self>, request: Request, mut write: Write) -> Result<PutReply, RequestError> {
+        let (began, key) = (Instant::now(), write.put.key.clone());
+        let context = write.put.context.as_ref().map(|context| self.signer.check(&key, context));
+        write.put.context = context.transpose().map_err(invalid)?;
         let written = Arc::clone(&self).read_and_write(request, write).await;
         self.writes.note(began.elapsed());
-        written
+        written.map(|reply| PutReply { context: reply.context.map(|context| self.signer.sign(&key, context)), ..reply })
     }
 
     async fn read_and_write(self: Arc<Self>, request: Request, mut write: Write) -> Result<PutReply, RequestError> {

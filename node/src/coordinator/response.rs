@@ -11,6 +11,7 @@ use starling_core::token::Token;
 use starling_proto::data::{GetReply, GetReplyWithExpiry, GetReplyWithMetadata, LiveSibling, Put, RequestError};
 
 use crate::cluster::capacity::Capacity;
+use crate::security::{ContextSigner, without_signature};
 
 /// An object as a reader sees it at that time.
 ///
@@ -22,6 +23,7 @@ pub fn present(
     object: &Object,
     time: &ExpiryTime,
     max_bytes: usize,
+    signer: &ContextSigner,
 ) -> Result<GetReplyWithMetadata, RequestError> {
     if !Capacity::of_client(max_bytes).takes(key, object) {
         return Err(RequestError::Refused(Refusal::TooLarge));
@@ -35,7 +37,7 @@ pub fn present(
     };
     let got = GetReply {
         siblings: live.iter().filter_map(shown).collect(),
-        context: (!object.is_unwritten()).then(|| context_of(ring, key, object.seen_at(time))),
+        context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, object.seen_at(time)))),
         deleted: object.is_deleted(mode, time.now),
         clock: object.clock().clone(),
         quorum: None,
@@ -46,7 +48,7 @@ pub fn present(
     Ok(GetReplyWithMetadata { got: GetReplyWithExpiry { got, until }, metadata })
 }
 
-/// The context for a client that has read a key: `seen` is what the read showed.
+/// The context for a client that has read a key: `seen` is what the read showed. It is not signed yet.
 pub fn context_of(ring: &Ring, key: &ObjectKey, seen: CausalContext) -> Bytes {
     Context::new(ring.origin(), Token::of(key), seen).encode()
 }
@@ -60,7 +62,7 @@ pub fn seen_by_writer(ring: &Ring, put: &Put) -> Result<CausalContext, RequestEr
     match &put.context {
         None => Ok(CausalContext::default()),
         Some(bytes) => {
-            let context = Context::decode(bytes).map_err(invalid)?;
+            let context = Context::decode(without_signature(bytes)).map_err(invalid)?;
             context.seen_of(ring.origin(), Token::of(&put.key)).map_err(invalid)
         }
     }

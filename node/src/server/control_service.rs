@@ -1,38 +1,71 @@
 //! The control service: translates the calls of operators and of `cluster init` for this node's services.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::{FutureExt as _, TryFutureExt as _};
+use starling_core::access::{Accounts, Need, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
-use starling_core::name::NodeName;
+use starling_core::name::{NodeName, ObjectKey};
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::CallContext;
-use starling_proto::control::{
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use starling_proto::control::{ControlServiceRequest as Request, ControlServiceResponse as Response, 
     BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
     InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
     RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies,
     SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::trace::Span;
+use tarpc::ServerError;
+use tarpc::server::Serve as _;
 
 use crate::chaos::Chaos;
 use crate::node::Node;
+use crate::security::Caller;
+use crate::server::acts;
+use crate::server::rights::authorize_control;
 use crate::stats;
 
 #[derive(Clone)]
 pub struct Control {
     node: Arc<Node>,
+    caller: Caller,
 }
 
 impl Control {
-    pub fn new(node: &Arc<Node>) -> Control {
-        Control { node: Arc::clone(node) }
+    pub fn new(node: &Arc<Node>, caller: Caller) -> Control {
+        Control { node: Arc::clone(node), caller }
+    }
+
+    /// Answers a call if the caller has the right, and records an administrative act.
+    pub async fn answer(self, context: CallContext, request: Request) -> Result<Response, ServerError> {
+        let (security, caller, tasks) = (Arc::clone(&self.node.security), self.caller.clone(), self.node.cluster.tasks.clone());
+        authorize_control(&security, &caller, &request)?;
+        let act = security.tls().and_then(|_| acts::describe(&request));
+        let answering = self.serve().serve(context, request).boxed();
+        let Some(act) = act else { return answering.await };
+        // In a task, because the act continues if the caller goes.
+        let recorded = answering.inspect_ok(move |response| security.audit(&caller, &act, acts::outcome_of(response)));
+        let answer = tasks.spawn_for_request(recorded).await;
+        answer.unwrap_or_else(|panic| Err(ServerError::new(ErrorKind::Other, panic.to_string())))
+    }
+
+    fn rights(&self) -> Arc<Rights> {
+        self.node.security.rights(&self.caller)
+    }
+
+    /// Reports name only keys that the caller could list.
+    fn may_see_key(&self) -> impl Fn(&ObjectKey) -> bool + use<> {
+        let rights = self.rights();
+        move |key| rights.allows(&Need::List(key.bucket().clone()))
     }
 
     fn chaos(&self) -> Result<&Chaos, ControlError> {
@@ -112,7 +145,9 @@ impl ControlService for Control {
     }
 
     async fn verify(self, _: CallContext, from: Partition) -> Result<VerifiedPage, ControlError> {
-        self.node.disk_check.verify_from(from).await
+        let (mut page, may_see) = (self.node.disk_check.verify_from(from).await?, self.may_see_key());
+        page.flaws.iter_mut().for_each(|flaw| flaw.key = flaw.key.take().filter(&may_see));
+        Ok(page)
     }
 
     async fn register(self, _: CallContext, request: Registration) -> Result<NodeId, RegistrationError> {
@@ -129,7 +164,8 @@ impl ControlService for Control {
     }
 
     async fn settings(self, _: CallContext) -> Settings {
-        Settings::clone(&self.node.cluster.store.settings())
+        let rights = self.rights();
+        self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket))
     }
 
     async fn set(self, _: CallContext, request: SettingsChange) -> Result<Registers, ControlError> {
@@ -162,7 +198,9 @@ impl ControlService for Control {
     }
 
     async fn refused_writes(self, _: CallContext) -> Vec<RefusedWrites> {
-        self.node.coordinator.refused_writes.recent(Instant::now())
+        let (mut refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
+        refused.retain(|writes| may_see(&writes.key));
+        refused
     }
 
     async fn process_usage(self, _: CallContext) -> ProcessUsage {
@@ -178,7 +216,9 @@ impl ControlService for Control {
     }
 
     async fn busiest_keys(self, _: CallContext) -> BusiestKeys {
-        self.node.telemetry.keys.busiest(Instant::now())
+        let (mut busiest, may_see) = (self.node.telemetry.keys.busiest(Instant::now()), self.may_see_key());
+        busiest.keys.retain(|busy| may_see(&busy.key));
+        busiest
     }
 
     async fn spans(self, _: CallContext, trace: u128) -> Vec<Span> {
@@ -223,6 +263,27 @@ impl ControlService for Control {
     }
 
     async fn layout(self, _: CallContext) -> Option<Layout> {
-        self.node.cluster.store.layout().map(|layout| Layout::clone(&layout))
+        let rights = self.rights();
+        self.node.cluster.store.layout().map(|layout| layout.with_rules_of(|bucket| rights.sees(bucket)))
+    }
+
+    async fn whoami(self, _: CallContext) -> Whoami {
+        self.node.security.whoami(&self.caller)
+    }
+
+    async fn accounts(self, _: CallContext) -> Result<Accounts, AccessError> {
+        self.node.security.accounts()
+    }
+
+    async fn change_access(self, _: CallContext, request: AccessRequest) -> Result<AccessReply, AccessError> {
+        self.node.security.change_access(&self.caller, request).await
+    }
+
+    async fn keyrings(self, _: CallContext) -> Result<KeySummaries, AccessError> {
+        self.node.security.keyrings()
+    }
+
+    async fn exchange_security(self, _: CallContext, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
+        self.node.security.exchange(offer).await
     }
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use starling_core::access::Need;
 use starling_core::condition::Condition;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
@@ -25,21 +26,27 @@ use tracing::{Instrument, Span};
 
 use crate::coordinator::{self, Coordinator, replicas_of};
 use crate::node::Node;
+use crate::security::Caller;
+use crate::server::rights::authorize_data;
 use crate::telemetry::Observation;
 use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 #[derive(Clone)]
 pub struct Data {
     node: Arc<Node>,
+    caller: Caller,
 }
 
 impl Data {
-    pub fn new(node: &Arc<Node>) -> Data {
-        Data { node: Arc::clone(node) }
+    pub fn new(node: &Arc<Node>, caller: Caller) -> Data {
+        Data { node: Arc::clone(node), caller }
     }
 
     /// Answers a call. The frequent methods get futures of their own, as in the peer service.
     pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
+        if let Err(denied) = authorize_data(&self.node.security, &self.caller, &request) {
+            return std::future::ready(Err(denied.into())).boxed();
+        }
         match request {
             Request::GetAnnotated { request } => {
                 self.get_annotated(context, request).map(|reply| Ok(Response::GetAnnotated(reply))).boxed()
@@ -186,7 +193,9 @@ impl DataService for Data {
     }
 
     async fn buckets(self, context: CallContext) -> Result<Vec<BucketName>, RequestError> {
-        self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await
+        let buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
+        let rights = self.node.security.rights(&self.caller);
+        Ok(buckets.into_iter().filter(|bucket| rights.allows(&Need::List(bucket.clone()))).collect())
     }
 
     async fn locate(self, context: CallContext, key: ObjectKey) -> Result<Location, RequestError> {
@@ -196,6 +205,7 @@ impl DataService for Data {
     }
 
     async fn layout(self, _: CallContext) -> Result<Layout, RequestError> {
-        Ok(Layout::clone(self.node.cluster.serving_ring()?.read()))
+        let rights = self.node.security.rights(&self.caller);
+        Ok(self.node.cluster.serving_ring()?.read().with_rules_of(|bucket| rights.sees(bucket)))
     }
 }

@@ -1,23 +1,30 @@
-//! Accepts connections: the handshake, the decision whether the other side may connect, and the service that the
-//! connection is for.
+//! Accepts connections: TLS and the login (`login.rs`), the hello, the decision whether the other side may connect, and the
+//! service that the connection is for. `rights.rs` says who may make which call.
 
+mod acts;
 mod control_service;
 mod data_service;
+mod login;
 mod peer_service;
+mod plain_text;
+mod rights;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use starling_core::access::Need;
 use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
 use starling_core::ring::Membership;
+use starling_proto::access::LoginMethod;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, channel, drive};
-use starling_proto::control::{ControlService, NodeStanding};
+use starling_proto::control::NodeStanding;
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello,
 };
-use starling_proto::network::{ByteStream, Listener};
+use starling_proto::network::{BoxedStream, ByteStream, Listener};
 use starling_proto::{BUILD, calls};
 use starling_storage::StoreError;
 use tarpc::server::Channel;
@@ -29,6 +36,7 @@ use crate::config::Config;
 use crate::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
 use crate::log_throttle::LogThrottle;
 use crate::node::Node;
+use crate::security::Caller;
 use crate::server::control_service::Control;
 use crate::server::data_service::Data;
 use crate::server::peer_service::Peer;
@@ -36,9 +44,9 @@ use crate::server::peer_service::Peer;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that have not sent a hello yet. At the limit, the oldest one is closed.
 pub const MAX_HANDSHAKES: usize = 256;
-/// Two for each other member. Clients cannot keep a peer out.
-const MAX_PEER_CONNECTIONS: usize = 2 * MAX_MEMBERS;
-/// Clients cannot keep an operator out either.
+/// For each other member one of class peer, one of class bulk, and a short one of class control. Clients cannot keep a peer out.
+const MAX_PEER_CONNECTIONS: usize = 3 * MAX_MEMBERS;
+/// Clients cannot keep an operator out either. A user who may not operate counts as a client.
 pub const MAX_CONTROL_CONNECTIONS: usize = 64;
 /// Bytes of messages that are being received from clients and operators.
 const CLIENT_RECEIVE_BUDGET: usize = 256 << 20;
@@ -66,6 +74,8 @@ enum Slot {
 
 /// A connection after the handshake.
 struct Accepted {
+    stream: BoxedStream,
+    caller: Caller,
     class: Class,
     slot: Slot,
     /// The node at the other end, unless it is a client.
@@ -80,8 +90,8 @@ pub(crate) async fn accept_connections(node: Arc<Node>, mut listener: Box<dyn Li
     let tasks = node.cluster.tasks.clone();
     let server = Arc::new(Server::new(node));
     loop {
-        let stream = match listener.accept().await {
-            Ok(stream) => stream,
+        let (stream, from) = match listener.accept_from().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 // Probably out of file descriptors. Other connections may end soon.
                 tracing::warn!(%error, "cannot accept a connection");
@@ -90,7 +100,7 @@ pub(crate) async fn accept_connections(node: Arc<Node>, mut listener: Box<dyn Li
             }
         };
         let server = Arc::clone(&server);
-        tasks.spawn_until_stopped(async move { server.serve(stream).await });
+        tasks.spawn_until_stopped(async move { server.serve(stream, from).await });
     }
 }
 
@@ -110,27 +120,27 @@ impl Server {
     }
 
     /// Serves one connection until it ends.
-    async fn serve(&self, mut stream: impl ByteStream) {
+    async fn serve(&self, stream: BoxedStream, from: Option<SocketAddr>) {
         let Some(handshake) = self.handshakes.acquire() else { return self.log_refused(&HelloRefused::Busy) };
         let evicted = handshake.evicted.clone();
         let accepted = tokio::select! {
-            accepted = tokio::time::timeout(HELLO_TIMEOUT, self.shake_hands(&mut stream, handshake)) => accepted,
+            accepted = tokio::time::timeout(HELLO_TIMEOUT, self.shake_hands(stream, from, handshake)) => accepted,
             () = evicted.cancelled() => return self.log_refused(&"it sent no hello while others were waiting"),
         };
         match accepted {
-            Ok(Ok(Some(accepted))) => self.serve_accepted(stream, accepted).await,
+            Ok(Ok(Some(accepted))) => self.serve_accepted(accepted).await,
             Ok(Ok(None)) => {}
             Ok(Err(error)) => self.log_refused(&error),
             Err(_elapsed) => self.log_refused(&HelloError::TimedOut),
         }
     }
 
-    async fn serve_accepted(&self, stream: impl ByteStream, accepted: Accepted) {
-        let Accepted { class, slot, node, cluster, features } = accepted;
+    async fn serve_accepted(&self, accepted: Accepted) {
+        let Accepted { stream, caller, class, slot, node, cluster, features } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
-                let (stream, service) = (TrackedStream { stream, slot }, Data::new(&self.node));
+                let (stream, service) = (TrackedStream { stream, slot }, Data::new(&self.node, caller));
                 let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.client_budget, handle) => {}
@@ -146,26 +156,41 @@ impl Server {
                     () = self.node.cluster.cluster_id_changed(cluster) => {}
                 }
             }
-            (Class::Control, _slot) => {
-                drive(channel(stream, class, &self.client_budget).execute(Control::new(&self.node).serve())).await;
+            (Class::Control, Slot::Client(slot)) => {
+                let evicted = slot.evicted.clone();
+                evicted.run_until_cancelled(self.serve_control(TrackedStream { stream, slot }, caller)).await;
             }
+            (Class::Control, _slot) => self.serve_control(stream, caller).await,
             (Class::Data, Slot::Other { .. }) => {}
         }
     }
 
-    /// The acceptor's side of the hello. None if the connection was refused.
+    async fn serve_control(&self, stream: impl ByteStream, caller: Caller) {
+        let service = Control::new(&self.node, caller);
+        let answer = tarpc::server::serve(move |context, request| service.answer(context, request));
+        drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
+    }
+
+    /// The acceptor's side of TLS, the login and the hello. None if the connection was refused.
     async fn shake_hands(
         &self,
-        stream: &mut impl ByteStream,
+        stream: BoxedStream,
+        from: Option<SocketAddr>,
         handshake: ConnectionSlot,
     ) -> Result<Option<Accepted>, HelloError> {
-        let hello = hello::accept(stream).await?;
+        let Some((mut stream, caller)) = login::log_in(&self.node.security, stream, from).await? else { return Ok(None) };
+        let hello = hello::accept(&mut stream).await?;
         // From here on, delays are caused by this node.
         drop(handshake);
-        let slot = match refusal(&self.node.cluster, &hello).await {
+        // The claim comes first: `refusal` records the run of a peer.
+        let refused = match login::refusal_of_claim(&self.node.security, &caller, &hello) {
+            None => refusal(&self.node.cluster, &hello).await,
+            refused => refused,
+        };
+        let slot = match refused {
             Some(refusal) => Err(refusal),
             // Only now: a refused connection must not replace another one.
-            None => self.slot_for(hello.class).ok_or(HelloRefused::Busy),
+            None => self.slot_for(hello.class, &caller).ok_or(HelloRefused::Busy),
         };
         let slot = match slot {
             Ok(slot) => slot,
@@ -174,7 +199,7 @@ impl Server {
                     HelloRefused::Protocol(_) | HelloRefused::OtherCluster(Some(_)) => self.log_refused(&refusal),
                     _ => tracing::debug!(%refusal, class = ?hello.class, "refused a connection"),
                 }
-                hello::answer(stream, &Err(refusal)).await?;
+                hello::answer(&mut stream, &Err(refusal)).await?;
                 return Ok(None);
             }
         };
@@ -185,17 +210,19 @@ impl Server {
             features: Features::ALL,
             build: BUILD.to_owned(),
         };
-        hello::answer(stream, &Ok(welcome)).await?;
+        hello::answer(&mut stream, &Ok(welcome)).await?;
         let Hello { class, cluster, from, features, .. } = hello;
-        Ok(Some(Accepted { class, slot, node: from.map(|from| from.node), cluster, features }))
+        Ok(Some(Accepted { stream, caller, class, slot, node: from.map(|from| from.node), cluster, features }))
     }
 
-    fn slot_for(&self, class: Class) -> Option<Slot> {
+    fn slot_for(&self, class: Class, caller: &Caller) -> Option<Slot> {
         let other = |limit: &Arc<Semaphore>| Some(Slot::Other { _permit: Arc::clone(limit).try_acquire_owned().ok()? });
         match class {
             Class::Data => self.clients.acquire().map(Slot::Client),
             Class::Peer | Class::Bulk => other(&self.peers),
-            Class::Control => other(&self.control),
+            Class::Control if caller.method() == LoginMethod::Node => other(&self.peers),
+            Class::Control if self.node.security.rights(caller).allows(&Need::Operate) => other(&self.control),
+            Class::Control => self.clients.acquire().map(Slot::Client),
         }
     }
 

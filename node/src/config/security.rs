@@ -1,0 +1,160 @@
+//! The settings of TLS, of the audit log and of OpenID Connect.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use starling_core::name::NodeName;
+use starling_security::{Folder, NodeFiles};
+
+use super::reader::Reader;
+
+/// The settings that name the files of TLS, or their folder.
+const FILE_KEYS: [&str; 5] =
+    ["certs_dir", "tls_authority_file", "tls_certificate_file", "tls_key_file", "tls_client_authority_file"];
+
+#[derive(Debug, Clone)]
+pub struct SecurityConfig {
+    pub mode: TlsMode,
+    /// None if TLS is off.
+    pub files: Option<NodeFiles>,
+    pub audit_file: PathBuf,
+    /// How long a node that was open takes contexts without a signature once it requires TLS.
+    pub unsigned_contexts_for: Duration,
+    pub oidc: Option<Oidc>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsMode {
+    Off,
+    /// Takes TLS and plain text. The cluster is still open to everybody who uses plain text.
+    Prefer,
+    Require,
+}
+
+#[derive(Debug, Clone)]
+pub struct Oidc {
+    pub issuer: String,
+    pub audience: String,
+    /// The path or URL of the issuer's keys; empty if the issuer is asked for it.
+    pub keys: String,
+    /// Signs the certificate of that URL, in place of the system's authorities.
+    pub keys_authority: Option<PathBuf>,
+    pub algorithms: Vec<String>,
+    pub user_claim: String,
+    /// Without it, a user has the roles of the Starling user with that name.
+    pub roles_claim: Option<String>,
+}
+
+impl Reader<'_> {
+    pub fn security(&mut self, name: Option<&NodeName>) -> SecurityConfig {
+        let has_files = FILE_KEYS.iter().any(|key| self.path(key).is_some());
+        let mode = match self.one_of("tls", &["auto", "off", "prefer", "require"]) {
+            Some(0) if has_files => TlsMode::Require,
+            Some(2) => TlsMode::Prefer,
+            Some(3) => TlsMode::Require,
+            _ => TlsMode::Off,
+        };
+        let data_dir = self.path("data_dir").unwrap_or_default();
+        SecurityConfig {
+            mode,
+            files: name.filter(|_| mode != TlsMode::Off).and_then(|name| self.tls_files(name)),
+            audit_file: self.path("audit_file").unwrap_or_else(|| data_dir.join("audit.log")),
+            unsigned_contexts_for: self.any_duration("unsigned_contexts_for"),
+            oidc: self.oidc(mode),
+        }
+    }
+
+    /// A file's own setting overrides the file in `certs_dir`.
+    fn tls_files(&mut self, name: &NodeName) -> Option<NodeFiles> {
+        let folder = self.path("certs_dir").map(|path| Folder::new(path).node_files(name));
+        let mut file = |key, in_folder: Option<&Path>| {
+            let file = self.path(key).or_else(|| in_folder.map(Path::to_owned));
+            if file.is_none() {
+                self.note(key, "is missing: TLS needs it, or `certs_dir`; `starling certs` makes the files".to_owned());
+            }
+            file
+        };
+        let authority = file("tls_authority_file", folder.as_ref().map(|files| &*files.authority));
+        let certificate = file("tls_certificate_file", folder.as_ref().map(|files| &*files.certificate));
+        let key = file("tls_key_file", folder.as_ref().map(|files| &*files.key));
+        let client_authority = self.path("tls_client_authority_file").or_else(|| folder?.client_authority);
+        Some(NodeFiles { authority: authority?, certificate: certificate?, key: key?, client_authority })
+    }
+
+    fn oidc(&mut self, mode: TlsMode) -> Option<Oidc> {
+        let Some(issuer) = self.given("oidc_issuer") else {
+            if self.given("oidc_audience").is_some() || self.given("oidc_keys").is_some() {
+                self.note("oidc_issuer", "is missing: the other settings of OpenID Connect need it".to_owned());
+            }
+            return None;
+        };
+        if mode == TlsMode::Off {
+            self.note("oidc_issuer", "needs TLS, which is off: set `certs_dir`".to_owned());
+        }
+        let audience = self.given("oidc_audience").unwrap_or_else(|| {
+            self.note("oidc_audience", "is missing: without it, tokens for other services would pass".to_owned());
+            String::new()
+        });
+        let algorithms = self.words("oidc_algorithms").split(',').map(|name| name.trim().to_owned()).collect();
+        Some(Oidc {
+            issuer,
+            audience,
+            keys: self.given("oidc_keys").unwrap_or_default(),
+            keys_authority: self.path("oidc_keys_authority_file"),
+            algorithms,
+            user_claim: self.words("oidc_user_claim"),
+            roles_claim: self.given("oidc_roles_claim"),
+        })
+    }
+
+    fn path(&self, key: &str) -> Option<PathBuf> {
+        self.given(key).map(PathBuf::from)
+    }
+
+    /// Templates of deployments write an empty value for a setting that they leave out.
+    fn given(&self, key: &str) -> Option<String> {
+        self.settings.get(key).map(|(value, _)| value.to_owned()).filter(|value| !value.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, Mistakes, Settings};
+
+    fn read(pairs: &[(&str, &str)]) -> Result<SecurityConfig, Vec<String>> {
+        let flags = [("name", "n1")].iter().chain(pairs).map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let config = Config::from_settings(&Settings::collect(None, std::iter::empty(), flags));
+        config.map(|config| config.security).map_err(|Mistakes(all)| all.into_iter().map(|one| one.key).collect())
+    }
+
+    #[test]
+    fn certificates_turn_tls_on_unless_it_is_turned_off() {
+        let mode = |pairs: &[(&str, &str)]| read(pairs).unwrap().mode;
+        assert_eq!(mode(&[]), TlsMode::Off);
+        assert_eq!(mode(&[("certs_dir", "c")]), TlsMode::Require);
+        assert_eq!(mode(&[("certs_dir", "c"), ("tls", "prefer")]), TlsMode::Prefer);
+        assert_eq!(mode(&[("certs_dir", "c"), ("tls", "off")]), TlsMode::Off);
+    }
+
+    #[test]
+    fn the_setting_of_a_file_overrides_the_folder() {
+        let files = read(&[("certs_dir", "c"), ("tls_key_file", "k.pem")]).unwrap().files.unwrap();
+        assert_eq!((files.certificate, files.key), ("c/node-n1.crt".into(), "k.pem".into()));
+    }
+
+    #[test]
+    fn a_single_file_is_a_mistake_and_does_not_leave_the_node_open() {
+        assert_eq!(read(&[("tls_key_file", "k.pem")]).unwrap_err(), ["tls_authority_file", "tls_certificate_file"]);
+    }
+
+    #[test]
+    fn faults_cannot_be_injected_with_tls() {
+        assert_eq!(read(&[("certs_dir", "c"), ("tls", "prefer"), ("chaos", "true")]).unwrap_err(), ["chaos"]);
+    }
+
+    #[test]
+    fn openid_connect_needs_tls_and_an_audience() {
+        assert_eq!(read(&[("oidc_issuer", "https://id.example")]).unwrap_err(), ["oidc_issuer", "oidc_audience"]);
+    }
+}

@@ -1,0 +1,125 @@
+//! Turns a login into a [`Caller`].
+
+use std::net::SocketAddr;
+
+use starling_core::name::UserName;
+use starling_core::secret::Secret;
+use starling_proto::access::{LoginMethod, Whoami};
+use starling_proto::login::{Denied, DeniedKind, Login};
+use starling_security::{Certified, Subject};
+
+use crate::security::audit::{Outcome, Record};
+use crate::security::authorize::{not_ready, unauthenticated};
+use crate::security::caller::{Caller, Identity, Proof};
+use crate::security::{Active, Security, tokens};
+
+impl Security {
+    /// A caller that uses plain text.
+    pub fn anonymous(&self, from: Option<SocketAddr>) -> Caller {
+        Caller::new(Identity::Anonymous, from)
+    }
+
+    /// Checks a login over TLS. `certified` is what the other side's certificate says, if it has shown one.
+    ///
+    /// # Errors
+    /// [`Denied`]. It does not tell a wrong password from an unknown user.
+    pub async fn authenticate(
+        &self,
+        login: &Login,
+        certified: Option<&Certified>,
+        from: Option<SocketAddr>,
+    ) -> Result<Caller, Denied> {
+        let Some(active) = &self.active else { return Ok(self.anonymous(from)) };
+        let caller = active.identify(login, certified, from).await.map(|identity| Caller::new(identity, from));
+        let caller = caller.and_then(|caller| match self.present_rights(&caller) {
+            Err(Denied { kind: DeniedKind::Unauthenticated, .. }) => {
+                Err(unauthenticated(format!("there is no user {}", caller.name().unwrap_or_default())))
+            }
+            rights => rights.map(|_| caller),
+        });
+        caller.inspect_err(|denied| {
+            let (user, method) = active.claim_of(login, certified);
+            let outcome = Outcome::Refused(&denied.message);
+            self.refuse(denied.kind.into(), &Record { user: user.as_deref(), method, from, action: "log in", outcome });
+        })
+    }
+
+    pub fn whoami(&self, caller: &Caller) -> Whoami {
+        let roles = self.active.as_ref().map(|active| caller.roles(&active.parts.store.current().state.access));
+        Whoami {
+            user: caller.name().map(str::to_owned),
+            method: caller.method(),
+            roles: roles.unwrap_or_default(),
+            grants: self.rights(caller).grants(),
+        }
+    }
+}
+
+impl Active {
+    async fn identify(
+        &self,
+        login: &Login,
+        certified: Option<&Certified>,
+        from: Option<SocketAddr>,
+    ) -> Result<Identity, Denied> {
+        match login {
+            Login::Certificate => by_certificate(certified),
+            // A node that is behind would refuse a new password or token.
+            Login::Password { .. } | Login::Token(_) if !self.sync.is_caught_up() => Err(not_ready()),
+            Login::Password { user, password } => self.by_password(user, password, from).await,
+            Login::Token(token) if tokens::is_ours(token) => self.by_token(token),
+            Login::Token(token) => self.by_issuer(token).await,
+        }
+    }
+
+    async fn by_password(&self, user: &UserName, password: &Secret, from: Option<SocketAddr>) -> Result<Identity, Denied> {
+        let hash = self.parts.store.current().state.access.password_hash(user).cloned();
+        let is_right = self.parts.passwords.verify(user, password, hash.as_ref(), from).await?;
+        let hash = hash.filter(|_| is_right).ok_or_else(|| unauthenticated("wrong user name or password"))?;
+        Ok(Identity::User { name: user.clone(), proof: Proof::Password(hash), expires: None })
+    }
+
+    fn by_token(&self, token: &Secret) -> Result<Identity, Denied> {
+        let current = self.parts.store.current();
+        let found = tokens::find(token, &current.state.access);
+        let (id, record) = found.ok_or_else(|| unauthenticated("the token is unknown or revoked"))?;
+        if record.expires <= self.parts.store.now() {
+            return Err(unauthenticated("the token has expired"));
+        }
+        Ok(Identity::User { name: record.user.clone(), proof: Proof::Token(id), expires: Some(record.expires) })
+    }
+
+    #[cfg_attr(not(feature = "http"), expect(unused_variables))]
+    async fn by_issuer(&self, token: &Secret) -> Result<Identity, Denied> {
+        #[cfg(feature = "http")]
+        if let Some(verifier) = &self.parts.oidc {
+            let user = verifier.verify(token.expose(), self.parts.store.now()).await?;
+            return Ok(Identity::User { name: user.name, proof: Proof::Oidc(user.roles), expires: Some(user.expires) });
+        }
+        Err(unauthenticated("the token is none of Starling's, and OpenID Connect is not set up"))
+    }
+
+    /// Who a failed login has claimed to be. An unknown user name is left out, because it may be a password in the wrong field.
+    fn claim_of(&self, login: &Login, certified: Option<&Certified>) -> (Option<String>, LoginMethod) {
+        match (login, certified.map(|certified| &certified.subject)) {
+            (Login::Certificate, None) => (None, LoginMethod::None),
+            (Login::Certificate, Some(Subject::Node(name))) => (Some(name.to_string()), LoginMethod::Node),
+            (Login::Certificate, Some(Subject::User(name))) => (Some(name.to_string()), LoginMethod::Certificate),
+            (Login::Password { user, .. }, _) => {
+                let exists = self.parts.store.current().state.access.rights_of(user).is_some();
+                (exists.then(|| user.to_string()), LoginMethod::Password)
+            }
+            (Login::Token(token), _) if tokens::is_ours(token) => (None, LoginMethod::Token),
+            (Login::Token(_), _) => (None, LoginMethod::Oidc),
+        }
+    }
+}
+
+fn by_certificate(certified: Option<&Certified>) -> Result<Identity, Denied> {
+    let missing = || unauthenticated("log in with a client certificate, a password or a token");
+    let Certified { subject, expires } = certified.ok_or_else(missing)?.clone();
+    Ok(match subject {
+        Subject::Node(name) => Identity::Node(name),
+        Subject::User(name) => Identity::User { name, proof: Proof::Certificate, expires: Some(expires) },
+    })
+}

@@ -1,0 +1,158 @@
+//! Checks each call against the present rights of its caller, and accounts for refusals.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use starling_core::access::{Need, Rights};
+use starling_proto::access::LoginMethod;
+use starling_proto::login::{Denied, DeniedKind};
+
+use crate::config::TlsMode;
+use crate::security::Security;
+use crate::security::audit::{Outcome, Record};
+use crate::security::caller::{Caller, Identity};
+
+impl Security {
+    /// `call` names the call in the audit log.
+    ///
+    /// # Errors
+    /// [`Denied`]. It depends on nothing but the caller and the need.
+    pub fn authorize(&self, caller: &Caller, need: &Need, call: &str) -> Result<(), Denied> {
+        if self.active.is_none() {
+            return Ok(());
+        }
+        let verdict = self.present_rights(caller).and_then(|rights| match (caller.name(), need) {
+            // Or an intruder could leave a user behind before the cluster requires TLS.
+            (None, Need::Admin) => Err(unauthenticated("users, roles and keys need a login over TLS")),
+            _ if rights.allows(need) => Ok(()),
+            (name, _) => Err(forbidden(name, need)),
+        });
+        self.account(caller, call, verdict)
+    }
+
+    /// Lets only nodes pass. While the cluster is open, anybody who uses plain text may be one.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    pub fn authorize_peer(&self, caller: &Caller, call: &str) -> Result<(), Denied> {
+        match caller.identity() {
+            Identity::Anonymous if self.mode() != TlsMode::Require => Ok(()),
+            Identity::Anonymous | Identity::Node(_) | Identity::User { .. } => self.authorize_certified_node(caller, call),
+        }
+    }
+
+    /// Lets only the holder of a node's certificate pass.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    pub fn authorize_certified_node(&self, caller: &Caller, call: &str) -> Result<(), Denied> {
+        match caller.identity() {
+            Identity::Node(_) => Ok(()),
+            Identity::Anonymous | Identity::User { .. } => {
+                self.account(caller, call, Err(forbidden(caller.name(), "act as a node")))
+            }
+        }
+    }
+
+    /// The rights by which listings are filtered.
+    pub fn rights(&self, caller: &Caller) -> Arc<Rights> {
+        self.present_rights(caller).unwrap_or_default()
+    }
+
+    /// Accounts for a connection that ended before its login.
+    pub fn refuse_connection(&self, from: Option<SocketAddr>, reason: &str) {
+        let outcome = Outcome::Refused(reason);
+        self.refuse(Reason::Connection, &Record { user: None, method: LoginMethod::None, from, action: "connect", outcome });
+    }
+
+    /// Accounts for a call that was refused for what it carries.
+    pub fn refuse_call(&self, caller: &Caller, call: &str, reason: &str) {
+        self.refuse(Reason::Forbidden, &Record::of(caller, call, Outcome::Refused(reason)));
+    }
+
+    /// Records an administrative act.
+    pub fn audit(&self, caller: &Caller, act: &str, outcome: Result<(), String>) {
+        if let Some(active) = &self.active {
+            let outcome = outcome.as_ref().map_or_else(|reason| Outcome::Failed(reason), |()| Outcome::Ok);
+            active.parts.audit.record(&Record::of(caller, act, outcome));
+        }
+    }
+
+    pub(super) fn present_rights(&self, caller: &Caller) -> Result<Arc<Rights>, Denied> {
+        match (&self.active, caller.identity()) {
+            (Some(_), Identity::Anonymous) if self.mode() == TlsMode::Require => {
+                Err(unauthenticated("this node requires TLS and a login"))
+            }
+            (None, _) | (_, Identity::Anonymous | Identity::Node(_)) => Ok(Arc::clone(&self.all_rights)),
+            // Nothing can change the rights of root, so it can repair a cluster that has no majority.
+            (Some(active), Identity::User { name, .. }) if !name.is_root() && !active.sync.is_caught_up() => Err(not_ready()),
+            (Some(active), Identity::User { name, .. }) => {
+                let store = &active.parts.store;
+                let ended = || unauthenticated(format!("the login of {name} has expired or was revoked"));
+                caller.user_rights(&store.current(), store.now()).ok_or_else(ended)
+            }
+        }
+    }
+
+    fn account(&self, caller: &Caller, call: &str, verdict: Result<(), Denied>) -> Result<(), Denied> {
+        verdict.inspect_err(|denied| {
+            self.refuse(denied.kind.into(), &Record::of(caller, call, Outcome::Refused(&denied.message)));
+        })
+    }
+
+    pub(super) fn refuse(&self, reason: Reason, record: &Record<'_>) {
+        if let Some(active) = &self.active {
+            self.refusals.0[reason as usize].fetch_add(1, Ordering::Relaxed);
+            active.parts.audit.record(record);
+        }
+    }
+}
+
+pub(super) fn unauthenticated(reason: impl Display) -> Denied {
+    Denied { kind: DeniedKind::Unauthenticated, message: format!("permission denied: {reason}") }
+}
+
+pub(super) fn not_ready() -> Denied {
+    let message = "this node serves only root until enough members have told it the present users and roles";
+    Denied { kind: DeniedKind::NotReady, message: message.to_owned() }
+}
+
+fn forbidden(name: Option<&str>, what: impl Display) -> Denied {
+    let message = format!("permission denied: {} may not {what}", name.unwrap_or("a caller without a login"));
+    Denied { kind: DeniedKind::Forbidden, message }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Reason {
+    Connection,
+    Unauthenticated,
+    Forbidden,
+    Throttled,
+    NotReady,
+}
+
+/// In the order of [`Reason`].
+const REASONS: [&str; 5] = ["connection", "unauthenticated", "forbidden", "throttled", "not_ready"];
+
+impl From<DeniedKind> for Reason {
+    fn from(kind: DeniedKind) -> Reason {
+        match kind {
+            DeniedKind::Unauthenticated => Reason::Unauthenticated,
+            DeniedKind::Forbidden => Reason::Forbidden,
+            DeniedKind::Throttled => Reason::Throttled,
+            DeniedKind::NotReady => Reason::NotReady,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct RefusalCounts([AtomicU64; REASONS.len()]);
+
+impl RefusalCounts {
+    pub fn snapshot(&self) -> BTreeMap<&'static str, u64> {
+        REASONS.into_iter().zip(self.0.iter().map(|count| count.load(Ordering::Relaxed))).collect()
+    }
+}

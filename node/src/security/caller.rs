@@ -1,0 +1,111 @@
+//! Who is calling, and what their login is still worth.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use starling_core::access::{Access, Rights, TokenId};
+use starling_core::name::{NodeName, RoleName, UserName};
+use starling_core::secret::Secret;
+use starling_core::wall::WallTime;
+use starling_proto::access::LoginMethod;
+
+use crate::security::store::Current;
+
+/// The other side of a connection, or the sender of an HTTP request. A handle; clones are cheap.
+#[derive(Clone)]
+pub struct Caller(Arc<Inner>);
+
+struct Inner {
+    identity: Identity,
+    from: Option<SocketAddr>,
+    /// The rights by one version of the users and roles; none within if the login has ended.
+    rights: ArcSwapOption<(u64, Option<Arc<Rights>>)>,
+}
+
+pub(super) enum Identity {
+    /// It uses plain text.
+    Anonymous,
+    Node(NodeName),
+    User { name: UserName, proof: Proof, expires: Option<WallTime> },
+}
+
+/// What a user has logged in with. The login ends when this no longer holds.
+pub(super) enum Proof {
+    Certificate,
+    /// The hash that the password has matched.
+    Password(Secret),
+    Token(TokenId),
+    /// With the roles that the issuer has named, if it is asked for them.
+    #[cfg_attr(not(feature = "http"), expect(dead_code))]
+    Oidc(Option<BTreeSet<RoleName>>),
+}
+
+impl Caller {
+    pub(super) fn new(identity: Identity, from: Option<SocketAddr>) -> Caller {
+        Caller(Arc::new(Inner { identity, from, rights: ArcSwapOption::empty() }))
+    }
+
+    pub(super) fn identity(&self) -> &Identity {
+        &self.0.identity
+    }
+
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.0.from
+    }
+
+    /// The name of the user or node.
+    pub fn name(&self) -> Option<&str> {
+        match self.identity() {
+            Identity::Anonymous => None,
+            Identity::Node(name) => Some(name.as_str()),
+            Identity::User { name, .. } => Some(name.as_str()),
+        }
+    }
+
+    pub fn method(&self) -> LoginMethod {
+        match self.identity() {
+            Identity::Anonymous => LoginMethod::None,
+            Identity::Node(_) => LoginMethod::Node,
+            Identity::User { proof: Proof::Certificate, .. } => LoginMethod::Certificate,
+            Identity::User { proof: Proof::Password(_), .. } => LoginMethod::Password,
+            Identity::User { proof: Proof::Token(_), .. } => LoginMethod::Token,
+            Identity::User { proof: Proof::Oidc(_), .. } => LoginMethod::Oidc,
+        }
+    }
+
+    /// The rights of a user; none if the login has ended. They are worked out once after each change of users or roles.
+    pub(super) fn user_rights(&self, current: &Current, now: WallTime) -> Option<Arc<Rights>> {
+        let Identity::User { name, proof, expires } = self.identity() else { return None };
+        if expires.is_some_and(|expires| expires <= now) {
+            return None;
+        }
+        if let Some((_, rights)) = self.0.rights.load().as_deref().filter(|(version, _)| *version == current.version) {
+            return rights.clone();
+        }
+        let rights = proof.rights(name, &current.state.access).map(Arc::new);
+        self.0.rights.store(Some(Arc::new((current.version, rights.clone()))));
+        rights
+    }
+
+    pub(super) fn roles(&self, access: &Access) -> BTreeSet<RoleName> {
+        match self.identity() {
+            Identity::Anonymous | Identity::Node(_) => BTreeSet::new(),
+            Identity::User { proof: Proof::Oidc(Some(roles)), .. } => roles.clone(),
+            Identity::User { name, .. } => access.roles_of(name),
+        }
+    }
+}
+
+impl Proof {
+    fn rights(&self, user: &UserName, access: &Access) -> Option<Rights> {
+        let holds = match self {
+            Proof::Certificate | Proof::Oidc(None) => true,
+            Proof::Password(hash) => access.password_hash(user) == Some(hash),
+            Proof::Token(id) => access.token(*id).is_some(),
+            Proof::Oidc(Some(roles)) => return (!access.was_removed(user)).then(|| access.rights_of_roles(roles)),
+        };
+        access.rights_of(user).filter(|_| holds)
+    }
+}

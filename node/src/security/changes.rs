@@ -1,0 +1,124 @@
+//! Changes of users, roles and keys: this node applies one, and answers when a majority of the members has stored it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_core::access::{AccessChange, ChangeId, TokenRecord};
+use starling_core::keyring::{KeyPurpose, Keyring, SecretKey};
+use starling_core::name::{NodeName, UserName};
+use starling_core::ring::Ring;
+use starling_core::secret::Secret;
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, NewToken, SecurityOffer};
+
+use crate::security::{Active, Caller, Security, tokens};
+
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
+
+impl Security {
+    /// The caller has to have the right `admin`.
+    ///
+    /// # Errors
+    /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect here, and still spreads.
+    pub async fn change_access(&self, caller: &Caller, request: AccessRequest) -> Result<AccessReply, AccessError> {
+        let act = request.to_string();
+        let applied = self.apply(request).await;
+        // Before the wait for the peers, during which the caller may go.
+        self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
+        let (ring, reply) = applied?;
+        Ok(AccessReply { missing: self.active()?.spread(&ring).await?, ..reply })
+    }
+
+    /// The answer to a peer's offer.
+    ///
+    /// # Errors
+    /// The peer belongs to another cluster, or its state cannot be stored.
+    pub async fn exchange(&self, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
+        self.active()?.sync.answer(offer).await
+    }
+
+    async fn apply(&self, request: AccessRequest) -> Result<(Arc<Ring>, AccessReply), AccessError> {
+        let active = self.active()?;
+        let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
+        let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
+        if !active.sync.catches_up().await {
+            return Err(not_serving("too few members have told it the present users and roles".to_owned()));
+        }
+        Ok((ring, active.apply(request).await?))
+    }
+}
+
+impl Active {
+    async fn apply(&self, request: AccessRequest) -> Result<AccessReply, AccessError> {
+        let (mut reply, now) = (AccessReply::default(), self.parts.store.now());
+        match request {
+            AccessRequest::AddUser { user, roles, password } => {
+                self.change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
+            }
+            AccessRequest::SetPassword { user, password } => {
+                self.change(AccessChange::SetPassword { user, password_hash: self.hash(password).await? })?;
+            }
+            AccessRequest::RemoveUser(user) => self.change(AccessChange::RemoveUser(user))?,
+            AccessRequest::GrantRoles { user, roles } => self.change(AccessChange::GrantRoles { user, roles })?,
+            AccessRequest::RevokeRoles { user, roles } => self.change(AccessChange::RevokeRoles { user, roles })?,
+            AccessRequest::SetRole { role, grants } => self.change(AccessChange::SetRole { role, grants })?,
+            AccessRequest::RemoveRole(role) => self.change(AccessChange::RemoveRole(role))?,
+            AccessRequest::CreateToken { user, lifetime, label } => reply.token = Some(self.create_token(user, lifetime, label)?),
+            AccessRequest::RevokeToken(id) => self.change(AccessChange::RevokeToken(id))?,
+            AccessRequest::AddKey(purpose) => {
+                reply.generation = Some(self.change_keys(purpose, |keys| keys.add(SecretKey(rand::random()), now)));
+            }
+            AccessRequest::SwitchKey(purpose, generation) => {
+                let switched = self.change_keys(purpose, |keys| keys.switch_to(generation));
+                switched.map_err(|unknown| AccessError::NotFound(unknown.to_string()))?;
+            }
+            AccessRequest::RetireKeys(purpose) => self.change_keys(purpose, Keyring::retire_older),
+        }
+        Ok(reply)
+    }
+
+    async fn hash(&self, password: Option<Secret>) -> Result<Option<Secret>, AccessError> {
+        match password {
+            Some(password) => self.parts.passwords.hash(password).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn create_token(&self, user: UserName, lifetime: Duration, label: String) -> Result<NewToken, AccessError> {
+        if !(Duration::from_secs(1)..=MAX_TOKEN_LIFETIME).contains(&lifetime) {
+            return Err(AccessError::Invalid("a token lasts from 1 second to 10 years".to_owned()));
+        }
+        let ((id, token), expires) = (tokens::generate(), self.parts.store.now().after(lifetime));
+        self.change(AccessChange::AddToken { id, token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label } })?;
+        Ok(NewToken { id, token, expires })
+    }
+
+    fn change(&self, change: AccessChange) -> Result<(), AccessError> {
+        let store = &self.parts.store;
+        let applied = store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), store.now()));
+        Ok(applied?)
+    }
+
+    fn change_keys<T>(&self, purpose: KeyPurpose, change: impl FnOnce(&mut Keyring) -> T) -> T {
+        self.parts.store.update(|file| match purpose {
+            KeyPurpose::Gossip => change(&mut file.state.gossip_keys),
+            KeyPurpose::Contexts => change(&mut file.state.context_keys),
+        })
+    }
+
+    /// Returns the members that have not stored the state.
+    async fn spread(&self, ring: &Ring) -> Result<Vec<NodeName>, AccessError> {
+        let stored = self.sync.spread().await;
+        let missing = ring.members().into_iter().filter(|(node, _)| !stored.contains(node) && !ring.is_dead(*node));
+        let mut missing: Vec<NodeName> = missing.map(|(_, member)| member.name.clone()).collect();
+        missing.sort();
+        if ring.has_majority_in(&stored) {
+            return Ok(missing);
+        }
+        let names: Vec<&str> = missing.iter().map(NodeName::as_str).collect();
+        Err(AccessError::NoMajority(format!(
+            "no majority has stored the change, because {} did not confirm it; it is in effect on the others, and spreads when these \
+             are back",
+            names.join(", ")
+        )))
+    }
+}

@@ -1,0 +1,138 @@
+//! Who gets in, and what they may do. `docs/security.md` describes it for operators.
+//!
+//! A request, in reading order: the server ends TLS and reads the login → `authenticate.rs` makes a [`Caller`] of it (`passwords.rs`,
+//! `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's present rights → `audit.rs` records refusals and
+//! administrative acts.
+//!
+//! Users, roles and the cluster's keys are one replicated state (`store.rs`). Any node takes a change (`changes.rs`), and the nodes
+//! merge their states over mutual TLS (`sync.rs`). A node serves users only once it cannot have missed a change (`catch_up.rs`). The
+//! keys seal gossip and sign contexts (`contexts.rs`).
+//!
+//! A node without TLS has a [`Security`] too, which lets everybody do everything.
+
+mod audit;
+mod authenticate;
+mod authorize;
+mod caller;
+mod catch_up;
+mod certificates;
+mod changes;
+mod contexts;
+#[cfg(feature = "http")]
+mod oidc;
+mod passwords;
+mod secured;
+mod store;
+mod sync;
+mod throttle;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use starling_core::access::{Accounts, Rights};
+use starling_gossip::seal::Rejection;
+use starling_proto::access::{AccessError, KeySummaries};
+use starling_proto::conditions::{Protection, SecurityConditions};
+use starling_proto::network::Network;
+use starling_security::NodeTls;
+
+use self::authorize::RefusalCounts;
+pub use self::caller::Caller;
+pub use self::contexts::{ContextSigner, without_signature};
+pub use self::secured::Secured;
+use self::sync::SecuritySync;
+use crate::cluster::Cluster;
+use crate::config::TlsMode;
+
+pub struct Security {
+    cluster: Arc<Cluster>,
+    /// None if TLS is off.
+    active: Option<Active>,
+    all_rights: Arc<Rights>,
+    refusals: RefusalCounts,
+}
+
+/// What a node with TLS has.
+struct Active {
+    parts: Secured,
+    sync: Arc<SecuritySync>,
+}
+
+impl Security {
+    /// `network` is the one below TLS.
+    pub fn new(cluster: Arc<Cluster>, secured: Option<Secured>, network: Arc<dyn Network>) -> Arc<Security> {
+        let active = secured.map(|parts| Active { sync: SecuritySync::new(cluster.clone(), &parts, network), parts });
+        Arc::new(Security { cluster, active, all_rights: Arc::new(Rights::all()), refusals: RefusalCounts::default() })
+    }
+
+    /// Starts the background work.
+    pub fn start(&self) {
+        let Some(Active { parts, sync }) = &self.active else { return };
+        let tasks = &self.cluster.tasks;
+        tasks.spawn(Arc::clone(&parts.audit).write_until(tasks.stopping.clone()));
+        tasks.spawn_until_stopped(certificates::follow(Arc::clone(&parts.tls), parts.environment.clone()));
+        tasks.spawn_until_stopped(Arc::clone(sync).run());
+        #[cfg(feature = "http")]
+        if let Some(oidc) = &parts.oidc {
+            tasks.spawn_until_stopped(Arc::clone(oidc).keep_keys_fresh());
+        }
+    }
+
+    pub fn mode(&self) -> TlsMode {
+        if self.active.is_some() { self.cluster.config.security.mode } else { TlsMode::Off }
+    }
+
+    pub fn tls(&self) -> Option<&Arc<NodeTls>> {
+        self.active.as_ref().map(|active| &active.parts.tls)
+    }
+
+    pub fn conditions(&self) -> SecurityConditions {
+        let protection = match self.mode() {
+            TlsMode::Off if self.cluster.config.exposed_address().is_some() => Protection::Exposed,
+            TlsMode::Off => Protection::Loopback,
+            TlsMode::Prefer => Protection::Prefer,
+            TlsMode::Require => Protection::Require,
+        };
+        SecurityConditions { protection, certificate_expires: self.tls().map(|tls| tls.expires()) }
+    }
+
+    /// Whether this node knows every acknowledged change of users and roles, and so serves users.
+    pub fn is_caught_up(&self) -> bool {
+        self.active.as_ref().is_none_or(|active| active.sync.is_caught_up())
+    }
+
+    pub fn signer(&self) -> ContextSigner {
+        let store = self.active.as_ref().map(|active| Arc::clone(&active.parts.store));
+        ContextSigner::new(store, &self.cluster.config.security)
+    }
+
+    /// # Errors
+    /// TLS is off.
+    pub fn accounts(&self) -> Result<Accounts, AccessError> {
+        Ok(self.active()?.parts.store.current().state.access.accounts())
+    }
+
+    /// # Errors
+    /// TLS is off.
+    pub fn keyrings(&self) -> Result<KeySummaries, AccessError> {
+        let state = &self.active()?.parts.store.current().state;
+        Ok(KeySummaries { gossip: state.gossip_keys.summary(), contexts: state.context_keys.summary() })
+    }
+
+    /// Refused connections, logins and calls since the start, by reason.
+    pub fn refusals(&self) -> BTreeMap<&'static str, u64> {
+        self.refusals.snapshot()
+    }
+
+    /// Dropped datagrams since the start, by reason.
+    pub fn gossip_rejections(&self) -> BTreeMap<&'static str, u64> {
+        let none = || Rejection::ALL.map(|reason| (reason.as_str(), 0)).into();
+        self.active.as_ref().map_or_else(none, |active| active.parts.seal.rejections())
+    }
+
+    fn active(&self) -> Result<&Active, AccessError> {
+        let open = "this node runs without TLS, so it has no users, roles or keys: docs/security.md says how to turn it on";
+        self.active.as_ref().ok_or_else(|| AccessError::Invalid(open.to_owned()))
+    }
+}

@@ -1,0 +1,72 @@
+//! What a node with TLS loads before it starts.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use starling_gossip::seal::{Seal, SealMode};
+use starling_proto::network::Network;
+use starling_security::{NodeTls, PlainText};
+use starling_storage::Store;
+
+use crate::config::{Config, TlsMode};
+use crate::environment::Environment;
+use crate::security::audit::AuditLog;
+#[cfg(feature = "http")]
+use crate::security::oidc::Verifier;
+use crate::security::passwords::Passwords;
+use crate::security::store::{SecurityFile, SecurityStore};
+
+pub struct Secured {
+    pub(super) tls: Arc<NodeTls>,
+    pub(super) seal: Arc<Seal>,
+    pub(super) store: Arc<SecurityStore>,
+    pub(super) audit: Arc<AuditLog>,
+    pub(super) passwords: Arc<Passwords>,
+    #[cfg(feature = "http")]
+    pub(super) oidc: Option<Arc<Verifier>>,
+    pub(super) environment: Environment,
+    plain_text: PlainText,
+}
+
+impl Secured {
+    /// Blocks on the disk. The open `store` keeps other processes out of the data directory.
+    ///
+    /// # Errors
+    /// A file cannot be read or is damaged, or the settings of OpenID Connect are wrong.
+    pub fn load(config: &Config, environment: Environment, store: &Store, tls: Arc<NodeTls>) -> anyhow::Result<Secured> {
+        let (seal_mode, plain_text) = match config.security.mode {
+            TlsMode::Off | TlsMode::Prefer => (SealMode::Prefer, PlainText::Allowed),
+            TlsMode::Require => (SealMode::Require, PlainText::Refused),
+        };
+        let (path, wall) = (config.data_dir.join(SecurityFile::NAME), Arc::clone(&environment.wall));
+        let file = match SecurityFile::read(&path)? {
+            Some(file) => file,
+            None => SecurityFile::new(store.cluster().is_some(), wall.now()),
+        };
+        let file = file.started_in(config.security.mode, wall.now());
+        let keys = file.state.gossip_keys.clone();
+        let seal = Seal::new(config.name.clone(), &config.cluster_name, seal_mode, keys, Arc::new(move || wall.now()));
+        let audit_file = &config.security.audit_file;
+        let audit = AuditLog::open(audit_file, config.name.clone(), environment.clone());
+        Ok(Secured {
+            store: SecurityStore::new(path, file, Arc::clone(&seal), environment.clone()),
+            audit: audit.with_context(|| format!("cannot open the audit log {} (audit_file)", audit_file.display()))?,
+            passwords: Passwords::new(environment.clone()),
+            #[cfg(feature = "http")]
+            oidc: config.security.oidc.clone().map(Verifier::new).transpose().map_err(anyhow::Error::msg)?,
+            tls,
+            seal,
+            environment,
+            plain_text,
+        })
+    }
+
+    pub fn seal(&self) -> &Arc<Seal> {
+        &self.seal
+    }
+
+    /// The network over which the node reaches its peers.
+    pub fn network(&self, below: Arc<dyn Network>) -> Arc<dyn Network> {
+        self.tls.network(below, self.plain_text)
+    }
+}

@@ -1,0 +1,83 @@
+//! The right that each call of the native protocol needs. The matches name every method, so a new one cannot be forgotten.
+
+use starling_core::access::Need;
+use starling_core::name::ObjectKey;
+use starling_proto::control::ControlServiceRequest as Control;
+use starling_proto::data::DataServiceRequest as Data;
+use starling_proto::login::Denied;
+use tarpc::RequestName as _;
+
+use crate::config::TlsMode;
+use crate::security::{Caller, Security};
+
+pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> Result<(), Denied> {
+    if security.mode() == TlsMode::Off {
+        return Ok(());
+    }
+    let check = |need| security.authorize(caller, &need, request.name());
+    let read = |key: &ObjectKey| check(Need::Read(key.bucket().clone()));
+    let write = |key: &ObjectKey| check(Need::Write(key.bucket().clone()));
+    // The outcome of a condition tells what the key holds.
+    let write_if = |key: &ObjectKey| write(key).and_then(|()| read(key));
+    match request {
+        Data::Get { request } | Data::GetLasting { request } | Data::GetAnnotated { request } => read(&request.key),
+        Data::GetOwn { key } | Data::GetOwnLasting { key } | Data::Locate { key } => read(key),
+        Data::Put { request } | Data::PutForGood { request } => write(&request.key),
+        Data::PutFor { request } => write(&request.put.key),
+        Data::PutLasting { request } if request.condition.is_none() => write(&request.put.key),
+        Data::PutLasting { request } => write_if(&request.put.key),
+        Data::PutIf { request } => write_if(&request.write.put.key),
+        Data::Keys { request } => check(Need::List(request.bucket.clone())),
+        // Their answers are filtered.
+        Data::Buckets {} | Data::Layout {} => check(Need::Login),
+    }
+}
+
+pub fn authorize_control(security: &Security, caller: &Caller, request: &Control) -> Result<(), Denied> {
+    let check = |need| security.authorize(caller, &need, request.name());
+    match request {
+        // The answers to `layout` and `settings` are filtered.
+        Control::Whoami {} | Control::Layout {} | Control::Settings {} => check(Need::Login),
+        Control::Set { request } => check(Need::Settings(request.bucket.clone())),
+        Control::Status {}
+        | Control::Cluster {}
+        | Control::Log { .. }
+        | Control::Plan {}
+        | Control::Transition {}
+        | Control::Transfers {}
+        | Control::Repairing { .. }
+        | Control::Filling {}
+        | Control::Tombstones {}
+        | Control::Vitals {}
+        | Control::Reach {}
+        | Control::PeerHealth {}
+        | Control::RefusedWrites {}
+        | Control::ProcessUsage {}
+        | Control::DisplacedNodes {}
+        | Control::HttpAddress {}
+        | Control::BusiestKeys {}
+        | Control::Spans { .. }
+        | Control::Keyrings {} => check(Need::Metrics),
+        Control::Init { .. }
+        | Control::Stage { .. }
+        | Control::Unstage {}
+        | Control::Commit { .. }
+        | Control::Repair { .. }
+        | Control::Verify { .. }
+        | Control::ForcePlan { .. }
+        | Control::Force { .. }
+        | Control::Drain { .. }
+        | Control::Trouble { .. }
+        | Control::Silence { .. }
+        | Control::TakePlace {}
+        | Control::RestoreCopies { .. } => check(Need::Operate),
+        Control::Accounts {} | Control::ChangeAccess { .. } => check(Need::Admin),
+        Control::Candidate { .. }
+        | Control::Adopt { .. }
+        | Control::Register { .. }
+        | Control::RegisterConfirmed { .. }
+        | Control::ReapedSince { .. }
+        | Control::PrepareRestored { .. } => security.authorize_peer(caller, request.name()),
+        Control::ExchangeSecurity { .. } => security.authorize_certified_node(caller, request.name()),
+    }
+}
