@@ -7,6 +7,9 @@
 //! DIR/db.old/    the store before the last reset; it may be deleted
 //! ```
 //!
+//! The node also keeps `security.json` and `audit.log` there, and a mount point has `lost+found`. A directory with only
+//! these counts as empty, and a reset leaves them alone.
+//!
 //! # A new directory
 //!
 //! 1. Build the store as `db.new`.
@@ -51,6 +54,10 @@ const LOCK: &str = "lock";
 const STORE: &str = "db";
 const STORE_NEW: &str = "db.new";
 const STORE_OLD: &str = "db.old";
+/// The file system's own directory in a mount point. It belongs to root.
+const LOST_AND_FOUND: &str = "lost+found";
+/// Files that the node writes beside the store. Rotated copies have a suffix.
+const BESIDE_STORE: [&str; 2] = ["security.json", "audit.log"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
@@ -275,11 +282,18 @@ fn check_contents(path: &Path) -> Result<(), DirectoryError> {
         let file = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
         let is_ours = matches!(file.as_str(), LOCK | STORE_NEW | IDENTITY_NEW | IDENTITY_DRAFT)
             || (file == STORE && is_unfinished);
-        if !is_ours {
+        if !is_ours && !is_beside_store(&file) && file != LOST_AND_FOUND {
             return Err(DirectoryError::Foreign { path: path.to_owned(), file });
         }
     }
     Ok(())
+}
+
+/// The draft of a secret file is named `.`, 16 hexadecimal digits, and `.tmp`.
+fn is_beside_store(file: &str) -> bool {
+    let digits = file.strip_prefix('.').and_then(|name| name.strip_suffix(".tmp"));
+    let is_draft = digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|c| c.is_ascii_hexdigit()));
+    is_draft || BESIDE_STORE.iter().any(|name| file.starts_with(name))
 }
 
 fn check_name(path: &Path, file: &IdentityFile, asked: &NodeName) -> Result<(), DirectoryError> {
@@ -391,6 +405,30 @@ mod tests {
 
         fs::write(dir.path().join(IDENTITY), "format = 3\nshape = \"unheard of\"\n").unwrap();
         assert!(matches!(open(dir.path(), "n1"), Err(DirectoryError::NewerFormat { found: 3, .. })));
+    }
+
+    #[test]
+    fn a_fresh_mount_point_counts_as_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(LOST_AND_FOUND)).unwrap();
+        open(dir.path(), "n1").unwrap();
+        assert!(dir.path().join(LOST_AND_FOUND).exists());
+    }
+
+    #[test]
+    fn users_and_audit_logs_are_not_foreign_and_survive_a_reset() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["security.json", ".0123456789abcdef.tmp", "audit.log", "audit.log.1"];
+        for file in files {
+            fs::write(dir.path().join(file), file).unwrap();
+        }
+        let successor = Identity { directory: NEW_ID, ..open(dir.path(), "n1").unwrap().identity().clone() };
+        fs::write(dir.path().join(STORE).join("data"), "").unwrap();
+        DataDirectory::request_reset(dir.path(), &successor, Inheritance::Nothing).unwrap();
+        assert_is_reset(dir.path());
+        for file in files {
+            assert_eq!(fs::read_to_string(dir.path().join(file)).unwrap(), file);
+        }
     }
 
     #[test]

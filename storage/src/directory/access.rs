@@ -63,6 +63,7 @@ pub(super) fn tighten(path: &Path) {
 }
 
 /// The directory itself, and everything in it that can be listed. Links are left out, because they may lead anywhere.
+/// So is `lost+found`, which has to stay with root.
 fn files(path: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut files: Vec<(PathBuf, Metadata)> = fs::metadata(path).map(|of| (path.to_owned(), of)).into_iter().collect();
     let mut listed = 0;
@@ -71,7 +72,7 @@ fn files(path: &Path) -> Vec<(PathBuf, Metadata)> {
         if metadata.is_dir() {
             let entries = fs::read_dir(file).into_iter().flatten();
             let found = |entry: io::Result<fs::DirEntry>| {
-                let entry = entry.ok()?;
+                let entry = entry.ok().filter(|entry| entry.file_name() != super::LOST_AND_FOUND)?;
                 Some((entry.path(), entry.metadata().ok()?))
             };
             let found: Vec<_> = entries.filter_map(found).filter(|(_, metadata)| !metadata.is_symlink()).collect();
@@ -102,5 +103,13 @@ mod tests {
         let modes = open.map(|(file, _)| fs::metadata(file).unwrap().mode() & 0o777);
         assert_eq!(modes, [0o700, 0o700, 0o600, 0o644]);
         assert!(check(dir.path()).is_ok());
+    }
+
+    #[test]
+    fn the_node_needs_no_rights_to_lost_and_found() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("lost+found/#12")).unwrap();
+        let checked: Vec<PathBuf> = files(dir.path()).into_iter().map(|(file, _)| file).collect();
+        assert_eq!(checked, [dir.path()]);
     }
 }
