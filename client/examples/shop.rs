@@ -2,6 +2,8 @@
 //!
 //!     cargo run -p starling-client --example shop -- 127.0.0.1:7401
 //!
+//! For a secure cluster, set `STARLING_CERTS_DIR` to the folder with the certificate of `root`.
+//!
 //! The cart accepts every change at any time. Changes from two devices are merged: nothing is lost, and removed items
 //! stay removed. The stock uses conditional writes. During a failure, two buyers can still get the last unit, so the
 //! shop detects this afterwards and cancels one order. `docs/tutorial.md` explains both in detail.
@@ -10,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use bytes::Bytes;
-use starling_client::{Bucket, Client, ClientError, Fetched};
+use starling_client::{Bucket, Client, ClientError, ClientTls, Fetched};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -148,7 +150,10 @@ async fn reconcile(stocks: &Bucket, item: &str) -> Outcome<Vec<String>> {
 #[tokio::main]
 async fn main() -> Outcome<()> {
     let nodes: Vec<String> = std::env::args().skip(1).collect();
-    let client = Client::connect(nodes).await?;
+    let client = match std::env::var_os("STARLING_CERTS_DIR") {
+        Some(folder) => Client::connect_tls(nodes, ClientTls::from_folder(folder, "root")?).await?,
+        None => Client::connect(nodes).await?,
+    };
     // Random names, so that the example can run again.
     let (alice, apples) =
         (format!("alice-{:08x}", rand::random::<u32>()), format!("apples-{:08x}", rand::random::<u32>()));

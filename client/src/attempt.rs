@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::RequestError;
+use starling_proto::login::{Denied, DeniedKind};
 
+use crate::denial::permission_denied;
 use crate::error::ClientError;
 
 /// How long a node that refused a request is tried last.
@@ -29,6 +31,10 @@ pub(crate) enum AttemptError {
         /// Replicas that this node could not reach. The client can perhaps reach them.
         unreached: Vec<String>,
     },
+    /// Try another node. This one has a bad certificate, or disagrees with the client about TLS. Nothing was done.
+    Insecure(ClientError),
+    /// Try this node once more, over a new connection. The login of the last one is no longer valid. Nothing was done.
+    LoginEnded(ClientError),
     /// Do not try again: every node would refuse this request.
     Final(ClientError),
 }
@@ -55,6 +61,15 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
         RequestError::Invalid(_) | RequestError::ConditionNotMet(_) => {
             (AttemptError::Final(client_error(error, address)), None)
         }
+    }
+}
+
+/// Like [`classify`], for a call that the node refused before it looked at it.
+pub(crate) fn classify_denial(denied: &Denied) -> (AttemptError, Option<Duration>) {
+    match denied.kind {
+        DeniedKind::Unauthenticated => (AttemptError::LoginEnded(permission_denied(denied)), None),
+        DeniedKind::Forbidden => (AttemptError::Final(permission_denied(denied)), None),
+        DeniedKind::Throttled | DeniedKind::NotReady => (AttemptError::NotDone(denied.to_string()), Some(PENALTY)),
     }
 }
 

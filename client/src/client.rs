@@ -11,6 +11,7 @@ use starling_proto::deadline_in;
 use starling_proto::names::NamedNetwork;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
+use starling_security::ClientTls;
 
 use crate::bucket::Bucket;
 use crate::connection::Connection;
@@ -50,7 +51,8 @@ impl Client {
     /// others from them.
     ///
     /// # Errors
-    /// [`ClientError::Unavailable`] if no seed answers, or none belongs to a cluster yet.
+    /// [`ClientError::Unavailable`] if no seed answers, or none belongs to a cluster yet. A
+    /// [denial](ClientError::is_denied) if the cluster requires TLS.
     pub async fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Client, ClientError> {
         Client::connect_with(seeds, ClientOptions::default()).await
     }
@@ -64,6 +66,29 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Client, ClientError> {
         Client::connect_over(Arc::new(NamedNetwork::tcp()), seeds, options).await
+    }
+
+    /// Like [`Client::connect`], for a secure cluster.
+    ///
+    /// # Errors
+    /// Like [`Client::connect`]. A [denial](ClientError::is_denied) if the TLS handshake or the login fails.
+    pub async fn connect_tls<S: Into<String>>(
+        seeds: impl IntoIterator<Item = S>,
+        tls: ClientTls,
+    ) -> Result<Client, ClientError> {
+        Client::connect_tls_with(seeds, tls, ClientOptions::default()).await
+    }
+
+    /// Like [`Client::connect_tls`], with options.
+    ///
+    /// # Errors
+    /// Like [`Client::connect_tls`].
+    pub async fn connect_tls_with<S: Into<String>>(
+        seeds: impl IntoIterator<Item = S>,
+        tls: ClientTls,
+        options: ClientOptions,
+    ) -> Result<Client, ClientError> {
+        Client::connect_over(Arc::new(tls), seeds, options).await
     }
 
     /// Like [`Client::connect_with`], over another network than TCP.
@@ -106,7 +131,8 @@ impl Client {
         Ok(Bucket { client: self.clone(), name })
     }
 
-    /// Lists the buckets that contain keys, or deleted keys that are not yet forgotten.
+    /// Lists the buckets that contain keys, or deleted keys that are not yet forgotten. A secure cluster shows only
+    /// those that the user may list.
     ///
     /// ```no_run
     /// # async fn example(client: starling_client::Client) -> Result<(), starling_client::ClientError> {
@@ -131,6 +157,11 @@ impl Client {
     /// [`ClientError::Unavailable`] if the node cannot be reached.
     pub async fn control(&self, address: &str) -> Result<ControlClient, ClientError> {
         ControlClient::connect_over(self.router.network(), address).await
+    }
+
+    /// The network over which this client connects and logs in.
+    pub fn network(&self) -> &dyn Network {
+        self.router.network()
     }
 
     /// The layout that the client currently uses to find nodes.

@@ -10,7 +10,14 @@ use std::sync::Arc;
 use starling_core::ids::NodeId;
 use starling_core::layout::{Layout, Member};
 use starling_core::name::ObjectKey;
-use starling_proto::control::ClusterView;
+use starling_proto::control::PeerView;
+
+/// What one node says about the cluster.
+pub(crate) struct Sighting {
+    pub layout: Option<Layout>,
+    /// Empty if the user may not see them.
+    pub peers: Vec<PeerView>,
+}
 
 pub(crate) struct ClusterMap {
     layout: Arc<Layout>,
@@ -63,7 +70,7 @@ impl ClusterMap {
 
     /// The map with what a node sees. None if the node has no layout, an older one, or that of another cluster.
     /// `is_same_cluster` says that it belongs to this cluster although the cluster's id has changed.
-    pub fn with_view(&self, view: &ClusterView, is_same_cluster: bool) -> Option<ClusterMap> {
+    pub fn with_view(&self, view: &Sighting, is_same_cluster: bool) -> Option<ClusterMap> {
         let seen = view.layout.as_ref()?;
         if !is_same_cluster && seen.cluster() != self.layout.cluster() {
             return None;
@@ -92,7 +99,6 @@ mod tests {
     use starling_core::layout::{FirstLayout, NextLayout};
     use starling_core::quorum::ReplicaCount;
     use starling_core::token::PartitionCount;
-    use starling_proto::control::PeerView;
 
     use super::*;
 
@@ -130,8 +136,8 @@ mod tests {
         }
     }
 
-    fn view(layout: Option<Layout>, peers: Vec<PeerView>) -> ClusterView {
-        ClusterView { seen_by: "n1".parse().unwrap(), layout, peers }
+    fn view(layout: Option<Layout>, peers: Vec<PeerView>) -> Sighting {
+        Sighting { layout, peers }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Administration of one node.
 
+mod access;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -24,12 +26,17 @@ use starling_proto::trace::{Span, Trace};
 use starling_proto::{RpcError, call_within, deadline_in};
 
 use crate::connection::DIAL_TIMEOUT;
+use crate::denial::{NoAnswer, denial_of};
 use crate::error::{Attempt, ClientError};
-use crate::first_answer::first_answer;
+use crate::first_answer::{first_answer, once_ready};
+
+/// How long a new connection is tried again while the node throttles logins, or does not know the users yet.
+const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A connection for the administration of one node.
 ///
 /// Each method takes a time limit, and returns [`ClientError::DeadlinePassed`] if the node does not answer within it.
+/// In a secure cluster each can be [denied](ClientError::is_denied).
 pub struct ControlClient {
     address: String,
     features: Features,
@@ -43,16 +50,19 @@ impl ControlClient {
         ControlClient::connect_over(&Tcp, address).await
     }
 
-    /// Like [`ControlClient::connect`], over another network than TCP.
+    /// Like [`ControlClient::connect`], over another network than TCP, such as a [`ClientTls`](crate::ClientTls).
     ///
     /// # Errors
-    /// Like [`ControlClient::connect`].
+    /// Like [`ControlClient::connect`]. A [denial](ClientError::is_denied) if the TLS handshake or the login fails.
     pub async fn connect_over(network: &dyn Network, address: &str) -> Result<ControlClient, ClientError> {
+        let connected = once_ready(deadline_in(LOGIN_PATIENCE), || ControlClient::dial(network, address)).await;
+        connected.map_err(|no_answer| no_answer.into_error(address))
+    }
+
+    pub(crate) async fn dial(network: &dyn Network, address: &str) -> Result<ControlClient, NoAnswer> {
         let hello = Hello::of_client(Class::Control, None);
-        let (stream, welcome) = dial(network, address, &hello, DIAL_TIMEOUT).await.map_err(|error| {
-            let attempt = Attempt { address: address.to_owned(), reason: error.to_string() };
-            ClientError::Unavailable { tried: vec![attempt] }
-        })?;
+        let opened = dial(network, address, &hello, DIAL_TIMEOUT).await;
+        let (stream, welcome) = opened.map_err(|error| NoAnswer::of_dial(&error, address))?;
         let transport = client_transport(stream, Class::Control);
         let service = ControlServiceClient::new(client_limits(Class::Control), transport).spawn();
         Ok(ControlClient { address: address.to_owned(), features: welcome.features, service })
@@ -67,9 +77,21 @@ impl ControlClient {
         addresses: impl IntoIterator<Item = S>,
         within: Duration,
     ) -> Result<(ControlClient, ClusterView), ClientError> {
+        ControlClient::connect_any_over(&Tcp, addresses, within).await
+    }
+
+    /// Like [`ControlClient::connect_any`], over another network than TCP.
+    ///
+    /// # Errors
+    /// If no node answers: a [denial](ClientError::is_denied) if there was one, or else [`ClientError::Unavailable`].
+    pub async fn connect_any_over<S: Into<String>>(
+        network: &dyn Network,
+        addresses: impl IntoIterator<Item = S>,
+        within: Duration,
+    ) -> Result<(ControlClient, ClusterView), ClientError> {
         let ask = |address: String| async move {
-            let control = ControlClient::connect(&address).await.map_err(reason_of)?;
-            let view = control.cluster(within).await.map_err(reason_of)?;
+            let control = ControlClient::dial(network, &address).await?;
+            let view = control.try_cluster(within).await?;
             Ok((control, view))
         };
         first_answer(addresses.into_iter().map(Into::into), deadline_in(within), ask).await
@@ -94,6 +116,10 @@ impl ControlClient {
     /// [`ClientError::DeadlinePassed`]
     pub async fn cluster(&self, within: Duration) -> Result<ClusterView, ClientError> {
         self.answer(self.service.cluster(call_within(within)).await)
+    }
+
+    pub(crate) async fn try_cluster(&self, within: Duration) -> Result<ClusterView, NoAnswer> {
+        self.service.cluster(call_within(within)).await.map_err(|error| NoAnswer::of_call(&error))
     }
 
     /// Creates a cluster, and returns its first layout.
@@ -399,6 +425,9 @@ impl ControlClient {
 
     fn answer<T>(&self, answer: Result<T, RpcError>) -> Result<T, ClientError> {
         answer.map_err(|error| {
+            if let Some(denied) = denial_of(&error) {
+                return NoAnswer::of_denied(&denied).into_error(&self.address);
+            }
             let attempt = Attempt { address: self.address.clone(), reason: error.to_string() };
             ClientError::DeadlinePassed { tried: vec![attempt] }
         })
@@ -410,15 +439,5 @@ impl ControlClient {
             ControlError::Internal(reason) => ClientError::Internal { address: self.address.clone(), reason },
             ControlError::Invalid(_) | ControlError::AlreadyMember(_) => ClientError::Invalid(error.to_string()),
         })
-    }
-}
-
-/// The reason of a failed attempt, without the address, which [`Attempt`] already has.
-fn reason_of(error: ClientError) -> String {
-    match error {
-        ClientError::Unavailable { mut tried } | ClientError::DeadlinePassed { mut tried } if tried.len() == 1 => {
-            tried.remove(0).reason
-        }
-        other => other.to_string(),
     }
 }

@@ -21,7 +21,7 @@ pub struct Attempt {
 /// [id](crate::Put::request_id) and pass it to [`Put::request`](crate::Put::request).
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The request is not valid. Repeating it fails again. Nothing was done.
+    /// The request is not valid, or it was [denied](ClientError::is_denied). Repeating it fails again. Nothing was done.
     #[error("{0}")]
     Invalid(String),
     /// The condition of a conditional write does not hold. Read the key again, and decide again. Nothing was done.
@@ -71,6 +71,9 @@ impl ClientError {
     /// ```
     pub fn advice(&self) -> &'static str {
         match self {
+            ClientError::Invalid(_) if self.is_denied() => {
+                "nothing was done; check the certificates, the login, and the roles of the user"
+            }
             ClientError::Invalid(_) => "nothing was done; change the request",
             ClientError::ConditionNotMet(_) => "nothing was written; read the key again and decide again",
             ClientError::Unavailable { .. } | ClientError::RetriesSpent { .. } => {

@@ -22,7 +22,37 @@
 //! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock that uses
 //! conditional writes.
 //!
-//! Where to read next in the code: [`Client`], then `router.rs` for how a node is chosen, and `retry.rs` for when
+//! # Secure clusters
+//!
+//! A secure cluster takes TLS 1.3 and a login: a client certificate, a password or a token. [`ClientTls`] has both, and
+//! the authority that signs the certificates of the nodes.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use starling_client::{Client, ClientFiles, ClientTls, Login, read_secret};
+//!
+//! // With the certificate that `starling certs client alice` has made.
+//! let tls = ClientTls::from_folder("certs", "alice")?;
+//! let client = Client::connect_tls(["db1.example.com:7401"], tls).await?;
+//!
+//! // With a password. `Login::Token` takes a token of `starling token create`, or a JWT.
+//! let files = ClientFiles { authority: "certs/nodes-authority.crt".into(), identity: None };
+//! let login = Login::Password { user: "alice".parse()?, password: read_secret("password".as_ref())? };
+//! let client = Client::connect_tls(["db1.example.com:7401"], ClientTls::new(files, login)?).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A refused login, a failed handshake and a request without the right are errors with [`ClientError::is_denied`]. Changed
+//! certificate files are read before the next connection. If the login of an open connection ends, the client connects
+//! once more, so a renewed certificate needs no restart. A password or token is fixed: make a new client for a new one.
+//!
+//! Reading and writing need only the right to the bucket. With the right `metrics`, the client also learns the new
+//! address of a node that has moved; without it, the client uses the addresses in the layout.
+//!
+//! # The code
+//!
+//! Where to read next: [`Client`], then `router.rs` for how a node is chosen, and `retry.rs` for when
 //! another one is tried.
 //!
 //! Not in this crate: a cache, and merging siblings, which only the application can do.
@@ -34,6 +64,7 @@ mod cluster_map;
 mod connection;
 mod context;
 mod control;
+mod denial;
 mod error;
 mod first_answer;
 mod former_names;
@@ -59,5 +90,8 @@ pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
 
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;
+pub use starling_core::secret::Secret;
 pub use starling_proto as proto;
+pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
+pub use starling_security::{ClientFiles, ClientTls, SecurityError, read_secret};

@@ -14,6 +14,8 @@
 //! - **Limits.** All attempts share one deadline. Retries draw on a [`RetryBudget`] that requests pay into, so that
 //!   retries cannot keep an overloaded cluster down. Going on after a refused connection is free, because it costs that
 //!   node nothing, and with half of the nodes down every request needs it.
+//! - **Denials.** A denied login or request ends the request. If only the login of an open connection has ended, the node
+//!   is dialled once more, because the certificate may have been renewed. A node without a good certificate is passed over.
 //! - **Outcome.** Once an attempt of a write may have been carried out, a later refusal does not mean that nothing was
 //!   written. The error then says that the outcome is unknown.
 
@@ -122,6 +124,8 @@ pub(crate) struct Retry {
     /// Replicas that the last of these nodes could not reach.
     unreached: Vec<String>,
     fault: Option<ClientError>,
+    /// Nodes that were dialled again, because the login of their connection had ended.
+    dialled_again: Vec<String>,
     /// Set if the last node was only overloaded: the time after which it accepts requests again.
     overloaded: Option<Duration>,
     refused: Option<ClientError>,
@@ -161,6 +165,7 @@ impl Retry {
             missed_by: Vec::new(),
             unreached: Vec::new(),
             fault: None,
+            dialled_again: Vec::new(),
             overloaded: None,
             refused: None,
             is_costly: false,
@@ -203,7 +208,9 @@ impl Retry {
     /// Records a failed attempt.
     pub fn failed(&mut self, address: String, error: AttemptError) {
         self.overloaded = None;
-        self.is_costly = !matches!(error, AttemptError::Unreachable(_));
+        // A login ends for all requests on its connection at once, and none of them has reached a replica.
+        self.is_costly =
+            !matches!(error, AttemptError::Unreachable(_) | AttemptError::Insecure(_) | AttemptError::LoginEnded(_));
         match error {
             AttemptError::Unreachable(reason) | AttemptError::NotDone(reason) => self.can_retry(address, reason),
             AttemptError::Overloaded { retry_after } => {
@@ -217,7 +224,7 @@ impl Retry {
                 self.patience *= 2;
                 self.can_retry(address, reason);
             }
-            AttemptError::Fault(error) => {
+            AttemptError::Fault(error) | AttemptError::Insecure(error) => {
                 self.tried.push(Attempt { address, reason: reason_of(&error) });
                 self.fault = Some(error);
             }
@@ -225,7 +232,11 @@ impl Retry {
                 self.unreached = unreached;
                 self.miss_quorum(address, error);
             }
-            AttemptError::Final(error) => self.refused = Some(self.outcome_of(error)),
+            AttemptError::LoginEnded(_) if !self.dialled_again.contains(&address) => {
+                self.dialled_again.push(address.clone());
+                self.round.waiting.push_front(address);
+            }
+            AttemptError::Final(error) | AttemptError::LoginEnded(error) => self.refused = Some(self.outcome_of(error)),
         }
     }
 

@@ -56,7 +56,7 @@ pub async fn propose(control: &ControlClient, changes: &[Change]) -> Result<Comm
 ///
 /// # Errors
 /// The last error, or [`ClientError::Incomplete`] with what the change waits for, at the deadline. The change
-/// continues.
+/// continues. A denial at once.
 pub async fn wait_settled<F>(
     connect: impl Fn() -> F,
     version: LayoutVersion,
@@ -75,6 +75,7 @@ where
                 on_progress(&transition);
                 ClientError::Incomplete(unsettled(version, &transition))
             }
+            Err(error) if error.is_denied() => return Err(error),
             Err(error) => error,
         };
         if Instant::now() + RETRY_PAUSE >= deadline {

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_proto::data::RequestError;
@@ -28,9 +29,10 @@ use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError, call_within, deadline_in};
 
-use crate::attempt::{AttemptError, PENALTY, classify, is_unreached_primary, overloaded, replicas_of};
+use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded, replicas_of};
 use crate::cluster_map::ClusterMap;
 use crate::connection::{Connection, ConnectionPool, lock};
+use crate::denial::{NoAnswer, denial_of, has_login_ended, no_secure_connection};
 use crate::error::{ClientError, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
@@ -87,6 +89,8 @@ pub(crate) struct Router {
     addresses_checked: Mutex<Option<Instant>>,
     /// When the map was last refreshed because a node reported a replica that is not in the layout.
     refreshed_for_new_replica: tokio::sync::Mutex<Option<Instant>>,
+    /// When a node last denied the user its view of the cluster.
+    view_denied: Mutex<Option<Instant>>,
 }
 
 impl Router {
@@ -97,7 +101,7 @@ impl Router {
         timeout: Duration,
     ) -> Result<Router, ClientError> {
         let (pool, deadline) = (ConnectionPool::new(network), deadline_in(timeout));
-        let layout = first_answer(seeds.clone(), deadline, |seed| fetch_layout(&pool, seed, timeout)).await?;
+        let layout = first_answer(seeds.clone(), deadline, |seed| fetch_layout(&pool, seed, None, timeout)).await?;
         Ok(Router {
             seeds,
             map: ArcSwap::from_pointee(ClusterMap::new(layout)),
@@ -108,6 +112,7 @@ impl Router {
             layout_checked: Mutex::new(Instant::now()),
             addresses_checked: Mutex::default(),
             refreshed_for_new_replica: tokio::sync::Mutex::default(),
+            view_denied: Mutex::default(),
         })
     }
 
@@ -225,6 +230,17 @@ impl Router {
         let error = match tokio::time::timeout_at(until.into(), connection).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error @ HelloError::Unreachable(_))) => AttemptError::Unreachable(error.to_string()),
+            // The node is healthy, and a probe would only fail another login.
+            Ok(Err(HelloError::Denied(denied))) => {
+                return Err(match NoAnswer::of_denied(&denied) {
+                    NoAnswer::Denied(error) => AttemptError::Final(error),
+                    NoAnswer::NotYet(reason) | NoAnswer::Failed(reason) => {
+                        self.avoid(address, PENALTY);
+                        AttemptError::NotDone(reason)
+                    }
+                });
+            }
+            Ok(Err(error)) if error.is_denied() => AttemptError::Insecure(no_secure_connection(&error, address)),
             Ok(Err(error)) => AttemptError::NotDone(error.to_string()),
             Err(_elapsed) => AttemptError::NotDone("could not be reached in time".to_owned()),
         };
@@ -239,10 +255,7 @@ impl Router {
         if let AttemptError::MissedQuorum { unreached, .. } = &mut error {
             *unreached = unreached_primaries;
         }
-        match avoid_for {
-            Some(time) => self.avoid(address, time),
-            None => lock(&self.avoided).answered(address),
-        }
+        self.note_refusal(address, avoid_for);
         error
     }
 
@@ -254,8 +267,16 @@ impl Router {
         connection: &Connection,
         timed_out: impl Fn() -> AttemptError,
     ) -> AttemptError {
+        if let Some(denied) = denial_of(&error) {
+            let (error, avoid_for) = classify_denial(&denied);
+            if matches!(error, AttemptError::LoginEnded(_)) {
+                self.pool.remove(address, connection);
+            }
+            self.note_refusal(address, avoid_for);
+            return error;
+        }
         match error {
-            // The only error that tarpc's server returns is that there are too many concurrent calls.
+            // Besides denials, the only error of a server is that there are too many concurrent calls.
             RpcError::Server(_) => {
                 self.avoid(address, PENALTY);
                 overloaded(PENALTY).0
@@ -320,15 +341,31 @@ impl Router {
         error
     }
 
+    fn note_refusal(&self, address: &str, avoid_for: Option<Duration>) {
+        match avoid_for {
+            Some(time) => self.avoid(address, time),
+            None => lock(&self.avoided).answered(address),
+        }
+    }
+
     fn avoid(&self, address: &str, time: Duration) {
         lock(&self.avoided).refused(address, Instant::now() + time);
     }
 }
 
-async fn fetch_layout(pool: &ConnectionPool, seed: String, timeout: Duration) -> Result<Layout, String> {
-    let connection = pool.get(&seed, None).await.map_err(|error| error.to_string())?;
-    let answer = connection.layout(call_within(timeout)).await.map_err(|error| error.to_string())?;
-    answer.map_err(|error| error.to_string())
+/// Any user may ask for the layout. It lacks the rules of buckets to which the user has no right.
+async fn fetch_layout(
+    pool: &ConnectionPool,
+    address: String,
+    cluster: Option<ClusterId>,
+    timeout: Duration,
+) -> Result<Layout, NoAnswer> {
+    let connection = pool.get(&address, cluster).await.map_err(|error| NoAnswer::of_dial(&error, &address))?;
+    let answer = connection.layout(call_within(timeout)).await;
+    if answer.as_ref().is_err_and(has_login_ended) {
+        pool.remove(&address, &connection);
+    }
+    answer.map_err(|error| NoAnswer::of_call(&error))?.map_err(|error| NoAnswer::Failed(error.to_string()))
 }
 
 /// If the deadline left hardly any time, the text does not blame the node.

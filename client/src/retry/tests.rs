@@ -349,3 +349,38 @@ fn a_fault_is_reported_if_no_other_node_can_help() {
     request.round(&["b:1"]);
     assert!(matches!(request.gives_up(), ClientError::Internal { .. }), "b had no time to recover");
 }
+
+fn denial() -> ClientError {
+    ClientError::Invalid("permission denied: alice may not write `carts`".to_owned())
+}
+
+#[test]
+fn a_denied_write_was_not_done_unless_an_earlier_attempt_was_unanswered() {
+    let mut first = Request::new(Access::Write, &["a", "b"]);
+    first.fails(AttemptError::Final(denial()));
+    assert!(first.gives_up().is_denied());
+    let mut second = Request::new(Access::Write, &["a", "b"]);
+    second.times_out();
+    second.fails(AttemptError::Final(denial()));
+    let error = second.gives_up();
+    assert!(matches!(error, ClientError::OutcomeUnknown { .. }) && error.to_string().contains("may not"), "{error}");
+}
+
+#[test]
+fn after_the_end_of_a_login_the_node_is_tried_once_more_even_without_a_budget() {
+    let mut request = Request::new(Access::Write, &["a", "b"]);
+    request.budget = RetryBudget(0.0);
+    request.fails(AttemptError::LoginEnded(denial()));
+    assert_eq!(request.tries().0, "a");
+    request.retry.failed("a".to_owned(), AttemptError::LoginEnded(denial()));
+    assert!(request.gives_up().is_denied());
+}
+
+#[test]
+fn a_node_without_a_good_certificate_is_passed_over_and_not_tried_again() {
+    let mut request = Request::new(Access::Read, &["a", "b"]);
+    request.budget = RetryBudget(0.0);
+    request.fails(AttemptError::Insecure(denial()));
+    request.fails(AttemptError::Insecure(denial()));
+    assert!(request.gives_up().is_denied());
+}

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use starling_proto::call_within;
-
-use super::Router;
+use super::{Router, fetch_layout};
 use crate::connection::{DIAL_TIMEOUT, lock};
 
 /// While nodes do not answer, their addresses are looked up this often.
@@ -29,11 +27,8 @@ impl Router {
 
     async fn is_back(&self, address: &str) -> bool {
         let cluster = Some(self.layout().cluster());
-        let answer = async {
-            let connection = self.pool.get(address, cluster).await.ok()?;
-            connection.layout(call_within(DIAL_TIMEOUT)).await.ok()
-        };
-        matches!(tokio::time::timeout(DIAL_TIMEOUT, answer).await, Ok(Some(Ok(_))))
+        let answer = fetch_layout(&self.pool, address.to_owned(), cluster, DIAL_TIMEOUT);
+        matches!(tokio::time::timeout(DIAL_TIMEOUT, answer).await, Ok(Ok(_)))
     }
 
     /// A node that does not answer may have moved.

@@ -4,6 +4,9 @@
 //! - A node does not answer, and another one may know its new address (`recovery.rs`).
 //! - A missed quorum mentions a replica that the client does not know: the ring has changed.
 //! - Every [`LAYOUT_CHECK`] while requests succeed, as in section 6.4 of the Dynamo paper.
+//!
+//! The addresses that gossip knows come from the control service, which needs the right `metrics`. A user without it gets
+//! only the layout, from the data service.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,16 +15,19 @@ use starling_core::layout::Layout;
 use starling_proto::call_within;
 use starling_proto::data::RequestError;
 
-use super::{Router, Target};
+use super::{Router, Target, fetch_layout};
 use crate::attempt::{PENALTY, replicas_of};
-use crate::cluster_map::ClusterMap;
+use crate::cluster_map::{ClusterMap, Sighting};
 use crate::connection::{Connection, lock};
 use crate::control::ControlClient;
+use crate::denial::NoAnswer;
 use crate::first_answer::first_answer;
 
 /// Longest time for a refresh that a request waits for.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 const LAYOUT_CHECK: Duration = Duration::from_secs(10);
+/// After a denial, the view of the cluster is not asked for during this time: nodes audit each denial.
+const VIEW_DENIED_FOR: Duration = Duration::from_secs(600);
 
 impl Router {
     /// Asks all known nodes and the seeds for the layout and for the current addresses, and uses the first useful
@@ -33,20 +39,31 @@ impl Router {
         nodes.extend(other_seeds);
         let ask = |address: String| async move {
             let within = deadline.saturating_duration_since(Instant::now());
-            let control = ControlClient::connect_over(self.pool.network(), &address).await;
-            let view = async { control?.cluster(within).await }.await.map_err(|error| error.to_string())?;
+            let view = self.ask_for_view(&address, within).await?;
             let ours = self.layout().cluster();
             let is_ours = view.layout.as_ref().is_some_and(|layout| layout.cluster() == ours)
                 || self.pool.belongs_to(&address, ours).await;
             match self.map.load().with_view(&view, is_ours) {
                 Some(_) => Ok((view, is_ours)),
-                None => Err("belongs to another cluster, or has an old layout".to_owned()),
+                None => Err(NoAnswer::Failed("belongs to another cluster, or has an old layout".to_owned())),
             }
         };
         // If no node answers, the next round reports it.
         if let Ok((view, is_ours)) = first_answer(nodes, deadline, ask).await {
             self.update_map(|map| map.with_view(&view, is_ours));
         }
+    }
+
+    async fn ask_for_view(&self, address: &str, within: Duration) -> Result<Sighting, NoAnswer> {
+        if lock(&self.view_denied).is_none_or(|denied| denied.elapsed() > VIEW_DENIED_FOR) {
+            let control = ControlClient::dial(self.pool.network(), address).await?;
+            match control.try_cluster(within).await {
+                Err(NoAnswer::Denied(_)) => *lock(&self.view_denied) = Some(Instant::now()),
+                view => return view.map(|view| Sighting { layout: view.layout, peers: view.peers }),
+            }
+        }
+        let layout = fetch_layout(&self.pool, address.to_owned(), Some(self.layout().cluster()), within).await?;
+        Ok(Sighting { layout: Some(layout), peers: Vec::new() })
     }
 
     /// Refreshes the map if a missed quorum mentions a replica that the client does not know. The new replica may be

@@ -4,8 +4,10 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt as _;
+use starling_core::access::Accounts;
 use starling_core::change::Change;
 use starling_core::clock::Clock;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
@@ -15,6 +17,7 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::{Partition, PartitionCount};
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{
     BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
@@ -27,9 +30,11 @@ use starling_proto::data::{
     PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl, RequestError,
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
+use starling_proto::login::Denied;
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, CallContext};
-use tarpc::server::Channel as _;
+use tarpc::RequestName;
+use tarpc::server::{Channel as _, Serve};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
@@ -49,6 +54,9 @@ pub enum Behaviour {
     Rejects,
 }
 
+/// Denies a call, or lets it pass. It gets the number of the connection, from 0, and the name of the method.
+pub type Guard = Arc<dyn Fn(usize, &str) -> Option<Denied> + Send + Sync>;
+
 #[derive(Clone)]
 pub struct MockNode {
     pub behaviour: Behaviour,
@@ -56,6 +64,29 @@ pub struct MockNode {
     pub ring: Arc<MockRing>,
     /// Notified when the network forgets the open connections: nothing arrives on them any more, and no reset comes.
     pub forgotten: Arc<Notify>,
+    pub guard: Guard,
+    /// Connections that it has accepted.
+    pub connections: Arc<AtomicUsize>,
+}
+
+/// A service behind a guard.
+#[derive(Clone)]
+struct Guarded<S> {
+    service: S,
+    guard: Guard,
+    connection: usize,
+}
+
+impl<S: Serve> Serve for Guarded<S> {
+    type Req = S::Req;
+    type Resp = S::Resp;
+
+    async fn serve(self, context: CallContext, request: S::Req) -> Result<S::Resp, tarpc::ServerError> {
+        match (self.guard)(self.connection, request.name()) {
+            Some(denied) => Err(denied.into()),
+            None => self.service.serve(context, request).await,
+        }
+    }
 }
 
 impl MockNode {
@@ -67,6 +98,8 @@ impl MockNode {
             view: Arc::new(view),
             ring: Arc::new(ring),
             forgotten: Arc::default(),
+            guard: Arc::new(|_, _| None),
+            connections: Arc::default(),
         }
     }
 
@@ -88,9 +121,16 @@ impl MockNode {
         let accepted = ServerHello { protocol: 1, cluster: None, node, features, build };
         hello::answer(&mut stream, &Ok(accepted)).await.unwrap();
         let (budget, forgotten) = (ReceiveBudget::new(MAX_MESSAGE_BYTES), Arc::clone(&self.forgotten));
+        let (guard, connection) = (Arc::clone(&self.guard), self.connections.fetch_add(1, Ordering::Relaxed));
         let mut served = match class {
-            Class::Control => drive(channel(stream, class, &budget).execute(ControlService::serve(self))).boxed(),
-            _ => drive(channel(stream, class, &budget).execute(DataService::serve(self))).boxed(),
+            Class::Control => {
+                let guarded = Guarded { service: ControlService::serve(self), guard, connection };
+                drive(channel(stream, class, &budget).execute(guarded)).boxed()
+            }
+            _ => {
+                let guarded = Guarded { service: DataService::serve(self), guard, connection };
+                drive(channel(stream, class, &budget).execute(guarded)).boxed()
+            }
         };
         tokio::select! {
             () = &mut served => {}
@@ -355,6 +395,26 @@ impl ControlService for MockNode {
     }
 
     async fn restore_copies(self, _: CallContext, _: RestoreCopies) -> Result<RestoredCopies, ControlError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn whoami(self, _: CallContext) -> Whoami {
+        unreachable!("no test calls this")
+    }
+
+    async fn accounts(self, _: CallContext) -> Result<Accounts, AccessError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn change_access(self, _: CallContext, _: AccessRequest) -> Result<AccessReply, AccessError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn keyrings(self, _: CallContext) -> Result<KeySummaries, AccessError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn exchange_security(self, _: CallContext, _: SecurityOffer) -> Result<SecurityOffer, AccessError> {
         unreachable!("no test calls this")
     }
 
