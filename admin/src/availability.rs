@@ -8,7 +8,7 @@ use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView};
 
 use crate::findings::NOTICED;
-use crate::probe::Answer;
+use crate::probe::{Answer, is_denial};
 use crate::units::plural;
 
 /// Whether default writes succeed. A write needs a quorum of nodes that its coordinator reaches. Fallbacks replace missing
@@ -28,15 +28,15 @@ pub enum Writes {
 impl Writes {
     pub fn new(layout: &Layout, answers: &[(PeerView, Answer)]) -> Writes {
         let needed = majority(layout);
-        let serving = serving_members(layout, answers);
+        let (serving, denying) = (serving_members(layout, answers), denying_members(layout, answers).count());
         let available_to = |coordinator: &NodeStatus| {
             let unreached = unconnected(coordinator, answers, Some(layout));
             let takes_writes = |node: &NodeStatus| {
                 !node.conditions().is_disk_full && unreached.iter().all(|missed| missed.node != node.node)
             };
-            serving.iter().filter(|node| takes_writes(node)).count()
+            serving.iter().filter(|node| takes_writes(node)).count() + denying
         };
-        let most = serving.iter().map(|coordinator| available_to(coordinator)).max().unwrap_or(0);
+        let most = serving.iter().map(|coordinator| available_to(coordinator)).max().unwrap_or(denying);
         if most < needed {
             return Writes::Fail { needed, available: most };
         }
@@ -62,7 +62,8 @@ impl Writes {
 
 /// The part of all keys for which default reads fail, because no majority of their primaries serves.
 pub fn unreadable(layout: &Layout, answers: &[(PeerView, Answer)]) -> f64 {
-    let serving: BTreeSet<NodeId> = serving_members(layout, answers).iter().map(|status| status.node).collect();
+    let serving = serving_members(layout, answers).into_iter().map(|status| status.node);
+    let serving: BTreeSet<NodeId> = serving.chain(denying_members(layout, answers)).collect();
     let fails = |partition: &Partition| {
         let primaries = layout.primaries(*partition, layout.replicas());
         primaries.filter(|primary| serving.contains(primary)).count() < majority(layout)
@@ -95,6 +96,12 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).map(|stats| &stats.status);
     let serves = |status: &&NodeStatus| status.standing == NodeStanding::Serving;
     statuses.filter(serves).filter(|status| layout.member(status.node).is_some()).collect()
+}
+
+/// Members that refuse to tell their state. They run, so no outage is reported because of them.
+fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iterator<Item = NodeId> {
+    let denying = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(|reason| is_denial(reason)));
+    denying.map(|(peer, _)| peer.node).filter(|node| layout.member(*node).is_some())
 }
 
 #[cfg(test)]

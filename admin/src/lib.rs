@@ -2,22 +2,27 @@
 //!
 //! A [`Survey`](survey::Survey) finds the nodes through one of them, and asks each ([`probe`]). A report, such as
 //! [`status`], combines the answers. It is made without any connection, and serde writes it as the JSON of `docs/json.md`.
+//! All connections are opened through [`network`], which has the login of the process.
 //!
-//! Left out on purpose: tables and colours (`cli`), and everything that changes a cluster.
+//! Left out on purpose: tables and colours (`cli`), and changes of a cluster, except the steps of [`key_rotation`].
 
+pub mod access;
 pub mod availability;
 pub mod blob;
 pub mod bucket;
 pub mod busiest_keys;
-#[doc(hidden)]
+#[cfg(any(test, feature = "examples"))]
 pub mod examples;
 pub mod findings;
 pub mod hints;
 pub mod identity;
+pub mod key_rotation;
 pub mod locate;
 pub mod names;
+pub mod network;
 pub mod probe;
 pub mod ring;
+pub mod security;
 pub mod small_zones;
 pub mod state;
 pub mod status;

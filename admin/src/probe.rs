@@ -1,12 +1,15 @@
 //! Asks single nodes about themselves, each over a connection of its own.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use starling_client::{ClientError, ControlClient};
+use starling_client::ClientError;
 use starling_proto::control::{
     BusiestKeys, NodeMetrics, NodeStatus, PeerView, RebuildProgress, Tombstones, Transfers, Transition,
 };
+
+use crate::network::connect;
 
 /// Time for a node to answer.
 pub const STATUS_LIMIT: Duration = Duration::from_secs(2);
@@ -18,7 +21,7 @@ pub struct NodeStats {
     pub metrics: Option<NodeMetrics>,
 }
 
-/// The error says why the node did not answer.
+/// The error says why the node did not answer. [`is_denial`] tells a refusal from silence.
 pub type Answer = Result<NodeStats, String>;
 
 /// The data that a node moves after a change of the ring, or recovers after the loss of its disk.
@@ -33,13 +36,13 @@ pub struct NodeMoves {
 pub type PeerMoves = (PeerView, Option<NodeMoves>);
 
 pub async fn ask_status(address: &str) -> Result<NodeStatus, String> {
-    let asked = async { ControlClient::connect(address).await?.status(STATUS_LIMIT).await };
+    let asked = async { connect(address).await?.status(STATUS_LIMIT).await };
     asked.await.map_err(reason)
 }
 
 pub async fn ask_stats(address: &str) -> Answer {
     let asked = async {
-        let control = ControlClient::connect(address).await?;
+        let control = connect(address).await?;
         let (status, metrics) = tokio::join!(control.status(STATUS_LIMIT), control.metrics(STATUS_LIMIT));
         Ok(NodeStats { status: status?, metrics: metrics.ok() })
     };
@@ -47,30 +50,36 @@ pub async fn ask_stats(address: &str) -> Answer {
 }
 
 pub async fn ask_tombstones(address: &str) -> Result<Tombstones, String> {
-    let asked = async { ControlClient::connect(address).await?.tombstones(STATUS_LIMIT).await };
+    let asked = async { connect(address).await?.tombstones(STATUS_LIMIT).await };
     asked.await.map_err(|error: ClientError| error.to_string())
 }
 
 pub async fn ask_busiest_keys(address: &str) -> Result<BusiestKeys, String> {
-    let asked = async { ControlClient::connect(address).await?.busiest_keys(STATUS_LIMIT).await };
+    let asked = async { connect(address).await?.busiest_keys(STATUS_LIMIT).await };
     asked.await.map_err(reason)
 }
 
 pub async fn ask_moves(peers: &[PeerView]) -> Vec<PeerMoves> {
+    ask_moves_and_denials(peers).await.0
+}
+
+/// Like [`ask_moves`]. Also returns the reasons of the nodes that denied an answer, by name.
+pub async fn ask_moves_and_denials(peers: &[PeerView]) -> (Vec<PeerMoves>, BTreeMap<String, String>) {
     let ask = async |peer: &PeerView| {
-        let asked = async {
-            let control = ControlClient::connect(&peer.address).await?;
-            let (status, transfers) =
-                futures::try_join!(control.status(STATUS_LIMIT), control.transfers(STATUS_LIMIT))?;
-            // Earlier builds do not know this call, and never recover data.
-            let rebuild = control.rebuild_progress(STATUS_LIMIT).await.unwrap_or_default();
-            Ok::<_, ClientError>(NodeMoves { status, transfers, rebuild })
-        };
-        // Another node may have taken the address.
-        let moves = asked.await.ok().filter(|moves| moves.status.node == peer.node);
-        (peer.clone(), moves)
+        let control = connect(&peer.address).await?;
+        let (status, transfers) = futures::try_join!(control.status(STATUS_LIMIT), control.transfers(STATUS_LIMIT))?;
+        // Earlier builds do not know this call, and never recover data.
+        let rebuild = control.rebuild_progress(STATUS_LIMIT).await.unwrap_or_default();
+        Ok::<_, ClientError>(NodeMoves { status, transfers, rebuild })
     };
-    join_all(peers.iter().map(ask)).await
+    let (mut all, mut denials) = (Vec::new(), BTreeMap::new());
+    for (peer, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
+        let denial = answer.as_ref().err().filter(|error| error.is_denied());
+        denials.extend(denial.map(|error| (peer.name.to_string(), error.to_string())));
+        // Another node may have taken the address.
+        all.push((peer.clone(), answer.ok().filter(|moves| moves.status.node == peer.node)));
+    }
+    (all, denials)
 }
 
 /// The progress of a ring change, from one of the nodes that know the newest entry of the layout log. None if no node
@@ -79,12 +88,17 @@ pub async fn ask_transition(moves: &[PeerMoves]) -> Option<Transition> {
     let epoch_of = |(_, moves): &PeerMoves| moves.as_ref().and_then(|moves| moves.transfers.epoch);
     let newest = moves.iter().filter_map(epoch_of).max()?;
     for (peer, _) in moves.iter().filter(|moves| epoch_of(moves) == Some(newest)) {
-        let asked = async { ControlClient::connect(&peer.address).await?.transition(2 * STATUS_LIMIT).await };
+        let asked = async { connect(&peer.address).await?.transition(2 * STATUS_LIMIT).await };
         if let Ok(transition) = asked.await as Result<Transition, ClientError> {
             return Some(transition);
         }
     }
     None
+}
+
+/// Whether the node with this [`reason`] runs, and has refused the login or the call.
+pub fn is_denial(reason: &str) -> bool {
+    ClientError::Invalid(reason.to_owned()).is_denied()
 }
 
 /// Why a single node has not answered, without its address.

@@ -22,6 +22,8 @@ pub enum State {
     Left,
     /// It does not answer.
     Silent,
+    /// It runs, and refuses the login or the question.
+    Denied,
 }
 
 const RESTORED: &str = "its data was damaged or outdated, so it is rebuilt from its peers. `db.old` in its data directory \

@@ -1,13 +1,14 @@
 //! The state of a cluster, node by node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use starling_core::ids::NodeId;
 use starling_core::layout::{Layout, LayoutVersion};
+use starling_core::wall::WallTime;
 use starling_proto::conditions::ChaosMode;
-use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, PeerView};
+use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, NodeStatus, PeerView};
 
 use crate::availability::{Writes, unconnected, unreadable};
 use crate::findings::{
@@ -15,10 +16,11 @@ use crate::findings::{
 };
 use crate::hints::hint_count;
 use crate::names::{Names, natural};
-use crate::probe::Answer;
+use crate::probe::{Answer, is_denial};
 use crate::ring::share_of;
+use crate::security::warnings;
 use crate::state::State;
-use crate::units::{age, millis, plural, size};
+use crate::units::{age, millis, moment, plural, size};
 
 #[derive(Serialize)]
 pub struct StatusReport {
@@ -42,6 +44,9 @@ pub struct StatusReport {
     /// A node belongs to a cluster, or has peers or seeds that do.
     #[serde(skip)]
     pub sees_cluster: bool,
+    /// Nodes that anybody can use, and certificates that expire.
+    #[serde(skip)]
+    pub security_warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -75,6 +80,10 @@ pub struct Node {
     pub unconnected: Option<Vec<String>>,
     /// The cluster that it belongs to, if it is another one.
     pub other_cluster: Option<String>,
+    /// `loopback` or `exposed` without TLS, else `prefer` or `require`. Earlier builds report none.
+    pub protection: Option<&'static str>,
+    /// The earliest end of its certificate and its authorities.
+    pub certificate_expires: Option<String>,
 }
 
 /// The hints that all nodes together hold for one node.
@@ -105,6 +114,9 @@ impl StatusReport {
         let present: BTreeSet<String> =
             nodes.iter().filter(|node| !node.is_gone()).map(|node| node.node.clone()).collect();
         nodes.retain(|node| !node.is_gone() || !present.contains(&node.node));
+        let statuses: Vec<&NodeStatus> =
+            answers.iter().filter_map(|(_, answer)| Some(&answer.as_ref().ok()?.status)).collect();
+        let now = WallTime(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()));
         StatusReport {
             seen_by: view.seen_by.to_string(),
             cluster: layout.map(|layout| own.unwrap_or(layout.cluster()).to_string()),
@@ -123,6 +135,7 @@ impl StatusReport {
                 .map(|(finding, advice)| format!("{finding}: {advice}"))
                 .collect(),
             sees_cluster: answers.iter().any(|(peer, answer)| sees_cluster(peer, answer)),
+            security_warnings: warnings(&statuses, now),
         }
     }
 
@@ -149,6 +162,7 @@ impl Node {
     fn new((peer, answer): &(PeerView, Answer), all: &[(PeerView, Answer)], layout: Option<&Layout>) -> Node {
         let (state, reason) = match answer {
             Ok(stats) => State::of(&stats.status),
+            Err(reason) if is_denial(reason) => (State::Denied, Some(reason.clone())),
             Err(reason) => (State::Silent, Some(reason.clone())),
         };
         let status = answer.as_ref().ok().map(|stats| &stats.status);
@@ -160,6 +174,7 @@ impl Node {
             Some(ChaosMode::NoFaults) => Some("possible"),
             Some(ChaosMode::HasFaults) => Some("troubled"),
         };
+        let security = status.and_then(NodeStatus::security);
         Node {
             node: peer.name.to_string(),
             id: peer.node.to_string(),
@@ -186,6 +201,8 @@ impl Node {
             unconnected: status
                 .map(|status| unconnected(status, all, layout).iter().map(|other| other.name.to_string()).collect()),
             other_cluster: None,
+            protection: security.map(|security| security.protection.as_str()),
+            certificate_expires: security.and_then(|security| security.certificate_expires).map(moment),
         }
     }
 
@@ -219,8 +236,10 @@ fn pending_hints(answers: &[(PeerView, Answer)], names: &Names) -> Vec<PendingHi
 }
 
 fn takes_hints(answer: &Answer) -> bool {
-    let standing = answer.as_ref().ok().map(|stats| &stats.status.standing);
-    standing.is_some_and(|standing| !matches!(standing, NodeStanding::Excluded(_) | NodeStanding::Failed(_)))
+    match answer {
+        Ok(stats) => !matches!(stats.status.standing, NodeStanding::Excluded(_) | NodeStanding::Failed(_)),
+        Err(reason) => is_denial(reason),
+    }
 }
 
 fn metrics_of(answers: &[(PeerView, Answer)]) -> impl Iterator<Item = &NodeMetrics> {
@@ -250,6 +269,7 @@ impl StatusReport {
         if !self.kept.is_empty() {
             remarks.push(self.kept.iter().map(PendingHints::describe).collect::<Vec<_>>().join("\n"));
         }
+        remarks.extend(self.security_warnings.iter().cloned());
         remarks.extend(self.misplaced.iter().cloned());
         remarks.extend(self.other_clusters());
         let own = || self.nodes.iter().filter(|node| node.other_cluster.is_none());
@@ -309,4 +329,40 @@ impl StatusReport {
 
 pub fn names(nodes: Vec<&Node>) -> String {
     nodes.into_iter().map(|node| node.node.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_proto::conditions::{Protection, SecurityConditions};
+
+    use super::*;
+    use crate::examples::{answer, layout, peer};
+
+    fn report(answers: &[(PeerView, Answer)]) -> StatusReport {
+        let view = ClusterView { seen_by: "n1".parse().unwrap(), layout: Some(layout()), peers: Vec::new() };
+        StatusReport::new(&view, None, answers)
+    }
+
+    #[test]
+    fn a_node_that_denies_an_answer_is_not_reported_as_down() {
+        let denial = "permission denied: alice may not see metrics";
+        let mut answers = vec![(peer(1, true), answer(1, NodeMetrics::default()))];
+        answers.extend((2..=5).map(|number| (peer(number, true), Err(denial.to_owned()))));
+        let report = report(&answers);
+        assert_eq!(report.nodes[1].state, State::Denied);
+        assert_eq!(report.remarks(), (2..=5).map(|number| format!("n{number}: {denial}")).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn the_status_shows_the_protection_of_a_node_and_warns_of_it() {
+        let conditions =
+            SecurityConditions { protection: Protection::Prefer, certificate_expires: Some(WallTime(1_000)) };
+        let mut stats = answer(1, NodeMetrics::default()).unwrap();
+        stats.status.counters.extend(conditions.counters());
+        let report = report(&[(peer(1, true), Ok(stats))]);
+        let Node { protection, certificate_expires, .. } = &report.nodes[0];
+        assert_eq!((*protection, certificate_expires.as_deref()), (Some("prefer"), Some("1970-01-01T00:00:01.000Z")));
+        let remarks = report.remarks().join("\n");
+        assert!(remarks.contains("plain text") && remarks.contains("has expired"), "{remarks}");
+    }
 }

@@ -12,7 +12,7 @@ use starling_proto::control::{CopyProgress, NodeStanding, PeerView, RebuildProgr
 
 use crate::list;
 use crate::names::{Names, natural};
-use crate::probe::{NodeMoves, PeerMoves, ask_moves, ask_transition};
+use crate::probe::{NodeMoves, PeerMoves, ask_moves_and_denials, ask_transition};
 use crate::state::State;
 use crate::units::{age, millis};
 
@@ -29,12 +29,17 @@ pub struct MovingNode {
     pub lack: Option<WaitReason>,
     pub moves: Option<NodeMoves>,
     is_behind: bool,
+    is_denied: bool,
 }
 
 /// Asks these nodes. None if no node belongs to a cluster.
 pub async fn ring_change(peers: &[PeerView], names: Names) -> Option<RingChange> {
-    let moves = ask_moves(peers).await;
-    Some(RingChange::new(ask_transition(&moves).await?, &moves, names))
+    let (moves, denials) = ask_moves_and_denials(peers).await;
+    let mut change = RingChange::new(ask_transition(&moves).await?, &moves, names);
+    for node in &mut change.nodes {
+        node.is_denied = denials.contains_key(&node.name);
+    }
+    Some(change)
 }
 
 impl RingChange {
@@ -48,6 +53,7 @@ impl RingChange {
             lack: transition.waiting.get(&node).copied(),
             is_behind: moves.as_ref().is_some_and(is_behind),
             moves,
+            is_denied: false,
         };
         let mut nodes: Vec<MovingNode> = moves.into_iter().map(node).filter(MovingNode::is_shown).collect();
         nodes.sort_by_key(|node| natural(&node.name));
@@ -81,7 +87,8 @@ impl MovingNode {
     }
 
     pub fn state(&self) -> State {
-        self.moves.as_ref().map_or(State::Silent, |moves| State::of(&moves.status).0)
+        let unanswered = if self.is_denied { State::Denied } else { State::Silent };
+        self.moves.as_ref().map_or(unanswered, |moves| State::of(&moves.status).0)
     }
 
     pub fn copying(&self) -> Option<&CopyProgress> {

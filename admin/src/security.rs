@@ -1,0 +1,86 @@
+//! Warnings about nodes that anybody can use, and about certificates that expire.
+
+use std::time::Duration;
+
+use starling_core::wall::WallTime;
+use starling_proto::conditions::{EXPIRY_WARNING, Protection};
+use starling_proto::control::NodeStatus;
+
+use crate::units::{age, moment};
+
+/// What an operator should know about the security of these nodes, in sentences.
+pub fn warnings(statuses: &[&NodeStatus], now: WallTime) -> Vec<String> {
+    let with = |protection: Protection| {
+        let nodes = statuses.iter().filter(|status| status.security().is_some_and(|own| own.protection == protection));
+        let names: Vec<&str> = nodes.map(|status| status.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    let exposed = with(Protection::Exposed).map(|nodes| {
+        format!(
+            "listening beyond loopback without TLS, so anybody who reaches the port can read, write and wipe: {nodes}. \
+             docs/security.md says how to secure a running cluster"
+        )
+    });
+    let prefer = with(Protection::Prefer).map(|nodes| {
+        format!(
+            "still accepting plain text without a login (`tls = \"prefer\"`): {nodes}. When all nodes and clients use TLS, \
+             restart them with `tls = \"require\"`"
+        )
+    });
+    exposed.into_iter().chain(prefer).chain(statuses.iter().filter_map(|status| expiry(status, now))).collect()
+}
+
+fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
+    let expires = status.security()?.certificate_expires?;
+    let left = Duration::from_millis(expires.0.saturating_sub(now.0));
+    let when = if left.is_zero() { "has expired".to_owned() } else { format!("expires in {}", age(left)) };
+    (left <= EXPIRY_WARNING).then(|| {
+        format!(
+            "the certificate of {}, or of one of its authorities, {when} ({}): `starling certs show` says which, and \
+             `starling certs renew` renews it",
+            status.name,
+            moment(expires)
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_proto::conditions::SecurityConditions;
+    use starling_proto::control::NodeStanding;
+
+    use super::*;
+    use crate::examples::status;
+
+    const DAY: u64 = 86_400_000;
+    const NOW: WallTime = WallTime(100 * DAY);
+
+    fn node(number: u64, protection: Protection, expires_on_day: Option<u64>) -> NodeStatus {
+        let certificate_expires = expires_on_day.map(|day| WallTime(day * DAY));
+        let counters = SecurityConditions { protection, certificate_expires }.counters();
+        NodeStatus { counters, ..status(number, NodeStanding::Serving) }
+    }
+
+    #[test]
+    fn secure_nodes_nodes_on_loopback_and_earlier_builds_get_no_warning() {
+        let (secure, local) = (node(1, Protection::Require, Some(131)), node(2, Protection::Loopback, None));
+        assert_eq!(warnings(&[&secure, &local, &status(3, NodeStanding::Serving)], NOW), [""; 0]);
+    }
+
+    #[test]
+    fn nodes_that_anybody_can_use_are_named() {
+        let exposed = |number| node(number, Protection::Exposed, None);
+        let found = warnings(&[&exposed(1), &node(2, Protection::Prefer, Some(400)), &exposed(3)], NOW);
+        let [exposed, prefer] = &found[..] else { panic!("{found:?}") };
+        assert!(exposed.contains("without TLS") && exposed.contains(": n1, n3."), "{exposed}");
+        assert!(prefer.contains("prefer") && prefer.contains(": n2."), "{prefer}");
+    }
+
+    #[test]
+    fn a_certificate_is_warned_of_from_thirty_days_before_its_end() {
+        let found = warnings(&[&node(1, Protection::Require, Some(130)), &node(2, Protection::Require, Some(99))], NOW);
+        let [soon, over] = &found[..] else { panic!("{found:?}") };
+        assert!(soon.contains("n1") && soon.contains("expires in 30d 0h"), "{soon}");
+        assert!(over.contains("n2") && over.contains("has expired"), "{over}");
+    }
+}
