@@ -109,7 +109,8 @@ impl Backend {
     pub fn network(&self) -> Arc<AddressBook> {
         match &self.nodes {
             Some(Nodes::Containers(containers)) => Arc::clone(&containers.addresses),
-            Some(Nodes::Own(_) | Nodes::Local(_)) | None => Arc::default(),
+            Some(Nodes::Own(_)) => Arc::new(AddressBook::of_open_nodes()),
+            Some(Nodes::Local(_)) | None => Arc::default(),
         }
     }
 

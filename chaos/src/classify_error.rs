@@ -18,6 +18,7 @@ pub fn classify_error(error: &ClientError) -> String {
         ClientError::OutcomeUnknown { .. } => "one attempt got no answer, and no other was possible",
         ClientError::Incomplete(_) => "not all required nodes answered",
         ClientError::ConditionNotMet(_) => "its condition was not met",
+        ClientError::Invalid(_) if error.is_denied() => "it was denied",
         ClientError::Invalid(_) => "the request was invalid",
         ClientError::Internal { .. } => "a node had an internal error",
     };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_proto::control::InjectedFaults;
+use starling_proto::hello::{Hello, HelloError, ServerHello};
 use starling_proto::network::{BoxedStream, Network};
 use tokio::sync::watch;
 
@@ -24,22 +25,47 @@ pub struct ColocatedNetwork {
 impl Network for ColocatedNetwork {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         async move {
-            if self.faults.borrow().cut_from.contains(address) {
-                return Err(io::ErrorKind::HostUnreachable.into());
-            }
-            let mut to_node = self.network.connect(address).await?;
-            let (to_client, mut relay) = tokio::io::duplex(BUFFER_BYTES);
-            let (mut faults, address) = (self.faults.clone(), address.to_owned());
-            // This task owns both ends, so the connection breaks when it returns.
-            tokio::spawn(async move {
-                tokio::select! {
-                    _ = tokio::io::copy_bidirectional(&mut relay, &mut to_node) => {}
-                    _ = faults.wait_for(|faults| faults.cut_from.contains(&address)) => {}
-                }
-            });
-            Ok(Box::new(to_client) as BoxedStream)
+            self.check_reachable(address)?;
+            Ok(self.relay(self.network.connect(address).await?, address))
         }
         .boxed()
+    }
+
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+    ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
+        async move {
+            self.check_reachable(address).map_err(HelloError::Unreachable)?;
+            let (to_node, answer) = self.network.open(address, hello).await?;
+            Ok((self.relay(to_node, address), answer))
+        }
+        .boxed()
+    }
+}
+
+impl ColocatedNetwork {
+    fn check_reachable(&self, address: &str) -> io::Result<()> {
+        if self.faults.borrow().cut_from.contains(address) {
+            Err(io::ErrorKind::HostUnreachable.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the client's end of a connection that breaks when the node is cut off.
+    fn relay(&self, mut to_node: BoxedStream, address: &str) -> BoxedStream {
+        let (to_client, mut relay) = tokio::io::duplex(BUFFER_BYTES);
+        let (mut faults, address) = (self.faults.clone(), address.to_owned());
+        // This task owns both ends, so the connection breaks when it returns.
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut relay, &mut to_node) => {}
+                _ = faults.wait_for(|faults| faults.cut_from.contains(&address)) => {}
+            }
+        });
+        Box::new(to_client)
     }
 }
 

@@ -57,8 +57,14 @@ pub async fn check_nodes(
     let needs_chaos_mode = plan.steps.iter().any(|step| is_injected_by_node(step.action.fault().kind()));
     let (mut nodes, mut layout): (Vec<(NodeName, String)>, Option<Layout>) = (Vec::new(), None);
     for address in backend.addresses().map_err(nodes_not_found)? {
-        let silent = |error: ClientError| InvalidExperiment::NodeSilent(address.clone(), error.to_string());
-        let control = ControlClient::connect(&address).await.map_err(silent)?;
+        let silent = |error: ClientError| -> ChaosError {
+            if error.is_denied() {
+                error.into()
+            } else {
+                InvalidExperiment::NodeSilent(address.clone(), error.to_string()).into()
+            }
+        };
+        let control = ControlClient::connect_over(&*network, &address).await.map_err(silent)?;
         let status = control.status(REQUEST_TIMEOUT).await.map_err(silent)?;
         let own_layout = control.cluster(REQUEST_TIMEOUT).await.map_err(silent)?.layout;
         let is_same_cluster = |layout: &Layout| status.cluster == Some(layout.cluster());

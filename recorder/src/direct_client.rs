@@ -13,7 +13,7 @@ use starling_proto::data::{
     ConditionalPut, DataServiceClient, Get, GetReply, Keys, MAX_PAGE, Put, PutIf, PutReply, RequestError, Ttl,
 };
 use starling_proto::hello::{Class, Hello, HelloError};
-use starling_proto::network::{Tcp, dial};
+use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::{RpcError, call_within};
 
 /// Long enough for a running node on a slow machine.
@@ -27,8 +27,16 @@ impl DirectClient {
     /// # Errors
     /// [`HelloError`] if the node cannot be reached or refuses the connection.
     pub async fn dial(address: &str) -> Result<DirectClient, HelloError> {
+        DirectClient::dial_over(&Tcp, address).await
+    }
+
+    /// Like [`DirectClient::dial`], over another network than TCP.
+    ///
+    /// # Errors
+    /// Like [`DirectClient::dial`].
+    pub async fn dial_over(network: &dyn Network, address: &str) -> Result<DirectClient, HelloError> {
         let hello = Hello::of_client(Class::Data, None);
-        let (stream, _welcome) = dial(&Tcp, address, &hello, REQUEST_TIMEOUT).await?;
+        let (stream, _welcome) = dial(network, address, &hello, REQUEST_TIMEOUT).await?;
         Ok(DirectClient {
             service: DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn(),
         })

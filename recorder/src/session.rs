@@ -73,7 +73,7 @@ impl Session {
         put: Put,
         condition: Option<Condition>,
     ) -> Result<PutReply, RequestError> {
-        let direct = DirectClient::dial(address).await.expect("the node can be reached");
+        let direct = DirectClient::dial_over(self.client.network(), address).await.expect("the node can be reached");
         let context = put.context.as_ref();
         let value = put.value.bytes();
         let levels = Levels { all: put.w, primaries: put.pw };
