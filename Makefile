@@ -1,7 +1,7 @@
 # What people type. Everything here works from a fresh checkout.
 
-.PHONY: help build release package test-package install setup setup-test demo containers check test lint deny unit process interop simulation \
-	simulate trial figures doc soak fuzz mutants bench microbench fmt
+.PHONY: help build release package test-package install setup setup-test demo containers at-rest check test lint deny unit process interop \
+	simulation simulate trial figures doc soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the programs there.
 export CARGO_TARGET_DIR = $(CURDIR)/target
@@ -45,11 +45,15 @@ demo: build      ## Start five nodes, load a real data set, kill a node, and los
 containers: build ## Three nodes in containers: one is killed, one cut off, and nothing is lost (skipped without an engine)
 	scripts/containers
 
+at-rest: build   ## The runbook for encryption at rest, on disk images with a real node (the images need root)
+	@scripts/setup --at-rest
+	scripts/encryption-at-rest
+
 check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick tests of the crates that they touch
 	@scripts/check
 
 test: setup-test ## Everything that CI checks, and how long each step takes
-	@DEMO=--small scripts/steps lint deny unit+doc+simulation interop demo containers
+	@DEMO=--small scripts/steps lint deny unit+doc+simulation interop demo containers at-rest
 
 lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
