@@ -13,6 +13,7 @@ use crate::launch::Lifetime;
 use crate::lock::{ClusterLock, nodes_running_in};
 use crate::node_ref::NodeRef;
 use crate::ports::{self, Reservation};
+use crate::secure::CERTS_FOLDER;
 use crate::shape::{DEFAULT_BASE_PORT, Ports, Shape, consecutive};
 use crate::state::State;
 use crate::view::{ClusterView, NodeStatus, absolute};
@@ -101,7 +102,7 @@ impl LocalCluster {
         self.view.log_tail(which, lines)
     }
 
-    /// Removes all data, all logs and `cluster.toml`. Other files in the directory stay.
+    /// Removes all data, logs and certificates, and `cluster.toml`. Other files in the directory stay.
     ///
     /// # Errors
     /// [`LocalError::WipeWhileRunning`] or [`LocalError::UntrackedNodes`], with nothing removed. If a file cannot be removed,
@@ -117,6 +118,7 @@ impl LocalCluster {
             remove_folder(&self.view.folder(&name))?;
         }
         let _ = fs::remove_dir(self.view.dir.join("nodes"));
+        remove_folder(&self.view.dir.join(CERTS_FOLDER))?;
         State::remove(&self.view.dir)
     }
 

@@ -67,6 +67,8 @@ pub(crate) struct Start<'a> {
     /// Working directory: core dumps go there, and the caller's directory can be unmounted.
     pub folder: &'a Path,
     pub data_dir: &'a Path,
+    /// `None` if the cluster is open.
+    pub certs_dir: Option<PathBuf>,
 }
 
 impl Start<'_> {
@@ -86,6 +88,10 @@ impl Start<'_> {
         command.args(["--listen", &address.to_string()]);
         if !launch.args.iter().any(|arg| arg == "--seeds") {
             command.args(["--seeds", &self.seeds]);
+        }
+        // Also for a build that does not know these flags: it must fail, and not run without TLS.
+        if let Some(dir) = &self.certs_dir {
+            command.args(["--tls", "require", "--certs-dir"]).arg(dir);
         }
         let help = help_of(self.binary);
         let is_ours_to_set = |flag: &str| help.contains(flag) && !launch.args.iter().any(|arg| arg.starts_with(flag));

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! cluster.toml     the nodes, their addresses, and which processes were started (state.rs)
+//! cluster-certs/   the certificates, if the cluster is secure (secure.rs)
 //! lock             held by the one command that may change something (lock.rs)
 //! nodes/n1/data/   the data directory of n1
 //! nodes/n1/log     the output of n1; log.1 is the previous log (log.rs)
@@ -38,6 +39,7 @@ mod node_ref;
 mod port_holder;
 mod ports;
 mod process;
+mod secure;
 mod shape;
 mod starting;
 mod state;

@@ -77,7 +77,8 @@ impl LocalCluster {
         let log_path = self.view.log_path(name)?;
         let log = log::open(&log_path).map_err(failed_to("open", &log_path))?;
         let seeds = joined(nodes.iter().map(|node| node.address));
-        let start = Start { binary: &binary, node: self.view.node(name), seeds, folder: &folder, data_dir: &data_dir };
+        let (node, certs_dir) = (self.view.node(name), self.certify(name)?);
+        let start = Start { binary: &binary, node, seeds, folder: &folder, data_dir: &data_dir, certs_dir };
         start.spawn(launch, self.lifetime, log).map_err(failed_to("start", &binary))
     }
 

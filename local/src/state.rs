@@ -12,14 +12,19 @@ use crate::error::{LocalError, failed_to};
 use crate::launch::Launch;
 use crate::process::ProcessId;
 
-/// The format that this program writes, and the newest that it reads.
-pub(crate) const FORMAT: u32 = 1;
+/// The newest format that this program reads. It is written only for a secure cluster: an earlier program would start its nodes
+/// without TLS.
+pub(crate) const FORMAT: u32 = 2;
+const OPEN_FORMAT: u32 = 1;
 const FILE_NAME: &str = "cluster.toml";
 const HEADING: &str = "# Kept by `starling local`. Do not edit while a command runs.\n";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     format: u32,
+    /// The nodes require TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure: bool,
     pub launch: Launch,
     pub nodes: Vec<Node>,
 }
@@ -53,7 +58,11 @@ struct AnyFormat {
 
 impl State {
     pub fn new(launch: Launch, nodes: Vec<Node>) -> State {
-        State { format: FORMAT, launch, nodes }
+        State { format: OPEN_FORMAT, secure: false, launch, nodes }
+    }
+
+    pub fn make_secure(&mut self) {
+        (self.format, self.secure) = (FORMAT, true);
     }
 
     /// # Errors
@@ -130,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused_even_if_the_rest_is_unreadable() {
-        let refused = parse("format = 2\nnodes = 'elsewhere'", Path::new("/c/cluster.toml")).unwrap_err();
-        assert!(matches!(refused, LocalError::NewerFormat { found: 2, .. }), "{refused}");
+        let refused = parse("format = 3\nnodes = 'elsewhere'", Path::new("/c/cluster.toml")).unwrap_err();
+        assert!(matches!(refused, LocalError::NewerFormat { found: 3, .. }), "{refused}");
     }
 }

@@ -76,6 +76,11 @@ impl ClusterView {
         &self.dir
     }
 
+    /// The flags that all nodes get after ours.
+    pub fn flags(&self) -> &[String] {
+        &self.state.launch.args
+    }
+
     /// All nodes in order, started or not.
     pub fn names(&self) -> Vec<NodeName> {
         self.state.nodes.iter().map(|node| node.name.clone()).collect()

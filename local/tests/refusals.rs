@@ -95,7 +95,7 @@ fn starting_a_node_on_a_busy_port_is_refused() {
 #[test]
 fn a_cluster_file_of_a_newer_format_is_not_changed() {
     let dir = tempfile::tempdir().unwrap();
-    let text = "format = 2\n[new]\nnodes = 'elsewhere'\n";
+    let text = "format = 3\n[new]\nnodes = 'elsewhere'\n";
     fs::write(dir.path().join("cluster.toml"), text).unwrap();
     assert!(matches!(LocalCluster::open(dir.path()), Err(LocalError::NewerFormat { found: 2, .. })));
     let refused = LocalCluster::create(dir.path(), shape(1)).unwrap_err();
