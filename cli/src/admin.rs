@@ -4,18 +4,24 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use starling_admin::SilentNode;
-use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::network;
+use starling_admin::probe::{STATUS_LIMIT, is_denial, reason};
 use starling_admin::survey::{NodeAddress, Survey, present_nodes};
-use starling_client::{ClientError, ControlClient};
+use starling_client::{Attempt, ClientError, ControlClient};
+use starling_core::access::Grant;
 use starling_core::layout::Layout;
 use starling_proto::control::{ClusterView, PeerView};
 
 use crate::analysis::identity::node_named;
 use crate::args::Global;
 use crate::failure::{Failure, Intent, Kind};
-use crate::session::unreachable;
-use crate::settings::Seeds;
+use crate::login::log_in;
+use crate::session::{Session, unreachable};
+
+/// After this time without a connection, the next node is tried too.
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
 /// A [`Survey`] that fails as commands do.
 pub struct AdminSession(pub Survey);
@@ -73,8 +79,12 @@ fn select(
 }
 
 /// # Errors
-/// [`Kind::Unreachable`] if the only node that was asked did not answer.
+/// [`Kind::Unreachable`] if the only node that was asked did not answer; [`Kind::Denied`] if none did, and one has refused.
 pub fn require_answer<T>(answers: &[T], silent: &[SilentNode]) -> Result<(), Failure> {
+    let denial = silent.iter().find(|node| answers.is_empty() && is_denial(&node.reason));
+    if let Some(SilentNode { reason, .. }) = denial {
+        return Err(Failure::denied(reason));
+    }
     match silent {
         [SilentNode { node, reason }] if answers.is_empty() => {
             Err(Failure::new(Kind::Unreachable, format!("{node}: {reason}"))
@@ -87,20 +97,59 @@ pub fn require_answer<T>(answers: &[T], silent: &[SilentNode]) -> Result<(), Fai
 /// Connects to the first node that answers. Without --node this is a member if possible: the view of a node that has left is
 /// outdated.
 pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient, ClusterView), Failure> {
-    let seeds = Seeds::find(&global.nodes, global.config.as_deref())?;
-    let (control, view) = ControlClient::connect_any(seeds.addresses.clone(), within)
-        .await
-        .map_err(|error| unreachable(&error, &seeds))?;
+    let seeds = log_in(global)?;
+    let (control, view) = match network::connect_any(seeds.addresses.clone(), within).await {
+        Ok(found) => found,
+        // The login works, and only the right is missing.
+        Err(error) if error.is_denied() && first_connection(&seeds.addresses).await.is_ok() => {
+            return Err(Failure::denied(error.to_string()));
+        }
+        Err(error) => return Err(unreachable(&error, &seeds)),
+    };
     let members = members_to_ask(&view);
     if global.nodes.is_empty()
         && !is_member(&view)
         && !members.is_empty()
-        && let Ok((control, view)) = ControlClient::connect_any(members, within).await
+        && let Ok((control, view)) = network::connect_any(members, within).await
         && is_member(&view)
     {
         return Ok((control, view));
     }
     Ok((control, view))
+}
+
+/// Like [`connect`], for users who may not see the state of the nodes. Prefers the seeds among the members.
+pub async fn connect_to_member(global: &Global, within: Duration) -> Result<(ControlClient, Session), Failure> {
+    let (seeds, session) = (log_in(global)?, Session::open(global, within).await?);
+    let members: Vec<String> = session.layout().members().iter().map(|member| member.address.clone()).collect();
+    let (mut addresses, others): (Vec<String>, Vec<String>) =
+        seeds.addresses.iter().cloned().partition(|seed| members.contains(seed));
+    // A member may have several addresses, and only that of the seed may be reachable.
+    addresses.extend(others);
+    let control = first_connection(&addresses).await.map_err(|error| unreachable(&error, &seeds))?;
+    Ok((control, session))
+}
+
+/// Connects to the first of these nodes that answers. A refused login is not tried on the others.
+pub async fn first_connection(addresses: &[String]) -> Result<ControlClient, ClientError> {
+    let (mut addresses, mut pending, mut tried) = (addresses.iter(), FuturesUnordered::new(), Vec::new());
+    loop {
+        pending.extend(addresses.next().map(|address| async move { (address, network::connect(address).await) }));
+        match tokio::time::timeout(HEDGE_DELAY, pending.next()).await {
+            Ok(Some((_, Ok(control)))) => return Ok(control),
+            Ok(Some((_, Err(error)))) if error.is_denied() => return Err(error),
+            Ok(Some((address, Err(error)))) => tried.push(Attempt { address: address.clone(), reason: reason(error) }),
+            Ok(None) => return Err(ClientError::Unavailable { tried }),
+            Err(_elapsed) => {}
+        }
+    }
+}
+
+/// For calls that a command can do without: each refused one is a line in the audit log. Earlier builds allow everything.
+pub async fn may_read_metrics(control: &ControlClient) -> bool {
+    let includes_metrics = |grant: &Grant| matches!(grant, Grant::Metrics | Grant::Operate | Grant::Admin);
+    let whoami = control.whoami(STATUS_LIMIT).await.ok();
+    whoami.is_none_or(|whoami| whoami.user.is_none() || whoami.grants.iter().any(includes_metrics))
 }
 
 /// The members of the cluster that this view shows. A new node may see several clusters: only the user knows which one is meant,

@@ -14,10 +14,11 @@ use starling_core::quorum::Level;
 use starling_proto::BUILD;
 
 use crate::commands::{
-    bench, bucket, buckets, chaos, cluster, completions, delete, delete_all, doctor, export, get, import, keys, local,
-    locate, man, node, put, repair, shell, tombstones,
+    access, bench, bucket, buckets, certs, chaos, cluster, completions, delete, delete_all, doctor, export, get,
+    import, keys, local, locate, man, node, put, repair, shell, tombstones,
 };
 use crate::failure::Failure;
+use crate::login::LoginOptions;
 use crate::output::Format;
 use crate::settings::parse_address;
 
@@ -30,10 +31,11 @@ Examples:
   starling cluster status                  show every node
 
 The addresses come from --node, else from STARLING_NODES (separated by commas), else from the configuration file \
-(~/.config/starling/config.toml: nodes = [\"host:port\"]), else from the local cluster.
+(~/.config/starling/config.toml: nodes = [\"host:port\"]), else from the local cluster. The options \
+for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a table [login] in that file (certs_dir = \"…\").
 
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
-overloaded, and nothing was done, 6 condition not met, and nothing was done.";
+overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 login or permission denied.";
 
 /// Starling, a leaderless key-value database: read and write data, and manage clusters
 #[derive(Debug, Parser)]
@@ -56,6 +58,11 @@ pub struct Global {
     /// Text for people, or one line of JSON, which docs/json.md documents
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Everywhere")]
     pub output: Format,
+    #[command(flatten)]
+    pub login: LoginOptions,
+    /// No password may be asked for.
+    #[arg(skip)]
+    pub is_unattended: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -75,6 +82,11 @@ pub enum Command {
     Cluster(cluster::ClusterArgs),
     Node(node::NodeArgs),
     Doctor(doctor::DoctorArgs),
+    Certs(certs::CertsArgs),
+    Whoami(access::WhoamiArgs),
+    User(access::UserArgs),
+    Role(access::RoleArgs),
+    Token(access::TokenArgs),
     Local(local::LocalArgs),
     Bench(bench::BenchArgs),
     Chaos(chaos::ChaosArgs),

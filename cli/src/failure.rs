@@ -10,6 +10,7 @@ use starling_client::ClientError;
 use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
+use starling_security::SecurityError;
 
 use crate::report::explain::ReplicaResult;
 
@@ -29,6 +30,8 @@ pub enum Kind {
     Refused,
     /// A conditional write did not find what it expected; nothing was written.
     ConditionNotMet,
+    /// The login was refused, or the user lacks the right; nothing was done.
+    Denied,
     /// Something on this machine: a file, a process, a port.
     Failed,
     /// A node reports an internal error.
@@ -58,6 +61,7 @@ impl Kind {
             Kind::QuorumNotMet | Kind::OutcomeUnknown | Kind::Incomplete => UNDECIDED,
             Kind::NoCluster | Kind::Unreachable => 5,
             Kind::ConditionNotMet => 6,
+            Kind::Denied => 7,
         }
     }
 }
@@ -108,6 +112,17 @@ impl Failure {
             .hint("`starling cluster status` shows whether to join its peers or to create one")
     }
 
+    /// A right is missing.
+    pub fn denied(message: impl Into<String>) -> Failure {
+        Failure::new(Kind::Denied, message)
+            .hint("`starling whoami` shows your rights; an administrator adds a role with `starling user grant`")
+    }
+
+    /// A certificate, key or secret that the options name cannot be used.
+    pub fn wrong_file(error: SecurityError) -> Failure {
+        Failure { kind: Kind::Usage, ..error.into() }
+    }
+
     pub fn hint(self, hint: impl Into<String>) -> Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
@@ -138,6 +153,7 @@ impl Failure {
     pub fn from_client(error: ClientError, intent: Intent, names: &Names) -> Failure {
         let message = error.to_string();
         match error {
+            _ if error.is_denied() => Failure::denied(message),
             ClientError::Invalid(_) => Failure::new(Kind::Refused, message),
             ClientError::ConditionNotMet(_) => Failure::new(Kind::ConditionNotMet, message)
                 .hint("nothing was written: read the key again with `starling get`, then decide"),
@@ -208,6 +224,14 @@ fn after_a_missed_read(counted: usize, replicas: &[ReplicaReport]) -> &'static s
                 shows which nodes are down; try again when a primary is up";
     }
     "try again, or ask for fewer replicas with --r and --pr: `--r one` returns what one replica has, which may be old"
+}
+
+/// These messages contain their own advice.
+impl From<SecurityError> for Failure {
+    fn from(error: SecurityError) -> Failure {
+        let kind = if matches!(error, SecurityError::Invalid(_)) { Kind::Usage } else { Kind::Failed };
+        Failure::new(kind, error.to_string())
+    }
 }
 
 impl From<LocalError> for Failure {

@@ -5,7 +5,7 @@
 //! `starling-admin`.
 //!
 //! Where to read next: `commands/get.rs` and `report/get.rs` for the simplest command; `session.rs` for connections to data,
-//! `admin.rs` for administration; `failure.rs` for the exit codes.
+//! `admin.rs` for administration, `login/` for who connects; `failure.rs` for the exit codes.
 //!
 //! Left out on purpose: everything that an application needs (that is `starling-client`), and RocksDB.
 
@@ -15,6 +15,7 @@ mod args;
 mod commands;
 mod export_file;
 mod failure;
+mod login;
 mod mistakes;
 mod output;
 mod report;

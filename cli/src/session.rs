@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_admin::names::{Names, natural};
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
-use starling_client::{Bucket, Client, ClientError, ClientOptions, ControlClient, Trace};
+use starling_client::{Bucket, Client, ClientError, ClientOptions, Trace};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::quorum::{InvalidQuorum, Level, Quorum};
@@ -17,6 +18,7 @@ use starling_proto::deadline_in;
 use crate::admin::members_seen;
 use crate::args::Global;
 use crate::failure::{Failure, Intent, Kind};
+use crate::login::{self, log_in};
 use crate::settings::{Seeds, Source};
 
 /// A client with one deadline for the whole command.
@@ -29,14 +31,14 @@ pub struct Session {
 impl Session {
     /// All requests of the session together may take `timeout` from now.
     pub async fn open(global: &Global, timeout: Duration) -> Result<Session, Failure> {
-        let deadline = deadline_in(timeout);
-        let seeds = Seeds::find(&global.nodes, global.config.as_deref())?;
-        match Client::connect_with(seeds.addresses.clone(), ClientOptions { timeout, ..ClientOptions::default() }).await
-        {
+        let seeds = log_in(global)?;
+        let (deadline, options) = (deadline_in(timeout), ClientOptions { timeout, ..ClientOptions::default() });
+        match Client::connect_over(network::current(), seeds.addresses.clone(), options).await {
             Ok(client) => {
                 let names = Names::of_layout(&client.layout());
                 Ok(Session { client, names, deadline })
             }
+            Err(error) if error.is_denied() => Err(unreachable(&error, &seeds)),
             Err(error) => Err(explain(error, &seeds, deadline).await),
         }
     }
@@ -131,7 +133,7 @@ async fn explain(error: ClientError, seeds: &Seeds, deadline: Instant) -> Failur
 
 /// The address of a node that belongs to a cluster, as another one sees it.
 async fn member_seen_from(address: &str) -> Option<String> {
-    let control = ControlClient::connect(address).await.ok()?;
+    let control = network::connect(address).await.ok()?;
     let view = control.cluster(STATUS_LIMIT).await.ok()?;
     members_seen(&view).next().map(|member| member.address.clone())
 }
@@ -145,8 +147,11 @@ async fn first_status(seeds: &Seeds) -> Option<(&str, NodeStatus)> {
     None
 }
 
-/// No seed answers.
+/// No seed answers, or the login is refused.
 pub fn unreachable(error: &ClientError, seeds: &Seeds) -> Failure {
+    if error.is_denied() {
+        return login::refused(error.to_string());
+    }
     let hint = match &seeds.source {
         Source::Flags | Source::Environment | Source::File(_) => {
             format!("check that the nodes run, and the addresses, which come from {}", seeds.source)

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use starling_local::{ClusterView, DEFAULT_BASE_PORT, LocalCluster};
 
 use crate::failure::Failure;
+use crate::login::LoginOptions;
 
 const NODES: &str = "STARLING_NODES";
 const CONFIG: &str = "STARLING_CONFIG";
@@ -45,15 +46,16 @@ impl fmt::Display for Source {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+pub struct File {
     nodes: Option<Vec<String>>,
+    #[serde(default)]
+    pub login: LoginOptions,
 }
 
 impl Seeds {
     /// # Errors
     /// A usage error if an address or the configuration file is invalid.
     pub fn find(flags: &[String], config: Option<&Path>) -> Result<Seeds, Failure> {
-        let variable = |name: &str| env::var_os(name).and_then(|value| value.into_string().ok());
         Seeds::find_from(flags, config, variable)
     }
 
@@ -62,7 +64,6 @@ impl Seeds {
         config: Option<&Path>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Seeds, Failure> {
-        let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         if !flags.is_empty() {
             return Ok(Seeds { addresses: flags.to_vec(), source: Source::Flags });
         }
@@ -71,8 +72,8 @@ impl Seeds {
             return Seeds::checked(parts.map(str::to_owned), Source::Environment);
         }
         match read_file(config, variable)? {
-            Some((path, File { nodes: Some(nodes) })) => Seeds::checked(nodes.into_iter(), Source::File(path)),
-            Some((_, File { nodes: None })) | None => Ok(Seeds::on_this_machine()),
+            Some((path, File { nodes: Some(nodes), .. })) => Seeds::checked(nodes.into_iter(), Source::File(path)),
+            Some((_, File { nodes: None, .. })) | None => Ok(Seeds::on_this_machine()),
         }
     }
 
@@ -106,7 +107,13 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     if usable { Ok(text.to_owned()) } else { Err(format!("`{text}` is not an address of the form host:port")) }
 }
 
-fn read_file(
+/// An empty variable counts as not set.
+pub fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The configuration file and its path, if there is one.
+pub fn read_file(
     config: Option<&Path>,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<(PathBuf, File)>, Failure> {
@@ -125,8 +132,11 @@ fn read_file(
         Ok(text) => text,
     };
     let file = toml::from_str(&text).map_err(|error| {
-        Failure::usage(format!("{}{place}: {}", path.display(), error.to_string().trim_end())).hint(
-            "the file of this program has one setting, nodes = [\"host:port\", …]; the settings of a node are for \
+        // The text of the error quotes the line, which may hold a password by mistake.
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
+        Failure::usage(format!("{}{place}{line}: {}", path.display(), error.message())).hint(
+            "the file of this program has nodes = [\"host:port\", …] and a table [login]; the settings of a node are for \
              `starling-node`: use --config to name another file",
         )
     })?;

@@ -7,17 +7,19 @@ use starling_admin::findings::{
     SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
 };
 use starling_admin::names::{Names, natural};
-use starling_admin::probe::{Answer, NodeStats};
+use starling_admin::probe::{Answer, NodeStats, is_denial};
 use starling_admin::state::State;
 use starling_admin::units::{count, latency, plural, size};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
+use starling_core::wall::WallTime;
 use starling_local::NodeState;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RefusedWrites};
 
 use crate::analysis::peer_checks::{unanswered_requests, unseen_nodes};
 use crate::analysis::refused_writes::refused_writes;
+use crate::analysis::security::{protection, security_problems};
 use crate::report::doctor::{Finding, Verdict};
 
 /// Expiry and last-write-wins depend on clocks: a larger skew gets a warning.
@@ -82,6 +84,7 @@ pub fn diagnose(
     displaced_nodes: &[PeerView],
     layout: Option<&Layout>,
     names: &Names,
+    now: WallTime,
 ) -> Vec<Finding> {
     let nodes = plural(probes.len(), "node");
     let unanswered = taken_addresses(probes).into_iter().chain(silent_members(probes, layout)).collect();
@@ -99,6 +102,7 @@ pub fn diagnose(
         ("limits", limits(probes), "the limits for open files and connections are high enough".to_owned()),
         ("versions", versions(probes), "all nodes run the same build".to_owned()),
         ("zones", zones(probes, layout), "the copies of an object are in different zones".to_owned()),
+        ("security", security_problems(probes, now), protection(probes)),
     ];
     checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine)).collect()
 }
@@ -135,6 +139,8 @@ fn silent_members(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem>
     let is_member = |peer: &PeerView| layout.is_none_or(|layout| layout.member(peer.node).is_some());
     let silent = probes.iter().filter(|probe| !probe.has_no_address());
     let silent = silent.filter_map(|probe| Some((probe, probe.answer.as_ref().err()?)));
+    // The check of security has a finding for these.
+    let silent = silent.filter(|(_, reason)| !is_denial(reason));
     let silent: Vec<(&NodeProbe, &String)> = silent.filter(|(probe, _)| is_member(&probe.peer)).collect();
     let excluded = probes.iter().filter(|probe| is_member(&probe.peer) && probe.is_excluded()).count();
     let is_majority_there = layout.is_none_or(|layout| (silent.len() + excluded) * 2 < layout.members().len());
@@ -412,6 +418,8 @@ pub mod tests {
     use crate::report::Report;
     use crate::report::doctor::DoctorReport;
 
+    pub const NOW: WallTime = WallTime(1_793_614_272_000);
+
     fn probe(number: u64, metrics: NodeMetrics) -> NodeProbe {
         let of = |node| PeerProbe {
             node: NodeId(node),
@@ -438,7 +446,7 @@ pub mod tests {
     }
 
     fn examine_with(probes: &[NodeProbe], strangers: &[PeerView]) -> DoctorReport {
-        DoctorReport::new(diagnose(probes, strangers, &[], Some(&layout()), &Names::of_layout(&layout())))
+        DoctorReport::new(diagnose(probes, strangers, &[], Some(&layout()), &Names::of_layout(&layout()), NOW))
     }
 
     pub fn report() -> DoctorReport {
@@ -525,7 +533,7 @@ pub mod tests {
         let peer = PeerView { cluster: Some(ClusterId(0xc1)), ..peer(2, false) };
         let member = NodeProbe { peer, answer: Err("connection refused".to_owned()), ..probe(2, metrics()) };
         let probes = [NodeProbe { answer: Ok(new), ..probe(1, metrics()) }, member];
-        let text = DoctorReport::new(diagnose(&probes, &[], &[], None, &Names::default())).text();
+        let text = DoctorReport::new(diagnose(&probes, &[], &[], None, &Names::default(), NOW)).text();
         assert!(!text.contains("cluster init") && text.contains("`starling cluster join n1`"), "{text}");
     }
 

@@ -7,3 +7,4 @@ pub mod identity;
 pub mod impact;
 pub mod peer_checks;
 pub mod refused_writes;
+pub mod security;

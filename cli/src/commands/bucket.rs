@@ -1,6 +1,7 @@
 //! `starling bucket`: show and change the rules and settings of buckets.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
@@ -15,14 +16,14 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
-use starling_proto::control::{ClusterView, SettingsChange};
+use starling_proto::control::SettingsChange;
 
-use crate::admin::connect;
+use crate::admin::{connect_to_member, may_read_metrics};
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
 use crate::failure::{Failure, Intent};
 use crate::output::Out;
-use crate::session::impossible;
+use crate::session::{Session, impossible};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -136,8 +137,8 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
         }
         BucketCommand::Set(SetArgs { bucket, rules, settings }) => match (settings.levels(), settings.changes()) {
             (_, changes) if changes.is_empty() => {
-                let (_, view) = connect(global, STATUS_LIMIT).await?;
-                let rules = rules.applied_to(layout_of(&view)?.rules(&bucket));
+                let session = Session::open(global, STATUS_LIMIT).await?;
+                let rules = rules.applied_to(session.layout().rules(&bucket));
                 run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
             }
             (levels, changes) => {
@@ -149,12 +150,12 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-async fn current_settings(global: &Global) -> Result<(Layout, Settings, Names), Failure> {
-    let (control, view) = connect(global, STATUS_LIMIT).await?;
-    let layout = layout_of(&view)?;
+async fn current_settings(global: &Global) -> Result<(Arc<Layout>, Settings, Names), Failure> {
+    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
+    let layout = session.layout();
     let settings = control.settings(STATUS_LIMIT).await;
-    let settings = settings.map_err(|error| Failure::from_client(error, Intent::Read, &Names::of_view(&view)))?;
-    Ok((layout, settings, names_of(&control, &view).await))
+    let settings = settings.map_err(|error| session.failure(error, Intent::Read))?;
+    Ok((layout, settings, names_of(&control, session).await))
 }
 
 async fn set(
@@ -162,25 +163,23 @@ async fn set(
     bucket: &BucketName,
     (r, w): (Level, Level),
     changes: Changes,
-) -> Result<(Layout, Registers, Names), Failure> {
-    let (control, view) = connect(global, STATUS_LIMIT).await?;
-    let layout = layout_of(&view)?;
+) -> Result<(Arc<Layout>, Registers, Names), Failure> {
+    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
+    let layout = session.layout();
     let copies = layout.replicas_of(bucket);
     let possible = Quorum::of_read(r, Level::Default, copies).and(Quorum::of_write(w, Level::Default, copies));
     possible.map_err(impossible)?;
     let registers = control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
-    let registers =
-        registers.map_err(|error| Failure::from_client(error, Intent::Write(None), &Names::of_view(&view)))?;
-    Ok((layout, registers, names_of(&control, &view).await))
+    let registers = registers.map_err(|error| session.failure(error, Intent::Write(None)))?;
+    Ok((layout, registers, names_of(&control, session).await))
 }
 
 /// From the layout log if possible: it also names nodes that have left and disks that were lost.
-async fn names_of(control: &ControlClient, view: &ClusterView) -> Names {
-    control.log(STATUS_LIMIT).await.map_or_else(|_| Names::of_view(view), |log| Names::of_log(&log))
-}
-
-fn layout_of(view: &ClusterView) -> Result<Layout, Failure> {
-    view.layout.clone().ok_or_else(|| Failure::no_cluster(&view.seen_by))
+async fn names_of(control: &ControlClient, session: Session) -> Names {
+    if !may_read_metrics(control).await {
+        return session.names;
+    }
+    control.log(STATUS_LIMIT).await.map_or(session.names, |log| Names::of_log(&log))
 }
 
 impl RulesArgs {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::join_all;
 use starling_admin::identity::ClusterIds;
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_stats, reason};
-use starling_client::ControlClient;
 use starling_core::ids::NodeId;
 use starling_local::{ClusterView, LocalCluster, NodeState};
 use starling_proto::control::{PeerHealth, PeerProbe, PeerView, RefusedWrites};
@@ -19,6 +19,7 @@ use crate::args::Global;
 use crate::failure::{FAILED, Failure};
 use crate::output::Out;
 use crate::report::doctor::DoctorReport;
+use crate::report::wall_time;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,7 +32,7 @@ Exit code 1 if anything is wrong. Warnings do not count.";
 /// A node connects to 32 others at once, and needs up to five seconds for each.
 const REACH_LIMIT: Duration = Duration::from_secs(60);
 
-/// Check ports, connections and requests between nodes, clocks, disks, limits and versions, with advice for each problem
+/// Check ports, connections and requests between nodes, clocks, disks, limits, versions and security, with advice for each problem
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DoctorArgs {}
@@ -51,6 +52,7 @@ pub async fn run(DoctorArgs {}: DoctorArgs, global: &Global, out: &Out) -> Resul
         &session.displaced().await,
         session.view.layout.as_ref(),
         &session.names(),
+        wall_time(),
     );
     let report = DoctorReport::new(findings);
     out.print(&report)?;
@@ -81,17 +83,17 @@ fn local_processes() -> BTreeMap<String, NodeState> {
 
 /// Empty if the node does not answer, or is too old for this.
 async fn ask_health(address: &str) -> BTreeMap<NodeId, PeerHealth> {
-    let asked = async { ControlClient::connect(address).await?.peer_health(STATUS_LIMIT).await };
+    let asked = async { network::connect(address).await?.peer_health(STATUS_LIMIT).await };
     asked.await.unwrap_or_default()
 }
 
 /// Empty if the node does not answer, or is too old for this.
 async fn ask_refused_writes(address: &str) -> Vec<RefusedWrites> {
-    let asked = async { ControlClient::connect(address).await?.refused_writes(STATUS_LIMIT).await };
+    let asked = async { network::connect(address).await?.refused_writes(STATUS_LIMIT).await };
     asked.await.unwrap_or_default()
 }
 
 async fn ask_reached(address: &str) -> Result<Vec<PeerProbe>, String> {
-    let asked = async { ControlClient::connect(address).await?.probe_peers(REACH_LIMIT).await };
+    let asked = async { network::connect(address).await?.probe_peers(REACH_LIMIT).await };
     asked.await.map_err(reason)
 }

@@ -5,8 +5,9 @@
 //! backup must not have keys as they were the night before. The old data stays in `FILE.partial.old` until the new export is
 //! complete: it may be the only copy.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufWriter, Seek as _, SeekFrom, Write};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
@@ -26,6 +27,9 @@ use crate::failure::{Failure, Intent};
 use crate::output::{Out, json_line};
 use crate::report::export::ExportReport;
 use crate::session::Session;
+
+/// An export holds data that only some users may read.
+const MODE: u32 = 0o600;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -248,8 +252,10 @@ impl PartialFile {
 
 fn open_locked(path: &Path, named: &Path) -> Result<File, Failure> {
     let failed = |error: &io::Error| Failure::io(format_args!("write {}", path.display()), error);
-    let opened = File::options().read(true).write(true).create(true).truncate(false).open(path);
+    let opened = File::options().read(true).write(true).create(true).truncate(false).mode(MODE).open(path);
     let file = opened.map_err(|error| failed(&error))?;
+    // An earlier build may have left the file. Some file systems have no modes, so this may fail.
+    let _ = file.set_permissions(Permissions::from_mode(MODE));
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
@@ -321,6 +327,18 @@ mod tests {
     fn header() -> Header {
         let (cluster, bucket) = ("c1".to_owned(), "carts".to_owned());
         Header { format: FORMAT, cluster, bucket, prefix: Blob(Bytes::new()) }
+    }
+
+    #[test]
+    fn only_its_owner_can_read_an_export_and_its_partial_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let named = folder.path().join("carts.jsonl");
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        drop(PartialFile::open(&named, header(), false).unwrap());
+        assert_eq!(mode(&partial_path(&named)), 0o600);
+        fs::set_permissions(partial_path(&named), Permissions::from_mode(0o644)).unwrap();
+        PartialFile::open(&named, header(), false).unwrap().finish(&named).unwrap();
+        assert_eq!(mode(&named), 0o600);
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! A module for each command. `report/` has the output.
 
+pub mod access;
 pub mod bench;
 pub mod bucket;
 pub mod buckets;
+pub mod certs;
 pub mod chaos;
 pub mod cluster;
 pub mod completions;
@@ -48,7 +50,12 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Cluster(args) => cluster::run(args, &global, out).await,
         Command::Node(args) => node::run(args, &global, out).await,
         Command::Doctor(args) => doctor::run(args, &global, out).await,
-        Command::Local(args) => local::run(args, out).await,
+        Command::Certs(args) => certs::run(args, &global, out),
+        Command::Whoami(args) => access::whoami::run(args, &global, out).await,
+        Command::User(args) => access::user::run(args, &global, out).await,
+        Command::Role(args) => access::role::run(args, &global, out).await,
+        Command::Token(args) => access::token::run(args, &global, out).await,
+        Command::Local(args) => local::run(args, &global, out).await,
         Command::Bench(args) => bench::run(args, &global, out).await,
         Command::Chaos(args) => chaos::run(args, &global, out).await,
         Command::Shell(args) => shell::run(args, &global, out).await,

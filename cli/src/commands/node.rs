@@ -8,10 +8,11 @@ use clap::{Args, Subcommand};
 use starling_admin::SilentNode;
 use starling_admin::hints::HintsReport;
 use starling_admin::names::Names;
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
+use starling_client::ClientError;
 use starling_client::ring_change::COMMIT_TIMEOUT;
-use starling_client::{ClientError, ControlClient};
 use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView, VerifiedPage};
 use starling_proto::deadline_in;
@@ -144,7 +145,7 @@ async fn drain(args: &DrainArgs, global: &Global) -> Result<DrainReport, Failure
     let session = AdminSession::open(global).await?;
     let node = session.select(Some(&args.node))?.remove(0);
     let failed = |error| session.failure(error, Intent::Read);
-    let control = ControlClient::connect(&node.address).await.map_err(failed)?;
+    let control = network::connect(&node.address).await.map_err(failed)?;
     session.check_identity(&node).await.map_err(|found| {
         Failure::new(Kind::Refused, format!("{} was not asked: {found}, {}", node.name, node.address))
             .hint("`starling doctor` says what to correct")
@@ -164,7 +165,7 @@ async fn replace_disk(node: &str, global: &Global) -> Result<ReplaceDiskReport, 
     let session = AdminSession::open(global).await?;
     let address = if node.contains(':') { node.to_owned() } else { find_waiting(node, &session).await? };
     let failed = |error| session.failure(error, Intent::Write(None));
-    let control = ControlClient::connect(&address).await.map_err(failed)?;
+    let control = network::connect(&address).await.map_err(failed)?;
     let name = control.status(STATUS_LIMIT).await.map_err(failed)?.name.to_string();
     let directory = control.take_place(COMMIT_TIMEOUT).await.map_err(failed)?;
     Ok(ReplaceDiskReport { node: name, address, directory: directory.to_string() })
@@ -225,8 +226,11 @@ async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<Verify
 /// Adds up the pages of a node.
 async fn verify_node(address: &str) -> Result<VerifiedPage, String> {
     let text = |error: ClientError| error.to_string();
-    let control = ControlClient::connect(address).await.map_err(text)?;
+    let control = network::connect(address).await.map_err(text)?;
     let interrupted = |error: ClientError| {
+        if error.is_denied() {
+            return error.to_string();
+        }
         format!("{error}; a node that finds damage restarts to recover, and `starling doctor` says whether it did")
     };
     let (mut all, mut from) = (VerifiedPage::default(), Some(Partition(0)));

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::future::join_all;
-use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::network;
+use starling_admin::probe::{STATUS_LIMIT, is_denial};
 use starling_client::{ClientError, ControlClient};
 use starling_core::name::BucketName;
 use starling_core::token::Partition;
@@ -64,6 +65,9 @@ pub async fn run(args: RepairArgs, global: &Global, out: &Out) -> Result<ExitCod
     let begin = async |address: &str| begin(address, scope.clone()).await;
     let (repairs, silent) = session.ask_each(session.members()?, begin).await;
     if let ([], Some(first)) = (repairs.as_slice(), silent.first()) {
+        if let Some(refusing) = silent.iter().find(|node| is_denial(&node.reason)) {
+            return Err(Failure::denied(&refusing.reason));
+        }
         let message = format!("no member could start a repair; {}: {}", first.node, first.reason);
         return Err(Failure::new(Kind::Unreachable, message).hint("`starling cluster status` shows which nodes are up"));
     }
@@ -89,7 +93,7 @@ pub async fn run(args: RepairArgs, global: &Global, out: &Out) -> Result<ExitCod
 
 async fn begin(address: &str, scope: RepairScope) -> Result<Running, String> {
     let begun = async {
-        let control = ControlClient::connect(address).await?;
+        let control = network::connect(address).await?;
         let number = control.repair(scope, STATUS_LIMIT).await?;
         Ok(Running { control, number })
     };

@@ -7,8 +7,8 @@ use starling_admin::status::{Node, StatusReport, names};
 use starling_admin::units::{age, count, percent, plural, size};
 
 use crate::output::{Cell, Page, Table, Tone};
-use crate::report::Report;
 use crate::report::state::state_cell;
+use crate::report::{Report, protection};
 
 fn show_heading(report: &StatusReport, page: &mut Page) {
     let Some((cluster, layout)) = report.cluster.as_ref().zip(report.layout) else {
@@ -57,6 +57,8 @@ fn shown_state(node: &Node, is_observer_settled: bool) -> Cell {
 impl Report for StatusReport {
     fn show(&self, page: &mut Page) {
         show_heading(self, page);
+        let protections = self.nodes.iter().filter_map(|node| Some((node.node.as_str(), node.protection?)));
+        protection::summary(protections).into_iter().for_each(|summary| page.prose(summary));
         page.blank();
         show_table(self, page);
         if self.layout.is_none() {
@@ -84,7 +86,7 @@ pub mod tests {
     use starling_core::ids::{ClusterId, NodeId};
     use starling_core::layout::Layout;
     use starling_core::wall::ClockSkew;
-    use starling_proto::conditions::{ChaosMode, NodeConditions};
+    use starling_proto::conditions::{ChaosMode, NodeConditions, Protection};
     use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, NodeStatus, PeerView};
 
     use super::*;
@@ -224,6 +226,14 @@ n2: could not be reached
         let text = seen(Some(layout()), &[answer(1, idle), answer(2, faulty), answer(3, idle)]).text();
         assert!(text.contains("\nstarted with --chaos, so faults can be injected: n1, n3\n"), "{text}");
         assert!(text.contains("\nwith injected faults at the moment: n2\n"), "{text}");
+    }
+
+    #[test]
+    fn an_open_node_beyond_loopback_is_flagged() {
+        let status = protection::tests::status(1, Protection::Exposed, None);
+        let text = seen(Some(layout()), &[(peer(1, true), Ok(NodeStats { status, metrics: None }))]).text();
+        assert!(text.contains("3 replicas\nprotection: exposed (no TLS, open to the network)\n"), "{text}");
+        assert!(text.contains("\nlistening beyond loopback without TLS"), "{text}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use starling_admin::access::{RolesReport, TokensReport, UsersReport};
 use starling_admin::examples::layout;
 use starling_admin::ring::RingReport;
 use starling_core::ids::NodeId;
@@ -14,8 +15,8 @@ use crate::report::explain::tests::{a_write, names, report as replica};
 use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::get::GetReport;
 use crate::report::{
-    ErrorReport, bench, bucket, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
-    local, locate, node, plan, repair, restore, tests, tombstones, top, trace, transfers, write,
+    ErrorReport, access, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import,
+    listing, local, locate, node, plan, repair, restore, tests, tombstones, top, trace, transfers, write,
 };
 
 const DOCUMENT: &str = include_str!("../../../docs/json.md");
@@ -65,6 +66,15 @@ fn examples() -> Vec<(&'static str, String)> {
         example("doctor", &doctor::tests::report()),
         example("repair", &repair::tests::repaired()),
         example("tombstones", &tombstones::tests::report()),
+        example("certs", &certs::tests::report()),
+        example("whoami", &access::tests::whoami()),
+        example("user list, role list, token list", &UsersReport::from(&access::tests::accounts())),
+        example("user list, role list, token list", &RolesReport::from(&access::tests::accounts())),
+        example("user list, role list, token list", &TokensReport::from(&access::tests::accounts())),
+        example("Changes of users, roles and tokens", &access::tests::changed()),
+        example("Changes of users, roles and tokens", &access::tests::created()),
+        example("Changes of users, roles and tokens", &access::tests::saved()),
+        example("cluster gossip-key, context-key", &access::tests::rotated()),
         example("chaos run, replay, report", &chaos::tests::done()),
         example("chaos run --dry-run", &chaos::tests::plan()),
         example("chaos list", &chaos::FaultsReport),
@@ -167,6 +177,7 @@ fn every_kind_of_failure_is_listed_with_its_exit_code() {
         Kind::Usage,
         Kind::Refused,
         Kind::ConditionNotMet,
+        Kind::Denied,
         Kind::Failed,
         Kind::Internal,
         Kind::QuorumNotMet,

@@ -9,10 +9,12 @@ use serde_json::json;
 use starling_admin::state::State;
 use starling_admin::units::{age, millis, plural, size};
 use starling_local::{NodeState, NodeStatus};
+use starling_proto::conditions::Protection;
+use starling_proto::control;
 
 use crate::output::{Page, Table, Tone};
-use crate::report::Report;
 use crate::report::state::state_cell;
+use crate::report::{Report, protection};
 
 #[derive(Serialize)]
 pub struct UpReport {
@@ -22,7 +24,8 @@ pub struct UpReport {
     /// New members of an existing cluster.
     pub joined: Vec<String>,
     pub cluster: Option<String>,
-    pub nodes: Vec<LocalNode>,
+    #[serde(flatten)]
+    pub running: LocalNodes,
     /// Other commands find the cluster without STARLING_LOCAL_DIR.
     #[serde(skip)]
     pub is_default_dir: bool,
@@ -31,7 +34,17 @@ pub struct UpReport {
 #[derive(Serialize)]
 pub struct LocalStatusReport {
     pub dir: PathBuf,
+    #[serde(flatten)]
+    pub running: LocalNodes,
+}
+
+#[derive(Serialize)]
+pub struct LocalNodes {
     pub nodes: Vec<LocalNode>,
+    /// None if the cluster is open.
+    pub certs_dir: Option<PathBuf>,
+    /// About security.
+    pub warnings: Vec<String>,
 }
 
 /// A process, and the state that the node itself reports.
@@ -40,6 +53,7 @@ pub struct LocalNode {
     state: Option<State>,
     running: Option<Duration>,
     http: Option<SocketAddr>,
+    protection: Option<Protection>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -63,13 +77,17 @@ pub struct LogReport {
 }
 
 impl LocalNode {
-    pub fn new(status: NodeStatus, state: Option<State>, now: SystemTime) -> LocalNode {
+    /// `answer`: the status and the HTTP address of a node that answers.
+    pub fn new(
+        status: NodeStatus,
+        answer: Option<(control::NodeStatus, Option<SocketAddr>)>,
+        now: SystemTime,
+    ) -> LocalNode {
         let running = status.since.map(|since| now.duration_since(since).unwrap_or_default());
-        LocalNode { status, state, running, http: None }
-    }
-
-    pub fn with_http(self, http: Option<SocketAddr>) -> LocalNode {
-        LocalNode { http, ..self }
+        let (reported, http) = answer.unzip();
+        let state = reported.as_ref().map(|reported| State::of(reported).0);
+        let protection = reported.and_then(|reported| reported.security()).map(|security| security.protection);
+        LocalNode { status, state, running, http: http.flatten(), protection }
     }
 
     /// The state of the process, and the id of one that is there or has died.
@@ -96,12 +114,14 @@ impl Serialize for LocalNode {
             "data_bytes": self.status.data_bytes,
             "running_ms": self.running.map(millis),
             "http": self.http,
+            "protection": self.protection.map(Protection::as_str),
         })
         .serialize(serializer)
     }
 }
 
-fn show_nodes(nodes: &[LocalNode], page: &mut Page) {
+fn show_nodes(running: &LocalNodes, page: &mut Page) {
+    let nodes = &running.nodes;
     let state = |node: &LocalNode| match (node.state, node.status.state) {
         (Some(state), _) => state_cell(state),
         (None, NodeState::Running { .. }) => state_cell(State::Silent),
@@ -120,11 +140,13 @@ fn show_nodes(nodes: &[LocalNode], page: &mut Page) {
         .right("data", |node| size(node.status.data_bytes))
         .right("for", |node| node.running.map(age))
         .show(page);
-    if let Some(http) = nodes.iter().find_map(|node| node.http) {
-        let ports: Vec<String> = nodes.iter().filter_map(|node| Some(node.http?.port().to_string())).collect();
+    let protections = nodes.iter().filter_map(|node| Some((node.status.name.as_str(), node.protection?.as_str())));
+    if let Some(summary) = protection::summary(protections) {
         page.blank();
-        page.prose(format!("the page is at http://{http}/, and HTTP on the ports {}", ports.join(", ")));
+        page.prose(summary);
     }
+    show_http(running, page);
+    protection::show_warnings(&running.warnings, page);
     for node in nodes {
         if let NodeState::Died { pid } = node.status.state {
             let name = &node.status.name;
@@ -137,11 +159,26 @@ fn show_nodes(nodes: &[LocalNode], page: &mut Page) {
     }
 }
 
+fn show_http(LocalNodes { nodes, certs_dir, .. }: &LocalNodes, page: &mut Page) {
+    let Some(http) = nodes.iter().find_map(|node| node.http) else { return };
+    let ports: Vec<String> = nodes.iter().filter_map(|node| Some(node.http?.port().to_string())).collect();
+    let ports = ports.join(", ");
+    page.blank();
+    let Some(dir) = certs_dir.as_ref().map(|dir| dir.to_string_lossy()) else {
+        return page.prose(format!("the page is at http://{http}/, and HTTP on the ports {ports}"));
+    };
+    page.prose(format!("the page is at https://{http}/, and HTTPS on the ports {ports}"));
+    page.line("commands log in as root by themselves; curl needs these options:");
+    page.line(format!("  certs={}", shlex::try_quote(&dir).unwrap_or(dir.clone())));
+    page.line(r#"  curl --cacert "$certs/nodes-authority.crt" --cert "$certs/client-root.crt" \"#);
+    page.line(format!(r#"    --key "$certs/client-root.key" https://{http}/v1/whoami"#));
+}
+
 impl Report for LocalStatusReport {
     fn show(&self, page: &mut Page) {
         page.line(page.paint(&format!("local cluster in {}", self.dir.display()), Tone::Faint));
         page.blank();
-        show_nodes(&self.nodes, page);
+        show_nodes(&self.running, page);
     }
 }
 
@@ -155,6 +192,9 @@ const NEXT: &[(&str, &str)] = &[
     ("starling local start 2", "it comes back, and gets what it missed"),
     ("starling local down", "stop all; `up` continues with the data"),
 ];
+
+const NEXT_IF_SECURE: &[(&str, &str)] =
+    &[("starling whoami", "root, by its certificate"), ("starling user add alice --password", "add a user")];
 
 impl UpReport {
     fn heading(&self) -> String {
@@ -173,9 +213,10 @@ impl UpReport {
         if !self.is_default_dir {
             page.line(format!("  export STARLING_LOCAL_DIR={}", self.dir.display()));
         }
-        let is_possible = |command: &str| self.nodes.len() > 1 || !command.ends_with(" 2");
-        let more = format!("starling local up --nodes {}", self.nodes.len() + 2);
-        let steps = NEXT.iter().copied().filter(|(command, _)| is_possible(command));
+        let is_possible = |command: &str| self.running.nodes.len() > 1 || !command.ends_with(" 2");
+        let more = format!("starling local up --nodes {}", self.running.nodes.len() + 2);
+        let secure = NEXT_IF_SECURE.iter().filter(|_| self.running.certs_dir.is_some());
+        let steps = secure.chain(NEXT).copied().filter(|(command, _)| is_possible(command));
         for (command, effect) in steps.chain([(more.as_str(), "add two nodes, which take their share")]) {
             page.line(format!("  {command:<36}  {}", page.paint(effect, Tone::Faint)));
         }
@@ -186,7 +227,7 @@ impl Report for UpReport {
     fn show(&self, page: &mut Page) {
         page.prose(self.heading());
         page.blank();
-        show_nodes(&self.nodes, page);
+        show_nodes(&self.running, page);
         if self.created {
             self.show_next_steps(page);
         }
@@ -225,7 +266,12 @@ pub mod tests {
             data_bytes: 3 << 20,
             since: None,
         };
-        LocalNode { status, state, running: state.map(|_| Duration::from_secs(61)), http: None }
+        let protection = state.map(|_| Protection::Loopback);
+        LocalNode { status, state, running: state.map(|_| Duration::from_secs(61)), http: None, protection }
+    }
+
+    fn open(nodes: Vec<LocalNode>) -> LocalNodes {
+        LocalNodes { nodes, certs_dir: None, warnings: Vec::new() }
     }
 
     pub fn status() -> LocalStatusReport {
@@ -233,7 +279,7 @@ pub mod tests {
             node(NodeState::Running { pid: 4711 }, Some(State::Serving)),
             node(NodeState::Died { pid: 4711 }, None),
         ];
-        LocalStatusReport { dir: "/d".into(), nodes }
+        LocalStatusReport { dir: "/d".into(), running: open(nodes) }
     }
 
     pub fn up() -> UpReport {
@@ -243,7 +289,7 @@ pub mod tests {
             started: vec!["n1".to_owned()],
             joined: Vec::new(),
             cluster: Some("c1".to_owned()),
-            nodes: vec![node(NodeState::Running { pid: 4711 }, Some(State::Serving))],
+            running: open(vec![node(NodeState::Running { pid: 4711 }, Some(State::Serving))]),
             is_default_dir: false,
         }
     }
@@ -278,6 +324,20 @@ n1 (pid 4711) ended by itself: `starling local logs n1` shows why, `starling loc
         assert!(!text.contains("kill 2"), "there is no second node:\n{text}");
         let longest = text.lines().map(|line| line.chars().count()).max();
         assert!(longest <= Some(80), "{longest:?}\n{text}");
+    }
+
+    #[test]
+    fn a_secure_cluster_is_shown_with_https_and_its_warnings() {
+        let mut report = up();
+        let LocalNodes { nodes, certs_dir, warnings } = &mut report.running;
+        (nodes[0].http, nodes[0].protection) = ("127.0.0.1:7480".parse().ok(), Some(Protection::Require));
+        (*certs_dir, *warnings) = (Some("/my dir".into()), vec!["it expires".to_owned()]);
+        let text = report.text();
+        for line in ["protection: require (TLS and a login)", "  certs='/my dir'", "warning: it expires"] {
+            assert!(text.lines().any(|shown| shown == line), "{text}");
+        }
+        assert!(text.contains("https://127.0.0.1:7480/") && !text.contains("http://"), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }
 
     #[test]

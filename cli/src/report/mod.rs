@@ -8,8 +8,10 @@
 //!
 //! A failure goes to standard error. A missing key is no failure: `get` prints `"found": false` and exits with 3.
 
+pub mod access;
 pub mod bench;
 pub mod bucket;
+pub mod certs;
 pub mod chaos;
 pub mod cluster;
 pub mod delete_all;
@@ -27,6 +29,7 @@ pub mod local;
 pub mod locate;
 pub mod node;
 pub mod plan;
+pub mod protection;
 pub mod repair;
 pub mod restore;
 pub mod ring;
@@ -38,9 +41,11 @@ pub mod transfers;
 pub mod write;
 
 use std::fmt::Display;
+use std::time::SystemTime;
 
 use serde::{Serialize, Serializer};
 use starling_admin::SilentNode;
+use starling_core::wall::WallTime;
 
 use crate::failure::Failure;
 use crate::output::{Page, Terminal, Tone};
@@ -91,6 +96,11 @@ fn show_silent(nodes: &[SilentNode], page: &mut Page) {
 /// `--explain`. Scripts read it from a pipe.
 fn shows_context(siblings: usize, explain: Option<&Explain>, page: &Page) -> bool {
     !page.is_on_terminal() || siblings > 1 || explain.is_some()
+}
+
+/// The time by the clock of this machine.
+pub fn wall_time() -> WallTime {
+    WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 /// For fields of identifiers, which are text in JSON.

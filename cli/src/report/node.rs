@@ -4,13 +4,15 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use starling_admin::hints::{HintsReport, hint_count};
 use starling_admin::names::{Names, natural};
+use starling_admin::security::warnings;
 use starling_admin::state::State;
-use starling_admin::units::{age, count, millis, plural, size};
+use starling_admin::units::{age, count, millis, moment, plural, size};
 use starling_admin::{SilentNode, list};
+use starling_proto::conditions::SecurityConditions;
 use starling_proto::control::{DrainStatus, NodeStatus, UndeliveredHints};
 
 use crate::output::{Page, Table, Tone};
-use crate::report::{Report, show_silent};
+use crate::report::{Report, protection, show_silent, wall_time};
 
 /// Everything that nodes report about themselves.
 pub struct InfoReport {
@@ -72,6 +74,10 @@ impl InfoReport {
             ("up for", age(status.uptime)),
             ("build", status.build.clone()),
         ];
+        if let Some(SecurityConditions { protection, certificate_expires }) = status.security() {
+            facts.push(("protection", protection::described(protection.as_str())));
+            facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
+        }
         facts.extend(status.counters.iter().map(|(name, number)| (name.as_str(), count(*number))));
         page.line(page.paint(status.name.as_str(), Tone::Strong));
         page.facts(&facts);
@@ -112,6 +118,8 @@ impl Serialize for InfoReport {
                 "hints": hint_count(status),
                 "connected": self.connected(status),
                 "counters": status.counters,
+                "protection": status.security().map(|security| security.protection.as_str()),
+                "certificate_expires": status.security().and_then(|security| security.certificate_expires).map(moment),
             })
         };
         json!({ "nodes": list(&self.nodes, node), "silent": self.silent }).serialize(serializer)
@@ -127,6 +135,7 @@ impl Report for InfoReport {
             self.show_node(status, page);
         }
         show_silent(&self.silent, page);
+        protection::show_warnings(&warnings(&Vec::from_iter(&self.nodes), wall_time()), page);
     }
 }
 
@@ -180,6 +189,7 @@ impl Report for ReplaceDiskReport {
 pub mod tests {
     use starling_admin::examples::status;
     use starling_core::ids::NodeId;
+    use starling_proto::conditions::Protection;
     use starling_proto::control::NodeStanding;
 
     use super::*;
@@ -242,6 +252,14 @@ n2: could not be reached
         assert_eq!(hints().text(), expected);
         let none = HintsReport::new(&[], Vec::new(), &names());
         assert_eq!(none.text(), "no node holds hints\n");
+    }
+
+    #[test]
+    fn an_open_node_beyond_loopback_is_flagged() {
+        let nodes = vec![protection::tests::status(1, Protection::Exposed, None)];
+        let text = InfoReport { nodes, ..info() }.text();
+        assert!(text.contains(" exposed (no TLS, open to the network)\n"), "{text}");
+        assert!(text.contains("\nwarning: listening beyond loopback without TLS"), "{text}");
     }
 
     #[test]

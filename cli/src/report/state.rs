@@ -9,7 +9,7 @@ pub fn state_cell(state: State) -> Cell {
         State::Serving => Tone::Good,
         State::Uninitialised | State::Stopping | State::Filling | State::Drained => Tone::Warn,
         State::Left => Tone::Faint,
-        State::Full | State::Excluded | State::Failed | State::Silent => Tone::Bad,
+        State::Full | State::Excluded | State::Failed | State::Silent | State::Denied => Tone::Bad,
     };
     tone.cell(state)
 }

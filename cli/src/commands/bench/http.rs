@@ -12,22 +12,23 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::{http1, http2};
-use hyper::header::HOST;
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use starling_admin::probe::STATUS_LIMIT;
-use starling_client::Context;
+use starling_client::{ClientTls, Context, Login};
 use starling_core::ids::NodeId;
 use starling_core::layout::{Layout, Member};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_load::StoreError;
-use tokio::net::TcpStream;
+use starling_proto::network::{BoxedStream, Network as _, Tcp};
 use tokio::sync::Mutex;
 
 use crate::commands::bench::BenchArgs;
 use crate::failure::{Failure, Intent, Kind};
+use crate::login;
 use crate::session::Session;
 
 const VCLOCK: &str = "x-riak-vclock";
@@ -53,6 +54,9 @@ pub struct HttpCluster {
     read_query: String,
     write_query: String,
     timeout: Duration,
+    /// None for plain text.
+    tls: Option<ClientTls>,
+    authorization: Option<HeaderValue>,
 }
 
 struct HttpNode {
@@ -77,6 +81,13 @@ impl Version {
             Version::Http2 => "2",
         }
     }
+
+    fn alpn(self) -> &'static [u8] {
+        match self {
+            Version::Http1 => b"http/1.1",
+            Version::Http2 => b"h2",
+        }
+    }
 }
 
 impl HttpCluster {
@@ -95,7 +106,10 @@ impl HttpCluster {
                 |query, (name, level)| format!("{query}&{name}={level}"),
             )
         };
+        let tls = login::tls();
         Ok(Arc::new(HttpCluster {
+            authorization: tls.as_ref().map(|tls| authorization(tls.login())).transpose()?.flatten(),
+            tls,
             path: format!("/buckets/{}/keys/", utf8_percent_encode(args.bucket.as_str(), NON_ALPHANUMERIC)),
             read_query: query([("r", args.r), ("pr", args.pr)]),
             write_query: query([("w", args.w), ("pw", args.pw)]),
@@ -108,10 +122,7 @@ impl HttpCluster {
     }
 
     async fn connect(&self, node: &HttpNode) -> Result<Sender, Box<dyn std::error::Error + Send + Sync>> {
-        let stream = async || {
-            let stream = TcpStream::connect(&node.address).await?;
-            stream.set_nodelay(true).map(|()| TokioIo::new(stream))
-        };
+        let stream = async || self.stream(&node.address).await.map(TokioIo::new);
         if self.version == Version::Http1 {
             let (sender, connection) = http1::handshake(stream().await?).await?;
             tokio::spawn(connection);
@@ -124,6 +135,13 @@ impl HttpCluster {
         let (sender, connection) = http2::handshake(TokioExecutor::new(), stream().await?).await?;
         tokio::spawn(connection);
         Ok(Sender::Http2(shared.insert(sender).clone()))
+    }
+
+    async fn stream(&self, address: &str) -> Result<BoxedStream, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(match &self.tls {
+            Some(tls) => tls.https(address, self.version.alpn()).await?,
+            None => Tcp.connect(address).await?,
+        })
     }
 }
 
@@ -163,6 +181,7 @@ impl HttpClient {
             Some(b"outcome_unknown") => Kind::OutcomeUnknown,
             Some(b"unavailable" | b"overloaded") => Kind::Unreachable,
             Some(b"internal") => Kind::Internal,
+            Some(_) if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Kind::Denied,
             Some(_) => Kind::Refused,
         };
         Err(StoreError {
@@ -184,10 +203,14 @@ impl HttpClient {
             (&cluster.nodes[&primary], if method == Method::GET { &cluster.read_query } else { &cluster.write_query });
         // The keys of a benchmark need no encoding.
         let path = [&cluster.path, std::str::from_utf8(&key)?, query].concat();
+        let scheme = if cluster.tls.is_some() { "https://" } else { "http://" };
         let mut request = match cluster.version {
             Version::Http1 => Request::builder().uri(path).header(HOST, &node.address),
-            Version::Http2 => Request::builder().uri(["http://", &node.address, &path].concat()),
+            Version::Http2 => Request::builder().uri([scheme, &node.address, &path].concat()),
         };
+        if let Some(authorization) = &cluster.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
         if let Some(context) = context {
             request = request.header(VCLOCK, STANDARD.encode(context.as_bytes()));
         }
@@ -226,6 +249,20 @@ impl Sender {
             Sender::Http2(sender) => sender.send_request(request).await,
         }
     }
+}
+
+/// None for a certificate, which the handshake shows.
+fn authorization(login: &Login) -> Result<Option<HeaderValue>, Failure> {
+    let text = match login {
+        Login::Certificate => return Ok(None),
+        Login::Password { user, password } => {
+            format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())))
+        }
+        Login::Token(token) => format!("Bearer {}", token.expose()),
+    };
+    let mut value = HeaderValue::try_from(text).map_err(|_| Failure::usage("the token has control characters"))?;
+    value.set_sensitive(true);
+    Ok(Some(value))
 }
 
 /// A node that listens on all addresses is reached at the host that it advertises.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, reason};
-use starling_client::ControlClient;
 use starling_proto::control::ProcessUsage;
 
 use crate::admin::AdminSession;
@@ -61,7 +61,7 @@ async fn ask_members(admin: &AdminSession) -> Result<Vec<ProcessUsage>, String> 
 }
 
 async fn ask(address: &str) -> Result<ProcessUsage, String> {
-    let asked = async { ControlClient::connect(address).await?.process_usage(STATUS_LIMIT).await };
+    let asked = async { network::connect(address).await?.process_usage(STATUS_LIMIT).await };
     asked.await.map_err(reason)
 }
 

@@ -206,6 +206,13 @@ impl RunArgs {
                 error => Failure { kind: Kind::Usage, ..Failure::from(error) },
             };
             let view = ClusterView::read(&dir).map_err(missing)?;
+            if view.certs_dir().is_some() {
+                let message = format!(
+                    "the cluster in {} is secure: its nodes refuse --chaos, and an experiment does not log in",
+                    view.dir().display()
+                );
+                return Err(Failure::usage(message).hint("without --local, the experiment starts its own nodes"));
+            }
             return Ok((Target::Local(view.dir().to_owned()), view.names().len()));
         }
         let mut containers = self.containers.clone();

@@ -8,11 +8,12 @@ use std::time::Instant;
 
 use clap::Args;
 use futures::future::join_all;
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_moves};
 use starling_admin::survey::Survey;
 use starling_admin::units::millis;
+use starling_client::ClientError;
 use starling_client::ring_change::{COMMIT_TIMEOUT, STAGE_TIMEOUT};
-use starling_client::{ClientError, ControlClient};
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{LayoutChecksum, Member};
@@ -262,7 +263,7 @@ async fn open_staged(global: &Global) -> Result<AdminSession, Failure> {
         return Ok(session);
     }
     let Some(address) = staged_elsewhere(&session).await.map(|peer| peer.address.clone()) else { return Ok(session) };
-    match ControlClient::connect_any([address], STATUS_LIMIT).await {
+    match network::connect_any([address], STATUS_LIMIT).await {
         Ok((control, view)) => Ok(AdminSession(Survey { control, view, ..session.0 })),
         Err(_) => Ok(session),
     }
@@ -275,7 +276,7 @@ async fn staged_elsewhere(session: &AdminSession) -> Option<&PeerView> {
 }
 
 async fn has_staged_changes(peer: &PeerView) -> bool {
-    let Ok(control) = ControlClient::connect(&peer.address).await else { return false };
+    let Ok(control) = network::connect(&peer.address).await else { return false };
     // Changes that are no longer possible are staged as well.
     matches!(control.plan(STATUS_LIMIT).await, Ok(Some(_)) | Err(ClientError::Invalid(_)))
 }

@@ -3,6 +3,7 @@
 mod changes;
 mod force;
 mod init;
+mod keys;
 mod restore;
 mod transfers;
 mod wait;
@@ -97,6 +98,8 @@ enum ClusterCommand {
                             starling cluster history -o json | jq '.entries[-1]'")]
     History,
     Transfers(transfers::TransfersArgs),
+    GossipKey(keys::GossipKeyArgs),
+    ContextKey(keys::ContextKeyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -138,6 +141,8 @@ pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCo
         ClusterCommand::Commit(args) => changes::run_commit(args, global, out).await?,
         ClusterCommand::History => out.print(&history(global).await?)?,
         ClusterCommand::Transfers(args) => transfers::run(args, global, out).await?,
+        ClusterCommand::GossipKey(args) => out.print(&args.run(global).await?)?,
+        ClusterCommand::ContextKey(args) => out.print(&args.run(global).await?)?,
     }
     Ok(ExitCode::SUCCESS)
 }

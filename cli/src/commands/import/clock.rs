@@ -1,15 +1,16 @@
 //! The time by which the nodes decide what has expired. The clock of this machine may be wrong.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_core::wall::WallTime;
 
-use crate::admin::connect;
+use crate::admin::connect_to_member;
 use crate::args::Global;
 use crate::commands::import::job::may_pass;
-use crate::failure::{Failure, Intent};
+use crate::failure::{Failure, Intent, Kind};
+use crate::output::Out;
+use crate::report::wall_time;
 
 /// Attempts to ask a node for the time.
 const ATTEMPTS: u32 = 4;
@@ -25,22 +26,30 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Asks a node for the time. Nodes of earlier builds do not report it, so this machine's clock has to be right then.
+    /// Asks a node for the time. Nodes of earlier builds do not report it, so this machine's clock has to be right then,
+    /// and also for a user who may not read metrics.
     ///
     /// # Errors
     /// No node has answered.
-    pub async fn read(global: &Global) -> Result<ClusterClock, Failure> {
-        let reported = repeat(PAUSE, || time_of_cluster(global)).await.map_err(|failure| {
+    pub async fn read(global: &Global, out: &Out) -> Result<ClusterClock, Failure> {
+        let reported = repeat(PAUSE, || time_of_cluster(global)).await;
+        if reported.as_ref().is_err_and(|failure| failure.kind == Kind::Denied) {
+            out.warn(
+                "the clock of this machine decides what has expired: that of the cluster needs the right `metrics`",
+            );
+            return Ok(ClusterClock::local());
+        }
+        let reported = reported.map_err(|failure| {
             let message = format!("the expiry times of an export need the time of the cluster: {}", failure.message);
             Failure::new(failure.kind, message)
                 .hint("`starling cluster status` shows which nodes are up; then run the same command again")
         })?;
-        Ok(ClusterClock::starting_at(reported.unwrap_or_else(local_time)))
+        Ok(ClusterClock::starting_at(reported.unwrap_or_else(wall_time)))
     }
 
     /// For records without expiry times.
     pub fn local() -> ClusterClock {
-        ClusterClock::starting_at(local_time())
+        ClusterClock::starting_at(wall_time())
     }
 
     fn starting_at(cluster: WallTime) -> ClusterClock {
@@ -69,14 +78,9 @@ async fn repeat<T>(pause: Duration, ask: impl AsyncFn() -> Result<T, Failure>) -
 
 /// None if the node does not report it.
 async fn time_of_cluster(global: &Global) -> Result<Option<WallTime>, Failure> {
-    let (control, view) = connect(global, STATUS_LIMIT).await?;
-    let status = control.status(STATUS_LIMIT).await;
-    let status = status.map_err(|error| Failure::from_client(error, Intent::Read, &Names::of_view(&view)))?;
+    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
+    let status = control.status(STATUS_LIMIT).await.map_err(|error| session.failure(error, Intent::Read))?;
     Ok(status.conditions().time)
-}
-
-fn local_time() -> WallTime {
-    WallTime(0).after(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -84,7 +88,6 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::failure::Kind;
 
     #[test]
     fn the_time_of_the_cluster_goes_on_by_a_monotonic_clock() {

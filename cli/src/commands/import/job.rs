@@ -278,6 +278,7 @@ pub fn may_pass(kind: Kind) -> bool {
         Kind::Usage
         | Kind::Refused
         | Kind::ConditionNotMet
+        | Kind::Denied
         | Kind::Failed
         | Kind::Internal
         | Kind::Incomplete

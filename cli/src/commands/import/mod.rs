@@ -220,7 +220,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     session.check_read(&args.bucket, args.r, args.pr)?;
     session.check_write(&args.bucket, args.w, args.pw)?;
     let clock = match format {
-        RecordFormat::Export => ClusterClock::read(global).await?,
+        RecordFormat::Export => ClusterClock::read(global, out).await?,
         RecordFormat::Jsonl | RecordFormat::Csv => ClusterClock::local(),
     };
     let mut import = Import::begin(&args, input, format, &session, out)?;
@@ -428,7 +428,7 @@ impl Import {
         }
     }
 
-    /// Returns a failure if the import has to end: no node can be reached, too many records in a row had no answer, or too many
+    /// Returns a failure if the import has to end: no node can be reached, a right is missing, too many records in a row had no answer, or too many
     /// failed.
     fn count(&mut self, RecordResult { number, end, outcome }: RecordResult, stop: &AtomicBool) -> Option<Failure> {
         self.counts.add(&outcome);
@@ -458,6 +458,7 @@ impl Import {
         let unanswered = self.counts.unanswered;
         match cause.kind {
             Kind::Unreachable => Some(cause.hint(format!("start the nodes; then {next}"))),
+            Kind::Denied => Some(cause.hint(format!("`starling whoami` shows your rights; with the right, {next}"))),
             _ if unanswered < self.most_unanswered => None,
             kind => {
                 let message = format!("{unanswered} records in a row failed, the last of them: {}", cause.message);

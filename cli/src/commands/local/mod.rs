@@ -5,6 +5,7 @@
 mod logs;
 mod nodes;
 mod processes;
+mod secure;
 mod start;
 mod up;
 mod wait;
@@ -16,24 +17,30 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use starling_admin::network;
 use starling_admin::probe::STATUS_LIMIT;
-use starling_admin::state::State;
-use starling_client::ControlClient;
+use starling_admin::security::warnings;
 use starling_local::{ClusterView, LocalCluster, NodeRef, NodeStatus};
+use starling_proto::control;
 
-use crate::args::parse_duration;
+use crate::args::{Global, parse_duration};
 use crate::failure::Failure;
+use crate::login::log_in_locally;
 use crate::output::Out;
-use crate::report::local::{LocalNode, LocalStatusReport};
+use crate::report::local::{LocalNode, LocalNodes, LocalStatusReport};
+use crate::report::wall_time;
 
 const EXAMPLES: &str = "\
 Examples:
   starling local up                    five nodes in three zones
+  starling local up --secure           with TLS, users and roles
   starling local kill 2                like a crash
   starling local status
   starling local start 2
   starling local down                  stop all; `up` continues with the data
-  starling local wipe                  delete everything";
+  starling local wipe                  delete everything
+
+In a secure cluster these commands always log in as root.";
 
 /// Run a cluster of real nodes on this machine
 #[derive(Debug, Args)]
@@ -100,12 +107,12 @@ struct StopArgs {
     limit: Within,
 }
 
-pub async fn run(args: LocalArgs, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let is_default_dir = args.dir.is_none();
     let dir = args.dir.map_or_else(LocalCluster::default_dir, Ok)?;
     match args.command {
-        LocalCommand::Up(args) => out.print(&up::run(args, &dir, is_default_dir, out).await?)?,
-        LocalCommand::Status => out.print(&status(&ClusterView::read(&dir)?).await?)?,
+        LocalCommand::Up(args) => out.print(&up::run(args, &dir, is_default_dir, global, out).await?)?,
+        LocalCommand::Status => out.print(&status(&ClusterView::read(&dir)?, global).await?)?,
         LocalCommand::Down(limit) => {
             let mut cluster = LocalCluster::open(&dir)?;
             out.print(&on_a_thread(move || processes::down(&mut cluster, limit.within)).await?)?;
@@ -120,7 +127,9 @@ pub async fn run(args: LocalArgs, out: &Out) -> Result<ExitCode, Failure> {
             )?;
         }
         LocalCommand::Start(which) => {
-            out.print(&start::start(&mut LocalCluster::open(&dir)?, &which.nodes, out).await?)?
+            let mut cluster = LocalCluster::open(&dir)?;
+            log_in_locally(cluster.view(), global)?;
+            out.print(&start::start(&mut cluster, &which.nodes, out).await?)?
         }
         LocalCommand::Logs(args) => logs::run(args, &ClusterView::read(&dir)?, out).await?,
         LocalCommand::Wipe(args) => out.print(&processes::wipe(args, LocalCluster::open(&dir)?, out)?)?,
@@ -158,26 +167,28 @@ impl LocalArgs {
     }
 }
 
-async fn status(view: &ClusterView) -> Result<LocalStatusReport, Failure> {
-    Ok(LocalStatusReport { dir: view.dir().to_owned(), nodes: local_nodes(view).await? })
+async fn status(view: &ClusterView, global: &Global) -> Result<LocalStatusReport, Failure> {
+    log_in_locally(view, global)?;
+    Ok(LocalStatusReport { dir: view.dir().to_owned(), running: local_nodes(view).await? })
 }
 
 /// The processes, with the states that running nodes report.
-async fn local_nodes(view: &ClusterView) -> Result<Vec<LocalNode>, Failure> {
+async fn local_nodes(view: &ClusterView) -> Result<LocalNodes, Failure> {
     let processes = view.status()?;
-    let states = join_all(processes.iter().map(state)).await;
-    let now = SystemTime::now();
-    let nodes = processes.into_iter().zip(states.into_iter().map(Option::unzip));
-    Ok(nodes.map(|(process, (state, http))| LocalNode::new(process, state, now).with_http(http.flatten())).collect())
+    let answers = join_all(processes.iter().map(ask)).await;
+    let statuses: Vec<&control::NodeStatus> = answers.iter().flatten().map(|(status, _)| status).collect();
+    let (warnings, now) = (warnings(&statuses, wall_time()), SystemTime::now());
+    let nodes = processes.into_iter().zip(answers).map(|(process, answer)| LocalNode::new(process, answer, now));
+    Ok(LocalNodes { nodes: nodes.collect(), certs_dir: view.certs_dir(), warnings })
 }
 
-/// The state of a node, and its HTTP address.
-async fn state(process: &NodeStatus) -> Option<(State, Option<SocketAddr>)> {
+/// The status of a node, and its HTTP address.
+async fn ask(process: &NodeStatus) -> Option<(control::NodeStatus, Option<SocketAddr>)> {
     if !matches!(process.state, starling_local::NodeState::Running { .. }) {
         return None;
     }
-    let control = ControlClient::connect(&process.address.to_string()).await.ok()?;
+    let control = network::connect(&process.address.to_string()).await.ok()?;
     // A node of another cluster may have taken the port.
     let status = control.status(STATUS_LIMIT).await.ok().filter(|status| status.name == process.name)?;
-    Some((State::of(&status).0, control.http_address(STATUS_LIMIT).await.ok().flatten()))
+    Some((status, control.http_address(STATUS_LIMIT).await.ok().flatten()))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_client::ControlClient;
 use starling_core::ids::ClusterId;
@@ -56,7 +57,7 @@ pub fn one_cluster<'a>(statuses: impl IntoIterator<Item = &'a NodeStatus>) -> Re
 
 pub async fn control_of(cluster: &LocalCluster, name: &NodeName) -> Result<(ControlClient, ClusterView), Failure> {
     let address = address_of(cluster, name)?;
-    let answer = ControlClient::connect_any([address], STATUS_LIMIT).await;
+    let answer = network::connect_any([address], STATUS_LIMIT).await;
     answer.map_err(|error| Failure::new(Kind::Unreachable, error.to_string()))
 }
 

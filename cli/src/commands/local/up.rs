@@ -9,21 +9,24 @@ use std::time::Duration;
 
 use clap::Args;
 use starling_admin::names::Names;
+use starling_admin::network;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::survey::known_nodes;
-use starling_client::{ClientError, ControlClient, ring_change};
+use starling_client::{ClientError, ring_change};
 use starling_core::change::Change;
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
 use starling_local::{Launch, LocalCluster, LocalError, NodeState, Ports, Shape};
 use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfers};
 
-use crate::args::parse_duration;
+use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{Rules, init, wait_settled};
 use crate::commands::local::local_nodes;
 use crate::commands::local::nodes::{address_of, control_of, joined, newest_layout, one_cluster, running};
+use crate::commands::local::secure;
 use crate::commands::local::wait::{wait_connected, wait_until, wait_visible};
 use crate::failure::{Failure, Intent};
+use crate::login::log_in_locally;
 use crate::output::Out;
 use crate::report::local::UpReport;
 
@@ -32,10 +35,14 @@ Examples:
   starling local up                        five nodes in three zones
   starling local up --nodes 3 --zones 1
   starling local up --base-port 9001 --bucket sessions:lww
+  starling local up --secure               with TLS, users and roles
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
 
-After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster stay stopped.";
+After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster stay stopped.
+
+A secure cluster has its certificates in DIR/cluster-certs, and stays secure. Commands that find it log in as root, unless \
+--user or --token-file name somebody else.";
 
 const DEFAULT_NODES: usize = 5;
 const DEFAULT_ZONES: usize = 3;
@@ -55,6 +62,9 @@ pub struct UpArgs {
     /// The port of the first node; the others have the next ones [default: 7401]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
+    /// Make certificates, and require TLS and a login; also for a cluster that is down
+    #[arg(long)]
+    secure: bool,
     #[command(flatten)]
     rules: Rules,
     /// The longest time for each step
@@ -68,13 +78,24 @@ pub struct UpArgs {
     no_flags: bool,
 }
 
-pub async fn run(args: UpArgs, dir: &Path, is_default_dir: bool, out: &Out) -> Result<UpReport, Failure> {
+pub async fn run(
+    args: UpArgs,
+    dir: &Path,
+    is_default_dir: bool,
+    global: &Global,
+    out: &Out,
+) -> Result<UpReport, Failure> {
     args.rules.check()?;
     check_flags(&args.flags)?;
+    secure::check(dir, args.secure, (args.no_flags || !args.flags.is_empty()).then_some(&args.flags))?;
     if let Some(nodes) = args.nodes {
-        forget_last_nodes(dir, nodes).await?;
+        forget_last_nodes(dir, nodes, global).await?;
     }
     let (mut cluster, created) = open_or_create(&args, dir)?;
+    if args.secure {
+        cluster.secure()?;
+    }
+    log_in_locally(cluster.view(), global)?;
     let new_launch =
         (args.no_flags || !args.flags.is_empty()).then(|| Launch { args: args.flags, ..Launch::default() });
     let has_new_launch = new_launch.is_some();
@@ -118,11 +139,11 @@ pub async fn run(args: UpArgs, dir: &Path, is_default_dir: bool, out: &Out) -> R
         wait_visible(&cluster, &awake, limit).await?;
         wait_connected(&mut cluster, &awake, awake.len().saturating_sub(1), limit).await?;
     }
-    let nodes = local_nodes(cluster.view()).await?;
+    let running = local_nodes(cluster.view()).await?;
     let text = |names: Vec<NodeName>| names.iter().map(ToString::to_string).collect();
     let (started, joined) = (text(started), text(joined));
     let dir = cluster.view().dir().to_owned();
-    Ok(UpReport { dir, created, started, joined, cluster: identity, nodes, is_default_dir })
+    Ok(UpReport { dir, created, started, joined, cluster: identity, running, is_default_dir })
 }
 
 /// Each node has its own values for some flags.
@@ -173,9 +194,10 @@ async fn start_all(
 }
 
 /// Removes the last nodes from the list if --nodes is lower, they are not members, and they have no data.
-async fn forget_last_nodes(dir: &Path, nodes: usize) -> Result<(), Failure> {
+async fn forget_last_nodes(dir: &Path, nodes: usize, global: &Global) -> Result<(), Failure> {
     // The caller opens it again, and reports errors.
     let Ok(mut cluster) = LocalCluster::open(dir) else { return Ok(()) };
+    log_in_locally(cluster.view(), global)?;
     let running = running(&cluster).await?;
     if let Some(layout) = newest_layout(&cluster, &running).await {
         cluster.forget_unused(nodes, |name| layout.member_named(name).is_some())?;
@@ -280,7 +302,7 @@ async fn stop_former_members(
 
 /// Whether a node that has left still has to deliver copies. It counts none once the layout log says that it is empty.
 async fn has_copies(address: &str) -> bool {
-    let asked = async { ControlClient::connect(address).await?.transfers(STATUS_LIMIT).await };
+    let asked = async { network::connect(address).await?.transfers(STATUS_LIMIT).await };
     asked.await.map_or(true, |transfers: Transfers| transfers.held > 0)
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::state::State;
-use starling_client::ControlClient;
 use starling_core::name::NodeName;
 use starling_local::LocalCluster;
 use starling_proto::control::{NodeStanding, NodeStatus};
@@ -149,7 +149,7 @@ pub async fn wait_connected(
 }
 
 async fn unseen_by(address: &str, first: &NodeName, names: &[NodeName]) -> Vec<NodeName> {
-    let asked = async { ControlClient::connect(address).await?.cluster(STATUS_LIMIT).await };
+    let asked = async { network::connect(address).await?.cluster(STATUS_LIMIT).await };
     let Ok(view) = asked.await else { return names.to_vec() };
     let sees = |name: &NodeName| view.peers.iter().any(|peer| peer.alive && peer.name == *name);
     names.iter().filter(|name| *name != first && !sees(name)).cloned().collect()

@@ -1,4 +1,4 @@
-//! Completion of commands, options, buckets, keys and nodes.
+//! Completion of commands, options, buckets, keys, nodes, users and roles.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::admin::connect;
 use crate::args::{Cli, Global};
+use crate::commands::access::accounts;
 use crate::failure::{Failure, Intent};
 use crate::mistakes::WITH_KEYS;
 use crate::session::Session;
@@ -34,7 +35,7 @@ pub struct Completer {
 
 impl Completer {
     pub fn new(global: Global) -> Completer {
-        Completer { global }
+        Completer { global: Global { is_unattended: true, ..global } }
     }
 
     /// The possible completions of a word. Buckets and keys are read each time.
@@ -45,6 +46,8 @@ impl Completer {
             Wanted::Buckets => stored(Handle::current().block_on(self.buckets())),
             Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, word))),
             Wanted::Nodes => stored(Handle::current().block_on(self.nodes())),
+            Wanted::Users => stored(Handle::current().block_on(self.users())),
+            Wanted::Roles => stored(Handle::current().block_on(self.roles())),
             Wanted::LocalNodes => local_nodes(),
             Wanted::Nothing => Vec::new(),
         };
@@ -66,6 +69,14 @@ impl Completer {
         names.sort_by_key(|name| natural(name));
         names.dedup();
         Ok(names)
+    }
+
+    async fn users(&self) -> Result<Vec<String>, Failure> {
+        Ok(accounts(&self.global, LIMIT).await?.users.iter().map(|user| user.name.to_string()).collect())
+    }
+
+    async fn roles(&self) -> Result<Vec<String>, Failure> {
+        Ok(accounts(&self.global, LIMIT).await?.roles.iter().map(|role| role.name.to_string()).collect())
     }
 
     /// Only keys that can be typed.
@@ -155,6 +166,8 @@ enum Wanted {
     KeysOf(String),
     Nodes,
     LocalNodes,
+    Users,
+    Roles,
     Nothing,
 }
 
@@ -181,7 +194,9 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     match words[..] {
         [] if WITH_BUCKETS.contains(&name) => Wanted::Buckets,
         [bucket] if WITH_KEYS.contains(&name) => Wanted::KeysOf(bucket.clone()),
-        _ if names_a_node(command, words.len()) => {
+        _ if is_next(command, words.len(), &["USER"]) => Wanted::Users,
+        _ if is_next(command, words.len(), &["ROLE"]) => Wanted::Roles,
+        _ if is_next(command, words.len(), &NODE_ARGUMENTS) => {
             if before[0] == "local" {
                 Wanted::LocalNodes
             } else {
@@ -192,13 +207,13 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     }
 }
 
-/// Whether the next argument is a node. `others`: the number of arguments before it.
-fn names_a_node(command: &clap::Command, others: usize) -> bool {
+/// Whether the next argument has one of these names. `others`: the number of arguments before it.
+fn is_next(command: &clap::Command, others: usize, wanted: &[&str]) -> bool {
     let positionals: Vec<&clap::Arg> = command.get_positionals().collect();
     // The last argument may be repeated.
     let next = positionals.get(others).or(positionals.last()).copied();
     next.and_then(clap::Arg::get_value_names)
-        .is_some_and(|names| names.iter().any(|name| NODE_ARGUMENTS.contains(&name.as_str())))
+        .is_some_and(|names| names.iter().any(|name| wanted.contains(&name.as_str())))
 }
 
 fn local_nodes() -> Vec<String> {
@@ -244,6 +259,7 @@ mod tests {
         assert_eq!(at("cluster leave n1 "), Wanted::Nodes);
         assert_eq!(at("cluster replace n1 "), Wanted::Nodes);
         assert_eq!(at("local kill "), Wanted::LocalNodes);
+        assert_eq!((at("user grant "), at("user grant alice ")), (Wanted::Users, Wanted::Roles));
         assert_eq!(at("cluster zone "), Wanted::Nothing);
         let Wanted::Names(options) = at("put carts alice x --if") else { panic!("options") };
         assert!(options.contains(&"--if-absent".to_owned()) && options.contains(&"--output".to_owned()));

@@ -191,10 +191,11 @@ impl Shell {
     }
 
     fn with_defaults(&self, cli: Cli) -> Cli {
-        let Cli { global: Global { nodes, config, output }, command } = cli;
+        let Cli { global: Global { nodes, config, output, login, is_unattended }, command } = cli;
         let nodes = if nodes.is_empty() { self.global.nodes.clone() } else { nodes };
         let output = if output == Format::default() { self.global.output } else { output };
-        Cli { global: Global { nodes, config: config.or_else(|| self.global.config.clone()), output }, command }
+        let (config, login) = (config.or_else(|| self.global.config.clone()), login.or(self.global.login.clone()));
+        Cli { global: Global { nodes, config, output, login, is_unattended }, command }
     }
 }
 

@@ -1,0 +1,61 @@
+//! `starling whoami`, `user`, `role` and `token`: who may do what.
+//!
+//! Any member takes a change, and answers when a majority has stored it.
+
+pub mod role;
+pub mod token;
+pub mod user;
+pub mod whoami;
+
+use std::time::Duration;
+
+use starling_client::ClientError;
+use starling_core::access::Accounts;
+use starling_proto::access::{AccessReply, AccessRequest};
+
+pub use self::role::RoleArgs;
+pub use self::token::TokenArgs;
+pub use self::user::UserArgs;
+pub use self::whoami::WhoamiArgs;
+use crate::admin::connect_to_member;
+use crate::args::Global;
+use crate::failure::{Failure, Intent};
+use crate::output::Out;
+use crate::report::access::AccessChanged;
+
+/// For each step: the login, and the call. A node may have to hash a password, and waits for the other members.
+const LIMIT: Duration = Duration::from_secs(15);
+
+pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts, Failure> {
+    let (control, session) = connect_to_member(global, within).await?;
+    control.accounts(within).await.map_err(|error| session.failure(error, Intent::Read))
+}
+
+async fn change(request: AccessRequest, global: &Global) -> Result<AccessReply, Failure> {
+    let (control, session) = connect_to_member(global, LIMIT).await?;
+    control.change_access(request, LIMIT).await.map_err(|error| {
+        let is_undecided = matches!(error, ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. });
+        let failure = session.failure(error, Intent::Write(None));
+        match is_undecided {
+            true => failure.hint(
+                "the change may still spread: `starling user list`, `role list` and `token list` show the present state, \
+                 and `starling cluster status` which nodes are down",
+            ),
+            false => failure,
+        }
+    })
+}
+
+/// `done` says what has changed, and `next` what to do now.
+async fn change_and_print(
+    request: AccessRequest,
+    (done, next): (String, Option<String>),
+    global: &Global,
+    out: &Out,
+) -> Result<(), Failure> {
+    out.print(&AccessChanged { change: change(request, global).await?.into(), done, next })
+}
+
+fn listed<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,40 @@
+//! `starling whoami`.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use starling_admin::access::WhoamiReport;
+use starling_admin::names::Names;
+
+use crate::admin::first_connection;
+use crate::args::Global;
+use crate::commands::access::LIMIT;
+use crate::failure::{Failure, Intent};
+use crate::login::log_in;
+use crate::output::Out;
+use crate::session::unreachable;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling whoami --certs-dir certs                root, by its certificate
+  starling whoami --certs-dir certs --user alice   her certificate, or password
+  starling whoami --tls-authority-file nodes-authority.crt --token-file token
+  STARLING_CERTS_DIR=certs starling whoami
+
+Every command takes these options. They also come from variables, such as STARLING_USER for --user, and from the table [login] \
+of the configuration file, such as user = \"alice\". Only its owner may be able to read a file with a secret.";
+
+/// Show who is logged in, and with which rights
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct WhoamiArgs {}
+
+/// Also works with nodes that belong to no cluster yet.
+pub async fn run(WhoamiArgs {}: WhoamiArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let seeds = log_in(global)?;
+    let control = first_connection(&seeds.addresses).await.map_err(|error| unreachable(&error, &seeds))?;
+    let whoami = control.whoami(LIMIT).await;
+    let whoami = whoami.map_err(|error| Failure::from_client(error, Intent::Read, &Names::default()))?;
+    out.print(&WhoamiReport::from(whoami))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,130 @@
+//! Who the user is, and the network that all connections of a command use.
+//!
+//! The options come from flags, variables and the configuration file (`options.rs`). They decide how to log in (`plan.rs`).
+//! [`log_in`] reads the secrets, and installs the result in `starling_admin::network`. No secret is ever an argument: other users
+//! of a machine can read those.
+
+mod options;
+mod plan;
+
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use starling_admin::network;
+use starling_client::{ClientFiles, ClientTls, Login, Secret, read_secret};
+use starling_local::{ClusterView, LocalCluster};
+use starling_proto::names::NamedNetwork;
+use starling_security::forbid_core_dumps;
+
+pub use self::options::LoginOptions;
+use self::plan::{Plan, Proof};
+use crate::args::Global;
+use crate::failure::{Failure, Kind};
+use crate::settings::Seeds;
+
+/// The login in use. The shell and `--watch` connect many times, but a password is typed once, and a pipe can be read once.
+static CURRENT: Mutex<Option<(Plan, ClientTls)>> = Mutex::new(None);
+
+/// Finds the nodes, and makes all later connections log in as the options say.
+///
+/// # Errors
+/// [`Kind::Usage`] if the options are incomplete, or a file cannot be used.
+pub fn log_in(global: &Global) -> Result<Seeds, Failure> {
+    let seeds = Seeds::find(&global.nodes, global.config.as_deref())?;
+    let mut options = LoginOptions::find(global)?;
+    if options.certs_dir.is_none() && options.tls_authority_file.is_none() {
+        options.certs_dir = local_certs_dir(&seeds);
+    }
+    install(Plan::of(options)?, !global.is_unattended)?;
+    Ok(seeds)
+}
+
+/// For `starling local`, which owns its cluster: root in a secure one. Otherwise only flags count, because variables and the
+/// configuration file are meant for another cluster.
+pub fn log_in_locally(view: &ClusterView, global: &Global) -> Result<(), Failure> {
+    let options = match view.certs_dir() {
+        Some(dir) => LoginOptions { certs_dir: Some(dir), ..LoginOptions::default() },
+        None => global.login.clone(),
+    };
+    install(Plan::of(options)?, true)
+}
+
+/// None if connections are plain text.
+pub fn tls() -> Option<ClientTls> {
+    current().as_ref().map(|(_, tls)| tls.clone())
+}
+
+/// A node has refused a connection. The next command of a shell reads or asks for the secrets again.
+pub fn refused(message: String) -> Failure {
+    let hint = match current().take() {
+        Some((plan, _)) => format!("the login was {plan}; `starling whoami` shows whether it works, and its rights"),
+        None => "log in with --certs-dir DIR, or with --tls-authority-file and --user or --token-file: \
+                 `starling whoami --help` has examples"
+            .to_owned(),
+    };
+    Failure::new(Kind::Denied, message).hint(hint)
+}
+
+/// Reads a password from the terminal without showing it. `otherwise` says what to do without a terminal.
+pub fn ask_password(prompt: &str, otherwise: &str) -> Result<Secret, Failure> {
+    // Standard input may be the value of a put.
+    if !io::stdin().is_terminal() && !io::stderr().is_terminal() {
+        return Err(no_terminal(otherwise));
+    }
+    forbid_core_dumps();
+    let typed = rpassword::prompt_password(format!("{prompt}: "));
+    typed.map(Secret::new).map_err(|error| Failure::io("read the password", &error).hint(otherwise))
+}
+
+fn no_terminal(otherwise: &str) -> Failure {
+    Failure::usage("there is no terminal to ask for a password").hint(otherwise)
+}
+
+/// The certificates of the local cluster, if it is secure and all seeds are its nodes.
+fn local_certs_dir(seeds: &Seeds) -> Option<PathBuf> {
+    let view = LocalCluster::default_dir().and_then(ClusterView::read).ok()?;
+    let is_local = |seed: &String| {
+        view.addresses().iter().any(|own| *seed == own.to_string() || *seed == format!("localhost:{}", own.port()))
+    };
+    view.certs_dir().filter(|_| seeds.addresses.iter().all(is_local))
+}
+
+fn install(plan: Option<Plan>, may_ask: bool) -> Result<(), Failure> {
+    let Some(plan) = plan else {
+        *current() = None;
+        network::install(Arc::new(NamedNetwork::tcp()));
+        return Ok(());
+    };
+    if current().as_ref().is_some_and(|(known, _)| *known == plan) {
+        return Ok(());
+    }
+    let tls = load(&plan, may_ask)?;
+    network::install(Arc::new(tls.clone()));
+    *current() = Some((plan, tls));
+    Ok(())
+}
+
+fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Failure> {
+    forbid_core_dumps();
+    let (identity, login) = match proof.clone() {
+        Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate),
+        Proof::TokenFile(file) => (None, Login::Token(read_secret(&file).map_err(Failure::wrong_file)?)),
+        Proof::PasswordFile { user, file } => {
+            (None, Login::Password { user, password: read_secret(&file).map_err(Failure::wrong_file)? })
+        }
+        Proof::TypedPassword(user) => {
+            let otherwise = format!("{user} has no certificate here: use --password-file or --token-file");
+            if !may_ask {
+                return Err(no_terminal(&otherwise));
+            }
+            let password = ask_password(&format!("password of {user}"), &otherwise)?;
+            (None, Login::Password { user, password })
+        }
+    };
+    ClientTls::new(ClientFiles { authority: authority.clone(), identity }, login).map_err(Failure::wrong_file)
+}
+
+fn current() -> MutexGuard<'static, Option<(Plan, ClientTls)>> {
+    CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,164 @@
+//! The options of a login: from flags, else from variables, else from the table `[login]` of the configuration file.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Deserialize;
+use starling_core::name::UserName;
+
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::settings::{read_file, variable};
+
+const USER: &str = "STARLING_USER";
+const HEADING: &str = "Logging in";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LoginOptions {
+    /// The folder of `starling certs` [default: that of a secure local cluster]
+    #[arg(long, global = true, value_name = "DIR", help_heading = HEADING)]
+    pub certs_dir: Option<PathBuf>,
+    /// Who logs in: by a certificate in that folder, else by password [default: root]
+    #[arg(id = "login", long = "user", global = true, value_name = "NAME", help_heading = HEADING)]
+    pub user: Option<UserName>,
+    /// The password of --user, instead of typing it
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub password_file: Option<PathBuf>,
+    /// Log in with a token of `starling token create`, or of OpenID Connect
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub token_file: Option<PathBuf>,
+    /// The authority that has signed the certificates of the nodes
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub tls_authority_file: Option<PathBuf>,
+    /// Log in with this certificate
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub tls_certificate_file: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    pub tls_key_file: Option<PathBuf>,
+}
+
+impl LoginOptions {
+    /// # Errors
+    /// A usage error if a variable or the configuration file is invalid.
+    pub fn find(global: &Global) -> Result<LoginOptions, Failure> {
+        LoginOptions::find_from(global.login.clone(), global.config.as_deref(), variable)
+    }
+
+    fn find_from(
+        flags: LoginOptions,
+        config: Option<&Path>,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<LoginOptions, Failure> {
+        let in_file = read_file(config, &variable)?.map(|(path, file)| file.login.beside(&path));
+        Ok(flags.or(LoginOptions::of_environment(variable)?.or(in_file.unwrap_or_default())))
+    }
+
+    fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<LoginOptions, Failure> {
+        let path = |name: &str| variable(name).map(PathBuf::from);
+        let user = variable(USER).map(|name| name.parse::<UserName>()).transpose();
+        Ok(LoginOptions {
+            certs_dir: path("STARLING_CERTS_DIR"),
+            user: user.map_err(|error| Failure::usage(format!("{USER}: {error}")))?,
+            password_file: path("STARLING_PASSWORD_FILE"),
+            token_file: path("STARLING_TOKEN_FILE"),
+            tls_authority_file: path("STARLING_TLS_AUTHORITY_FILE"),
+            tls_certificate_file: path("STARLING_TLS_CERTIFICATE_FILE"),
+            tls_key_file: path("STARLING_TLS_KEY_FILE"),
+        })
+    }
+
+    /// Relative paths in a configuration file begin in its folder.
+    fn beside(self, config: &Path) -> LoginOptions {
+        let beside = |path: Option<PathBuf>| Some(config.parent()?.join(path?));
+        LoginOptions {
+            certs_dir: beside(self.certs_dir),
+            user: self.user,
+            password_file: beside(self.password_file),
+            token_file: beside(self.token_file),
+            tls_authority_file: beside(self.tls_authority_file),
+            tls_certificate_file: beside(self.tls_certificate_file),
+            tls_key_file: beside(self.tls_key_file),
+        }
+    }
+
+    /// Fills the gaps from a source of lower rank. Its credentials are left out if this one names others, or another user:
+    /// `--user alice` must never log in with a configured token of somebody else.
+    pub fn or(self, lower: LoginOptions) -> LoginOptions {
+        // A folder has its own authority.
+        let lower_authority = lower.tls_authority_file.clone().filter(|_| self.certs_dir.is_none());
+        let tls_authority_file = self.tls_authority_file.clone().or(lower_authority);
+        let certs_dir = self.certs_dir.clone().or(lower.certs_dir.clone());
+        let is_other_user = self.user.is_some() && lower.user.is_some() && self.user != lower.user;
+        let identity = if self.names_its_user() {
+            self
+        } else if self.password_file.is_some() {
+            LoginOptions { user: self.user.or(lower.user), ..self }
+        } else if self.user.is_some() {
+            LoginOptions { password_file: lower.password_file.filter(|_| !is_other_user), ..self }
+        } else {
+            lower
+        };
+        LoginOptions { certs_dir, tls_authority_file, ..identity }
+    }
+
+    /// A token and a certificate need no --user.
+    fn names_its_user(&self) -> bool {
+        self.token_file.is_some() || self.tls_certificate_file.is_some() || self.tls_key_file.is_some()
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// From `name=value`, separated by spaces.
+    pub fn options(text: &str) -> LoginOptions {
+        let lines = text.split_whitespace().map(|pair| format!("{}'\n", pair.replacen('=', "='", 1)));
+        toml::from_str(&lines.collect::<String>()).unwrap()
+    }
+
+    #[test]
+    fn flags_come_before_the_environment_and_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("config.toml");
+        fs::write(&config, "[login]\ncerts_dir = 'certs'\nuser = 'carol'").unwrap();
+        let find = |flags: &str, user: Option<&str>| {
+            let variable = |name: &str| user.filter(|_| name == USER).map(str::to_owned);
+            LoginOptions::find_from(options(flags), Some(&config), variable)
+        };
+        let of = |user: &str| LoginOptions { certs_dir: Some(dir.path().join("certs")), ..options(user) };
+        assert_eq!(find("user=alice", Some("bob")), Ok(of("user=alice")));
+        assert_eq!(find("", Some("bob")), Ok(of("user=bob")));
+        assert_eq!(find("", None), Ok(of("user=carol")));
+        assert!(find("", Some("a b")).unwrap_err().message.starts_with("STARLING_USER: "));
+    }
+
+    #[test]
+    fn credentials_of_different_users_are_never_mixed() {
+        for (higher, lower, expected) in [
+            ("user=alice", "token_file=t certs_dir=c", "user=alice certs_dir=c"),
+            ("user=alice", "tls_certificate_file=c tls_key_file=k", "user=alice"),
+            ("user=alice", "user=bob password_file=p", "user=alice"),
+            ("user=alice", "user=alice password_file=p", "user=alice password_file=p"),
+            ("user=alice", "password_file=p", "user=alice password_file=p"),
+            ("password_file=p", "user=bob password_file=q", "user=bob password_file=p"),
+            ("token_file=t", "user=bob password_file=q tls_authority_file=a", "token_file=t tls_authority_file=a"),
+            ("certs_dir=c", "tls_authority_file=a user=bob", "certs_dir=c user=bob"),
+        ] {
+            assert_eq!(options(higher).or(options(lower)), options(expected), "{higher} over {lower}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_password_in_the_configuration_file_does_not_repeat_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("config.toml");
+        fs::write(&config, "[login]\npassword = 'hunter2'").unwrap();
+        let message = LoginOptions::find_from(options(""), Some(&config), |_| None).unwrap_err().message;
+        assert!(message.contains("line 2: unknown field `password`") && !message.contains("hunter2"), "{message}");
+    }
+}

@@ -1,0 +1,194 @@
+//! Certificates that were made, renewed or found.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use serde_json::json;
+use starling_admin::list;
+use starling_admin::units::{moment, plural};
+use starling_core::wall::WallTime;
+use starling_proto::conditions::EXPIRY_WARNING;
+use starling_security::{CertificateInfo, CertificateKind};
+
+use crate::output::{Cell, Page, Table, Tone};
+use crate::report::Report;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+pub struct CertsReport {
+    dir: PathBuf,
+    done: Done,
+    certificates: Vec<CertificateInfo>,
+    now: WallTime,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Done {
+    Listed,
+    Made,
+    Renewed,
+    /// An authority has a new key.
+    Rotated,
+    /// An authority has lost its old keys.
+    Retired,
+}
+
+impl CertsReport {
+    pub fn new(dir: PathBuf, done: Done, certificates: Vec<CertificateInfo>, now: WallTime) -> CertsReport {
+        CertsReport { dir, done, certificates, now }
+    }
+
+    fn heading(&self) -> String {
+        let (certificates, dir) = (plural(self.certificates.len(), "certificate"), self.dir.display());
+        match self.done {
+            Done::Listed => format!("{certificates} in {dir}"),
+            Done::Made => format!("made {certificates} in {dir}"),
+            Done::Renewed => format!("renewed {certificates} in {dir}"),
+            Done::Rotated => format!("a new key signs from now on in {dir}, and the old one is still trusted"),
+            Done::Retired => format!("only the newest key is trusted from now on in {dir}"),
+        }
+    }
+
+    fn expires_soon(&self, certificate: &CertificateInfo) -> bool {
+        self.now.until(certificate.expires) <= EXPIRY_WARNING
+    }
+
+    fn time_left(&self, certificate: &CertificateInfo) -> Cell {
+        let left = self.now.until(certificate.expires);
+        let tone = if self.expires_soon(certificate) { Tone::Warn } else { Tone::Plain };
+        match left.as_secs() {
+            0 => Tone::Bad.cell("expired"),
+            seconds => tone.cell(plural(seconds.div_ceil(DAY.as_secs()), "day")),
+        }
+    }
+
+    fn next(&self) -> Option<String> {
+        let first = self.certificates.first()?;
+        let (name, file) = (&first.name, stem(&first.file));
+        Some(match (self.done, first.kind) {
+            (Done::Listed, _) => {
+                let soon = self.certificates.iter().filter(|certificate| self.expires_soon(certificate));
+                let soon: Vec<String> = soon.map(|certificate| stem(&certificate.file)).collect();
+                return (!soon.is_empty()).then(|| format!("`starling certs renew {}`", soon.join(" ")));
+            }
+            (Done::Made, CertificateKind::NodesAuthority | CertificateKind::ClientsAuthority) => {
+                "`starling certs node NAME --host HOST` for each node, and `starling certs client root`. Keep the keys of the \
+                 authorities off the nodes: they can sign any name"
+                    .to_owned()
+            }
+            (Done::Made, CertificateKind::Node) => format!(
+                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a folder of {name}, and start \
+                 it with --certs-dir FOLDER"
+            ),
+            (Done::Made, CertificateKind::Client) if name == "root" => {
+                format!("`starling whoami --certs-dir {}` logs in as root, which has all rights", self.dir.display())
+            }
+            (Done::Made, CertificateKind::Client) => format!(
+                "`starling user add {name} --role ROLE`, unless the user exists. With {file}.crt, {file}.key and \
+                 nodes-authority.crt in a folder, `starling whoami --certs-dir FOLDER --user {name}` logs in"
+            ),
+            (Done::Rotated, _) => format!(
+                "copy {file}.crt to all who use it. Then run `starling certs renew --all`, copy those files, and run `starling \
+                 certs renew {file} --retire-old`"
+            ),
+            (Done::Renewed | Done::Retired, _) => {
+                "copy the new files to where they are used: nodes load them without a restart".to_owned()
+            }
+        })
+    }
+}
+
+impl Serialize for CertsReport {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let certificate = |CertificateInfo { file, kind, name, hosts, expires, has_key }: &CertificateInfo| {
+            json!({
+                "file": file.to_string_lossy(),
+                "kind": kind.as_str(),
+                "name": name,
+                "hosts": hosts,
+                "expires": moment(*expires),
+                "has_key": has_key,
+            })
+        };
+        let certificates = list(&self.certificates, certificate);
+        json!({ "dir": self.dir.to_string_lossy(), "done": self.done, "certificates": certificates })
+            .serialize(serializer)
+    }
+}
+
+impl Report for CertsReport {
+    fn show(&self, page: &mut Page) {
+        page.prose(self.heading());
+        if self.certificates.is_empty() {
+            return;
+        }
+        page.blank();
+        Table::of(&self.certificates)
+            .left("certificate", |certificate| Tone::Strong.cell(stem(&certificate.file)))
+            .left("expires", |certificate| day(certificate.expires))
+            .right("in", |certificate| self.time_left(certificate))
+            .left("key", |certificate| if certificate.has_key { "here" } else { "elsewhere" }.to_owned())
+            .left("hosts", |certificate| certificate.hosts.join(", "))
+            .show(page);
+        if let Some(next) = self.next() {
+            page.blank();
+            page.next(next);
+        }
+    }
+}
+
+/// The name of a certificate for `starling certs renew`.
+pub fn stem(file: &Path) -> String {
+    file.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+pub fn is_authority(kind: CertificateKind) -> bool {
+    matches!(kind, CertificateKind::NodesAuthority | CertificateKind::ClientsAuthority)
+}
+
+/// The date, in UTC.
+pub fn day(at: WallTime) -> String {
+    moment(at).chars().take_while(|letter| *letter != 'T').collect()
+}
+
+#[cfg(test)]
+pub mod tests {
+    use starling_admin::units::parse_moment;
+
+    use super::*;
+
+    pub fn report() -> CertsReport {
+        let now = parse_moment("2026-11-02T10:11:12Z").unwrap();
+        let certificate = |stem: &str, kind, name: &str, hosts: &[&str], days| CertificateInfo {
+            file: format!("certs/{stem}.crt").into(),
+            kind,
+            name: name.to_owned(),
+            hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            expires: now.after(DAY * days),
+            has_key: days > 0,
+        };
+        let certificates = vec![
+            certificate("node-n1", CertificateKind::Node, "n1", &["n1", "10.0.0.1"], 31),
+            certificate("client-alice", CertificateKind::Client, "alice", &[], 30),
+            certificate("client-bob", CertificateKind::Client, "bob", &[], 0),
+        ];
+        CertsReport::new("certs".into(), Done::Listed, certificates, now)
+    }
+
+    #[test]
+    fn certificates_that_expire_within_30_days_come_with_the_command_that_renews_them() {
+        let expected = "\
+3 certificates in certs
+
+certificate   expires          in  key        hosts
+node-n1       2026-12-03  31 days  here       n1, 10.0.0.1
+client-alice  2026-12-02  30 days  here
+client-bob    2026-11-02  expired  elsewhere
+
+next: `starling certs renew client-alice client-bob`
+";
+        assert_eq!(report().text(), expected);
+    }
+}
