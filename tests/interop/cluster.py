@@ -32,14 +32,16 @@ def eventually(what: str, look: Callable[[], T | None]) -> T:
 class Cluster:
     """Use it in a `with` statement. Nodes are numbered from 1."""
 
-    def __init__(self, nodes: int, *node_flags: str) -> None:
+    def __init__(self, nodes: int, *node_flags: str, secure: bool = False) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="starling-interop-")
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("STARLING_")}
         self.env = inherited | {
             "STARLING_LOCAL_DIR": f"{self._folder.name}/cluster",
             "PATH": f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}",
         }
-        self._up = ["local", "up", "--nodes", str(nodes)]
+        self._up = ["local", "up", "--nodes", str(nodes), *(["--secure"] if secure else [])]
+        self._scheme = "https" if secure else "http"
+        self.certs = Path(self.env["STARLING_LOCAL_DIR"]) / "cluster-certs"
         self._node_flags = ["--", *node_flags] if node_flags else []
 
     def __enter__(self) -> "Cluster":
@@ -60,7 +62,7 @@ class Cluster:
         """Finds the addresses of all nodes, which have to run."""
         nodes = self.json("local", "status")["nodes"]
         self.addresses: list[str] = [node["address"] for node in nodes]
-        self.urls: list[str] = [f"http://{node['http']}" for node in nodes]
+        self.urls: list[str] = [f"{self._scheme}://{node['http']}" for node in nodes]
 
     def run(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Runs `starling` against this cluster."""

@@ -1,4 +1,4 @@
-// The errors differ in what the caller can do next; index.d.ts says what. No message contains a value.
+// The errors differ in what the caller can do next; index.d.ts says what. No message contains a value or a secret.
 
 export class StarlingError extends Error {
   name = "StarlingError";
@@ -6,6 +6,10 @@ export class StarlingError extends Error {
 
 export class InvalidRequest extends StarlingError {
   name = "InvalidRequest";
+}
+
+export class Denied extends StarlingError {
+  name = "Denied";
 }
 
 export class ConditionNotMet extends StarlingError {

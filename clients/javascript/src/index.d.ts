@@ -10,7 +10,10 @@ export type Resolve = (siblings: readonly Sibling[]) => Value;
 
 /** A client for one cluster. It need not be closed. */
 export class Client {
-  /** @param nodes The HTTP addresses of some or all nodes. */
+  /**
+   * @param nodes The HTTP addresses of some or all nodes. Without a scheme they are https:// if there is a certificate
+   * file, a password or a token, and otherwise http://.
+   */
   constructor(nodes: string | readonly string[], options?: ClientOptions);
   /** A bucket need not be created. `resolve` merges the siblings of its keys. */
   bucket(name: string, options?: { resolve?: Resolve }): Bucket;
@@ -19,13 +22,25 @@ export class Client {
 }
 
 export interface ClientOptions {
+  /** The path of the PEM certificate of the authority that has signed the nodes. Default: the usual public ones. */
+  authorityFile?: string | undefined;
+  /** The path of the PEM certificate to log in with. Files are read once, when the client is made. */
+  certificateFile?: string | undefined;
+  /** The path of its private key. */
+  keyFile?: string | undefined;
+  /** The user to log in as, with `password`. */
+  user?: string | undefined;
+  /** Sent over https://, or to a loopback address, and nowhere else. */
+  password?: string | undefined;
+  /** A token of Starling, or a JWT of its OpenID Connect issuer, instead of a password. */
+  token?: string | undefined;
   /** The milliseconds for an operation with all its attempts. Default: 5000. */
   timeout?: number;
   /** The milliseconds after which a silent node is left for another one. Default: 1000. */
   patience?: number;
   /** Returns the W3C `traceparent` for the request that is about to be sent. */
   traceparent?: () => string | undefined;
-  /** Your own `fetch`, for a proxy or for TLS. */
+  /** Your own `fetch`, for a proxy. It excludes the certificate files. */
   fetch?: typeof fetch;
 }
 
@@ -131,6 +146,8 @@ export interface Written {
 export class StarlingError extends Error {}
 /** Change the request: repeating it fails again. */
 export class InvalidRequest extends StarlingError {}
+/** The login failed, the user lacks a right, or a certificate was refused. Repeating it fails again. */
+export class Denied extends StarlingError {}
 /** Read the key again, and decide again. */
 export class ConditionNotMet extends StarlingError {}
 /** The key has several values. Give the bucket a `resolve` function, or merge {@link Fetched.siblings}. */

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ConditionNotMet, InvalidRequest } from "./errors.js";
 import { CONTEXT, METADATA_PREFIX, bytesOf, fetchedOf, writtenOf } from "./objects.js";
 import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
+import { Security } from "./security.js";
 
 export * from "./errors.js";
 
@@ -18,9 +19,11 @@ const FIRST_CONFLICT_PAUSE = 5;
 export class Client {
   #router;
 
-  constructor(nodes, { timeout, patience, traceparent, fetch, ...unknown } = {}) {
+  constructor(nodes, { timeout, patience, traceparent, fetch, ...rest } = {}) {
+    const { authorityFile, certificateFile, keyFile, user, password, token, ...unknown } = rest;
     refuse(unknown);
-    this.#router = new Router(nodes, { timeout, patience, traceparent, fetch });
+    const security = new Security({ authorityFile, certificateFile, keyFile, user, password, token });
+    this.#router = new Router(nodes, security, { timeout, patience, traceparent, fetch: security.fetch(fetch) });
   }
 
   bucket(name, { resolve, ...unknown } = {}) {

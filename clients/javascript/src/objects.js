@@ -100,14 +100,16 @@ function* partsOf({ headers, body }) {
 /** The value of a whole response, and the encoding that it still has. Only newer releases of Node remove zstd. */
 function leftByFetch(value, encoding) {
   const isRemoved =
-    encoding === "zstd"
-      ? !ZSTD_MAGIC.equals(value.subarray(0, ZSTD_MAGIC.length))
-      : codingsOf(encoding).every((coding) => DECOMPRESSORS.has(coding));
+    encoding === "zstd" ? !ZSTD_MAGIC.equals(value.subarray(0, ZSTD_MAGIC.length)) : canDecompress(encoding);
   return { value, contentEncoding: isRemoved ? undefined : encoding };
 }
 
+export function canDecompress(encoding) {
+  return codingsOf(encoding).every((coding) => DECOMPRESSORS.has(coding));
+}
+
 /** The value of a part, and the encoding that it still has. */
-async function decompress(stored, encoding) {
+export async function decompress(stored, encoding) {
   const unchanged = { value: stored, contentEncoding: encoding };
   let value = stored;
   for (const coding of codingsOf(encoding).reverse()) {

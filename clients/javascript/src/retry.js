@@ -4,12 +4,14 @@
 // - A paused process keeps its connections open and says nothing, so an attempt ends after the patience. The patience
 //   doubles with each silent node, so that a cluster that is only slow is not flooded with repetitions.
 // - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+// - A refused login or right ends the request. A refused certificate may be one node's fault, so each is tried once.
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "./errors.js";
+import { ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "./errors.js";
 import { bytesOf, headersOf } from "./objects.js";
+import { refusalOf } from "./security.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
 
@@ -21,13 +23,16 @@ const MAX_TIMEOUT = 86_400_000;
 const PENALTY = 5000;
 const MAX_MISSED_QUORUMS = 3;
 
-// The kind of a failure is `unreachable`, `silent`, `disconnected`, or a value of the header X-Starling-Error.
+// The kind of a failure is `unreachable`, `untrusted`, `silent`, `disconnected`, or a value of X-Starling-Error.
 const FINAL_ERRORS = new Map([
   ["invalid", InvalidRequest],
   ["condition_not_met", ConditionNotMet],
+  ["denied", Denied],
 ]);
-const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "unavailable", "overloaded", "quorum_not_met"];
-const NODE_FAILURES = ["unreachable", "silent", "disconnected", "unavailable", "overloaded"];
+/** These mean the same from a node and from a proxy. */
+const KINDS_OF_STATUSES = { 401: "denied", 403: "denied", 429: "overloaded" };
+const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "untrusted", "unavailable", "overloaded", "quorum_not_met"];
+const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
 
 const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
 const isMissedQuorum = ({ kind }) => kind === "quorum_not_met" || kind === "outcome_unknown";
@@ -35,12 +40,14 @@ const isMissedQuorum = ({ kind }) => kind === "quorum_not_met" || kind === "outc
 /** The nodes of a client, and which of them have failed recently. */
 export class Router {
   #nodes;
+  #security;
   #options;
   #avoidedUntil = new Map();
   #turn;
 
-  constructor(nodes, { timeout = 5000, patience = 1000, traceparent, fetch = globalThis.fetch }) {
-    this.#nodes = [nodes].flat().map(urlOf);
+  constructor(nodes, security, { timeout = 5000, patience = 1000, traceparent, fetch }) {
+    this.#security = security;
+    this.#nodes = [nodes].flat().map((node) => urlOf(node, security));
     if (this.#nodes.length === 0) {
       throw new InvalidRequest("there is no node: name at least one, such as http://127.0.0.1:7480");
     }
@@ -60,7 +67,9 @@ export class Router {
   /** Returns a success or the 404 of a key, and throws for anything else. */
   async send({ method, path, query, headers, body }, deadline) {
     const traceparent = this.#options.traceparent?.() ?? undefined;
-    const init = { method, headers: encodeHeaders({ ...headers, traceparent }), body, redirect: "manual" };
+    const { authorization } = this.#security;
+    const encoded = encodeHeaders({ ...headers, traceparent, authorization });
+    const init = { method, headers: encoded, body, redirect: "manual" };
     const [failures, pauses] = [[], backOff()];
     for (let left, { patience } = deadline; (left = deadline.left()) > 0; ) {
       const node = this.#choose(failures);
@@ -94,12 +103,13 @@ export function* backOff(pause = FIRST_PAUSE) {
   for (; ; pause = Math.min(2 * pause, MAX_PAUSE)) yield pause * (0.5 + Math.random());
 }
 
-function urlOf(node) {
-  const url = String(node).includes("://") ? String(node) : `http://${node}`;
+function urlOf(node, security) {
+  const url = String(node).includes("://") ? String(node) : `${security.defaultScheme}://${node}`;
   // Errors name the nodes, so their URLs must not contain passwords.
   if (!node || !/^https?:[^@?#\s]+$/.test(url) || !URL.canParse(url)) {
     throw new InvalidRequest("a node is a URL without credentials or a query, such as http://127.0.0.1:7480");
   }
+  security.checkUrl(url);
   return url.replace(/\/$/, "");
 }
 
@@ -155,14 +165,18 @@ async function attempt(fetch, url, init, wait) {
 function failureOfResponse({ status, headers, body }) {
   const [kind, retryAfter] = [headers["x-starling-error"], Number(headers["retry-after"]) * 1000];
   if (kind === "not_found" || (!kind && [200, 204, 300, 304].includes(status))) return undefined;
-  if (kind) return { kind, reason: body.toString().trim().replaceAll("\n", "; "), retryAfter };
   // The body of a proxy's answer may quote the request.
-  const reason = `status ${status} is not an answer of Starling: check the URL, and any proxy`;
-  return { kind: status === 429 ? "overloaded" : status < 500 ? "invalid" : "disconnected", reason, retryAfter };
+  const reason = kind
+    ? body.toString().trim().replaceAll("\n", "; ")
+    : `status ${status} is not an answer of Starling: check the URL, and any proxy`;
+  const ofProxy = status < 500 ? "invalid" : "disconnected";
+  return { kind: KINDS_OF_STATUSES[status] ?? (kind || ofProxy), reason, retryAfter };
 }
 
 function failureOfError(error) {
   const code = String(error.code ?? error.message);
+  const refusal = refusalOf(code);
+  if (refusal) return { kind: "untrusted", reason: refusal };
   // A name with several addresses fails with one error for each.
   const isUnsent = (error.errors ?? [error]).every(({ syscall }) => ["connect", "getaddrinfo"].includes(syscall));
   if (isUnsent || ["UND_ERR_CONNECT_TIMEOUT", "bad port"].includes(code)) {
@@ -180,7 +194,7 @@ function pauseAfter(failures, nodes, pauses) {
   if (FINAL_ERRORS.has(last.kind) || failures.filter(isMissedQuorum).length >= MAX_MISSED_QUORUMS) return Infinity;
   if (failures.length % nodes > 0) return isMissedQuorum(last) ? pauses.next().value : 0;
   const round = failures.slice(-nodes);
-  if (round.every(({ kind }) => kind === "internal")) return Infinity;
+  if (round.every(({ kind }) => kind === "internal" || kind === "untrusted")) return Infinity;
   const asked = round.map(({ retryAfter }) => retryAfter).filter(Boolean);
   // Never earlier than an overloaded node has asked for, and not all clients at once.
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
@@ -195,6 +209,9 @@ function errorOf(failures, idempotencyKey) {
   const last = failures.at(-1);
   if (!last) return new Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.");
   if (FINAL_ERRORS.has(last.kind)) return new (FINAL_ERRORS.get(last.kind))(last.reason);
+  if (failures.every(({ kind }) => kind === "untrusted")) {
+    return new Denied(`TLS failed with every node. Nothing was done.${lines}`);
+  }
   if (failures.some(isMissedQuorum)) {
     return new QuorumNotMet(`quorum not met. Nothing was done: try again when more nodes are up.${lines}`);
   }

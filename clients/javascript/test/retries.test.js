@@ -4,27 +4,32 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { test } from "node:test";
+import { inspect } from "node:util";
 
-import { Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "../src/index.js";
+import { Client, ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet } from "../src/index.js";
 
 const STATUSES = { not_found: 404, condition_not_met: 409, invalid: 400, internal: 500 };
 
 /** Three nodes that give the scripted answers in order, and then repeat the last one. */
-function scripted(script, options) {
+function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
   const requests = [];
   async function fetch(url, { method, headers, signal }) {
     const answer = script[Math.min(requests.length, script.length - 1)];
-    const { hostname, searchParams } = new URL(url);
-    requests.push({ method, hostname, searchParams, headers: new Headers(headers), at: performance.now() });
+    const { protocol, hostname, searchParams } = new URL(url);
+    requests.push({ method, protocol, hostname, searchParams, headers: new Headers(headers), at: performance.now() });
     if (answer === "refuses") throw new TypeError("failed", { cause: { syscall: "connect", code: "ECONNREFUSED" } });
     if (answer === "resets") throw new TypeError("failed", { cause: { syscall: "read", code: "ECONNRESET" } });
+    if (answer === "untrusted") throw new TypeError("failed", { cause: { code: "CERT_HAS_EXPIRED" } });
+    if (answer === "throttled") {
+      return new Response("", { status: 429, headers: { "x-starling-error": "denied", "retry-after": "1" } });
+    }
     if (answer === "silent") throw await once(signal, "abort");
     if (typeof answer === "number") return new Response(answer === 204 ? null : "secret", { status: answer });
     if (typeof answer === "object") return Response.json(answer);
     const fields = { "x-starling-error": answer, "retry-after": answer === "overloaded" ? "1" : "" };
     return new Response(answer, { status: STATUSES[answer] ?? 503, headers: fields });
   }
-  return { requests, bucket: new Client(["a:1", "b:1", "c:1"], { fetch, timeout: 60_000, ...options }).bucket("b") };
+  return { requests, bucket: new Client(urls, { fetch, timeout: 60_000, ...options }).bucket("b") };
 }
 
 const distinct = (items) => new Set(items).size;
@@ -32,6 +37,10 @@ const distinct = (items) => new Set(items).size;
 for (const [script, kind, attempts] of [
   [["invalid"], InvalidRequest, 1],
   [[404], InvalidRequest, 1],
+  [[401], Denied, 1],
+  [[403], Denied, 1],
+  [["untrusted"], Denied, 3],
+  [["resets", 403], OutcomeUnknown, 2],
   [["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3],
   [["quorum_not_met"], QuorumNotMet, 3],
   [["internal"], OutcomeUnknown, 3],
@@ -102,6 +111,52 @@ test("overloaded nodes get the time that they ask for", async () => {
   const { bucket, requests } = scripted(["overloaded", "overloaded", "overloaded", 204]);
   await bucket.put("k", "a");
   assert.ok(requests[3].at - requests[2].at > 900);
+});
+
+test("a throttled login is repeated after the time that the node asks for", async () => {
+  const { bucket, requests } = scripted(["throttled", 204], { urls: "a:1" });
+  await bucket.put("k", "a");
+  assert.ok(requests[1].at - requests[0].at > 900);
+});
+
+test("a node with a bad certificate is left for another", async () => {
+  const { bucket, requests } = scripted(["untrusted", 204]);
+  await bucket.put("k", "a");
+  assert.equal(distinct(requests.map(({ hostname }) => hostname)), 2);
+});
+
+test("a login is sent over https by default, and in plain text to loopback", async () => {
+  for (const [login, header] of [
+    [{ user: "al", password: "p:ä" }, "Basic YWw6cDrDpA=="],
+    [{ token: "stl_1\n" }, "Bearer stl_1"],
+  ]) {
+    for (const urls of ["a:1", "http://127.0.0.1:1", "http://[::1]:1", "http://localhost:1"]) {
+      const { bucket, requests } = scripted([204], { urls, ...login });
+      await bucket.put("k", "a");
+      const [{ protocol, headers }] = requests;
+      assert.deepEqual([protocol, headers.get("authorization")], [urls === "a:1" ? "https:" : "http:", header]);
+      assert.doesNotMatch(inspect(bucket, { depth: null, showHidden: true }), /YWw6|p:ä|stl_1/);
+    }
+  }
+});
+
+test("unsafe or incomplete security options are refused without showing them", () => {
+  const notPem = new URL(import.meta.url);
+  for (const [options, message] of [
+    [{ urls: ["https://a:1", "http://b:1"], token: "secret" }, /in plain text/],
+    [{ urls: "http://127.0.0.1.example:1", user: "al", password: "secret" }, /in plain text/],
+    [{ password: "secret" }, /either user and password/],
+    [{ user: "al", password: "secret", token: "secret" }, /either user and password/],
+    [{ user: "al:secret", password: "secret" }, /has no `:`/],
+    [{ token: "secret\r\nx: y" }, /copy it again/],
+    [{ keyFile: "secret" }, /give both/],
+    [{ authorityFile: notPem }, /cannot use authorityFile/],
+    [{ certificateFile: notPem, keyFile: "secret" }, /cannot use certificateFile/],
+  ]) {
+    const isRefusal = (error) =>
+      error instanceof InvalidRequest && message.test(error.message) && !inspect(error).includes("secret");
+    assert.throws(() => scripted([204], options), isRefusal);
+  }
 });
 
 test("a delete that finds nothing has succeeded if an earlier attempt may have been applied", async () => {

@@ -1,9 +1,10 @@
 // Only compiled: it uses the declarations as an application would.
 
-import { Client, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
+import { Client, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
+export const secure = new Client("localhost:7480", { authorityFile: "nodes-authority.crt", token: "stl_0" });
 const bucket = client.bucket("carts", { resolve: longest });
 
 export async function use(): Promise<Key[]> {
@@ -13,6 +14,7 @@ export async function use(): Promise<Key[]> {
   try {
     await bucket.delete("k", { context: written.context, ifUnchanged: true });
   } catch (error) {
+    if (error instanceof Denied) return [];
     if (error instanceof OutcomeUnknown) await bucket.delete("k", { idempotencyKey: error.idempotencyKey });
   }
   // @ts-expect-error A value is not an object.

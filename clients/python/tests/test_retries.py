@@ -3,12 +3,13 @@
 import itertools
 import json
 import pickle
+import ssl
 import time
 
 import httpx
 import pytest
 
-from starling import Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable
+from starling import Client, ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable
 
 
 def answer(status, headers=None, body=""):
@@ -26,10 +27,10 @@ class Nodes:
     def sleep(self, seconds):
         self.now += seconds
 
-    def bucket(self, *script, **options):
+    def bucket(self, *script, urls=("a:1", "b:1", "c:1"), **options):
         self.script = itertools.chain(script, itertools.repeat(script[-1]))
         http = httpx.Client(transport=httpx.MockTransport(self.handle))
-        return Client(["a:1", "b:1", "c:1"], http=http, **options).bucket("b")
+        return Client(urls, http=http, **options).bucket("b")
 
     def handle(self, request):
         self.requests.append(request)
@@ -39,6 +40,10 @@ class Nodes:
                 raise httpx.ConnectError("refused")
             case "resets":
                 raise httpx.ReadError("reset")
+            case "untrusted":
+                raise httpx.ReadError("alert") from ssl.SSLError(1, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
+            case "throttled":
+                return answer(429, {"x-starling-error": "denied", "retry-after": "2"})
             case "silent":
                 self.sleep(request.extensions["timeout"]["read"])
                 raise httpx.ReadTimeout("silent")
@@ -65,6 +70,10 @@ def nodes(monkeypatch):
     [
         (["invalid"], InvalidRequest, 1),
         ([404], InvalidRequest, 1),
+        ([401], Denied, 1),
+        ([403], Denied, 1),
+        (["untrusted"], Denied, 3),
+        (["resets", 403], OutcomeUnknown, 2),
         (["refuses", "unavailable", "condition_not_met"], ConditionNotMet, 3),
         (["quorum_not_met"], QuorumNotMet, 3),
         (["internal"], OutcomeUnknown, 3),
@@ -125,6 +134,47 @@ def test_a_failed_node_is_tried_last_for_a_while(nodes):
 def test_overloaded_nodes_get_the_time_that_they_ask_for(nodes):
     nodes.bucket("overloaded", "overloaded", "overloaded", 204).put("k", "a")
     assert nodes.times[:3] == [0, 0, 0] and 2 <= nodes.times[3] <= 4
+
+
+def test_a_throttled_login_is_repeated_after_the_time_that_the_node_asks_for(nodes):
+    nodes.bucket("throttled", 204, urls="a:1").put("k", "a")
+    assert 2 <= nodes.times[1] <= 4
+
+
+def test_a_node_that_refuses_the_certificate_is_left_for_another(nodes):
+    nodes.bucket("untrusted", 204).put("k", "a")
+    assert len(set(nodes.hosts)) == 2
+
+
+@pytest.mark.parametrize(
+    ("login", "header"),
+    [({"user": "al", "password": "p:ä"}, "Basic YWw6cDrDpA=="), ({"token": "stl_1\n"}, "Bearer stl_1")],
+)
+def test_a_login_is_sent_over_https_by_default_and_in_plain_text_to_loopback(nodes, login, header):
+    for url in ["a:1", "http://127.0.0.1:1", "http://[::1]:1", "http://localhost:1"]:
+        nodes.bucket(204, urls=url, **login).put("k", "a")
+    assert [request.url.scheme for request in nodes.requests] == ["https", "http", "http", "http"]
+    assert {request.headers["authorization"] for request in nodes.requests} == {header}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"urls": ["https://a:1", "http://b:1"], "token": "secret"}, "in plain text"),
+        ({"urls": "http://127.0.0.1.example:1", "user": "al", "password": "secret"}, "in plain text"),
+        ({"password": "secret"}, "either user and password"),
+        ({"user": "al", "password": "secret", "token": "secret"}, "either user and password"),
+        ({"user": "al:secret", "password": "secret"}, "has no `:`"),
+        ({"token": "secret\r\nx: y"}, "copy it again"),
+        ({"key_file": "secret"}, "give both"),
+        ({"authority_file": __file__}, "cannot use authority_file"),
+        ({"certificate_file": __file__, "key_file": "secret"}, "cannot use certificate_file"),
+    ],
+)
+def test_unsafe_or_incomplete_security_options_are_refused_without_showing_them(nodes, options, message):
+    with pytest.raises(InvalidRequest, match=message) as raised:
+        nodes.bucket(204, **options)
+    assert "secret" not in repr(raised.value)
 
 
 def test_a_delete_that_finds_nothing_has_succeeded_if_an_earlier_attempt_may_have_been_applied(nodes):

@@ -7,6 +7,7 @@ which `Client` and `AsyncClient` carry out. The client does not know the ring, b
 from starling._client import AsyncBucket, AsyncClient, Bucket, Client
 from starling._errors import (
     ConditionNotMet,
+    Denied,
     InvalidRequest,
     OutcomeUnknown,
     QuorumNotMet,
@@ -22,6 +23,7 @@ __all__ = [
     "Bucket",
     "Client",
     "ConditionNotMet",
+    "Denied",
     "Fetched",
     "InvalidRequest",
     "OutcomeUnknown",

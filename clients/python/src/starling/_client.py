@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, closing
@@ -12,6 +13,7 @@ import httpx
 from starling._objects import Resolve, Response, headers_of
 from starling._operations import Key, Operations, list_buckets
 from starling._retry import Failure, Router, Send, Sleep, Steps
+from starling._security import File, Security, refusal_in
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -24,24 +26,39 @@ class Client:
     """A client for one cluster. Threads may share it. Close it, or use it in a `with` statement.
 
     Args:
-        nodes: The HTTP addresses of some or all nodes.
+        nodes: The HTTP addresses of some or all nodes. Without a scheme they are https:// if there is a certificate
+            file, a password or a token, and otherwise http://.
+        authority_file: The PEM certificate of the authority that has signed the nodes. Default: the usual public ones.
+        certificate_file: The PEM certificate to log in with. Files are read once, when the client is made.
+        key_file: Its private key.
+        user: The user to log in as, with `password`.
+        password: Sent over https://, or to a loopback address, and nowhere else.
+        token: A token of Starling, or a JWT of its OpenID Connect issuer, instead of a password.
         timeout: The seconds for an operation with all its attempts.
         patience: The seconds after which a silent node is left for another one.
         traceparent: Returns the W3C `traceparent` for the request that is about to be sent.
-        http: Your own httpx client, for a proxy or for TLS. It is closed with this client.
+        http: Your own httpx client, for a proxy. It excludes the certificate files, and is closed with this client.
     """
 
     def __init__(
         self,
         nodes: str | Sequence[str],
         *,
+        authority_file: File | None = None,
+        certificate_file: File | None = None,
+        key_file: File | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        token: str | None = None,
         timeout: float = 5.0,
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.Client | None = None,
     ) -> None:
-        self._router = Router(nodes, timeout, patience, traceparent)
-        self._http = http or httpx.Client(limits=LIMITS, trust_env=False)
+        security = Security(authority_file, certificate_file, key_file, user, password, token)
+        verify = security.verify(has_own_http=http is not None)
+        self._router = Router(nodes, security, timeout, patience, traceparent)
+        self._http = http or httpx.Client(limits=LIMITS, trust_env=False, verify=verify)
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "Bucket":
         """A bucket need not be created. `resolve` merges the siblings of its keys."""
@@ -81,7 +98,7 @@ class Client:
                     # The timeout of httpx begins again with each chunk.
                     if time.monotonic() > until:
                         return _silence(step)
-        except httpx.TransportError as error:
+        except (httpx.TransportError, ssl.SSLError) as error:
             return _failure_of(error, step)
         return Response(response.status_code, headers_of(response.headers.raw), bytes(body))
 
@@ -93,13 +110,21 @@ class AsyncClient:
         self,
         nodes: str | Sequence[str],
         *,
+        authority_file: File | None = None,
+        certificate_file: File | None = None,
+        key_file: File | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        token: str | None = None,
         timeout: float = 5.0,
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.AsyncClient | None = None,
     ) -> None:
-        self._router = Router(nodes, timeout, patience, traceparent)
-        self._http = http or httpx.AsyncClient(limits=LIMITS, trust_env=False)
+        security = Security(authority_file, certificate_file, key_file, user, password, token)
+        verify = security.verify(has_own_http=http is not None)
+        self._router = Router(nodes, security, timeout, patience, traceparent)
+        self._http = http or httpx.AsyncClient(limits=LIMITS, trust_env=False, verify=verify)
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "AsyncBucket":
         """A bucket need not be created. `resolve` merges the siblings of its keys."""
@@ -138,7 +163,7 @@ class AsyncClient:
                     body += chunk
                     if time.monotonic() > until:
                         return _silence(step)
-        except httpx.TransportError as error:
+        except (httpx.TransportError, ssl.SSLError) as error:
             return _failure_of(error, step)
         return Response(response.status_code, headers_of(response.headers.raw), bytes(body))
 
@@ -211,7 +236,9 @@ def _request_of(http: httpx.Client | httpx.AsyncClient, step: Send) -> httpx.Req
     return http.build_request(step.method, step.url, headers=step.headers, content=step.body, timeout=step.timeout)
 
 
-def _failure_of(error: httpx.TransportError, step: Send) -> Failure:
+def _failure_of(error: httpx.TransportError | ssl.SSLError, step: Send) -> Failure:
+    if refusal := refusal_in(error):
+        return Failure("untrusted", refusal)
     if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout):
         return Failure("unreachable", f"cannot be reached ({str(error) or type(error).__name__})")
     if isinstance(error, httpx.TimeoutException):

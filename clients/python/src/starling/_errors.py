@@ -1,4 +1,4 @@
-"""The errors differ in what the caller can do next. No message contains a value."""
+"""The errors differ in what the caller can do next. No message contains a value or a secret."""
 
 
 class StarlingError(Exception):
@@ -7,6 +7,10 @@ class StarlingError(Exception):
 
 class InvalidRequest(StarlingError):
     """Change the request: repeating it fails again."""
+
+
+class Denied(StarlingError):
+    """The login failed, the user lacks a right, or a certificate was refused. Repeating it fails again."""
 
 
 class ConditionNotMet(StarlingError):

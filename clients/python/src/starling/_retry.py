@@ -4,6 +4,7 @@
 - A paused process keeps its connections open and says nothing, so an attempt ends after the patience. The patience
   doubles with each silent node, so that a cluster that is only slow is not flooded with repetitions.
 - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
+- A refused login or right ends the request. A refused certificate may be the fault of one node, so each is tried once.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 """
 
@@ -17,8 +18,17 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
-from starling._errors import ConditionNotMet, InvalidRequest, OutcomeUnknown, QuorumNotMet, StarlingError, Unavailable
+from starling._errors import (
+    ConditionNotMet,
+    Denied,
+    InvalidRequest,
+    OutcomeUnknown,
+    QuorumNotMet,
+    StarlingError,
+    Unavailable,
+)
 from starling._objects import Response
+from starling._security import Security
 
 # All times are in seconds.
 FIRST_PAUSE = 0.05
@@ -27,9 +37,11 @@ MAX_PAUSE = 1.0
 PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
 IDEMPOTENCY_KEY = "idempotency-key"
-FINAL_ERRORS = {"invalid": InvalidRequest, "condition_not_met": ConditionNotMet}
-NOT_APPLIED = {*FINAL_ERRORS, "unreachable", "unavailable", "overloaded", "quorum_not_met"}
-NODE_FAILURES = {"unreachable", "silent", "disconnected", "unavailable", "overloaded"}
+FINAL_ERRORS = {"invalid": InvalidRequest, "condition_not_met": ConditionNotMet, "denied": Denied}
+NOT_APPLIED = {*FINAL_ERRORS, "unreachable", "untrusted", "unavailable", "overloaded", "quorum_not_met"}
+NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"}
+# These mean the same from a node and from a proxy.
+KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
 
 
 @dataclass(frozen=True)
@@ -48,7 +60,7 @@ class Send:
 
     method: str
     url: str
-    headers: Mapping[bytes, bytes]
+    headers: Mapping[bytes, bytes] = field(repr=False)
     body: bytes | None
     timeout: float
 
@@ -61,7 +73,7 @@ class Sleep:
 @dataclass(frozen=True)
 class Failure:
     kind: str
-    """`unreachable`, `silent`, `disconnected`, or a value of the header X-Starling-Error."""
+    """`unreachable`, `untrusted`, `silent`, `disconnected`, or a value of the header X-Starling-Error."""
     reason: str
     retry_after: float = 0.0
 
@@ -78,11 +90,17 @@ class Router:
     """The nodes of a client, and which of them have failed recently. Threads may share it."""
 
     def __init__(
-        self, nodes: str | Sequence[str], timeout: float, patience: float, traceparent: Callable[[], str | None] | None
+        self,
+        nodes: str | Sequence[str],
+        security: Security,
+        timeout: float,
+        patience: float,
+        traceparent: Callable[[], str | None] | None,
     ) -> None:
-        self._nodes = [_url_of(node) for node in ([nodes] if isinstance(nodes, str) else nodes)]
+        self._nodes = [_url_of(node, security) for node in ([nodes] if isinstance(nodes, str) else nodes)]
         if not self._nodes:
             raise InvalidRequest("there is no node: name at least one, such as http://127.0.0.1:7480")
+        self._security = security
         self._timeout, self._patience, self._traceparent = timeout, patience, traceparent
         self._avoided_until = dict.fromkeys(self._nodes, 0.0)
         self._turns = itertools.count(random.randrange(len(self._nodes)))
@@ -98,6 +116,7 @@ class Router:
         """Returns a success or the 404 of a key, and raises for anything else."""
         trace = self._traceparent() if self._traceparent else None
         headers = _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
+        headers |= self._security.headers
         patience, pauses = deadline.patience, back_off()
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
@@ -148,8 +167,8 @@ def back_off(pause: float = FIRST_PAUSE) -> Iterator[float]:
         pause = min(2 * pause, MAX_PAUSE)
 
 
-def _url_of(node: str) -> str:
-    url = node if "://" in node else f"http://{node}"
+def _url_of(node: str, security: Security) -> str:
+    url = node if "://" in node else f"{security.default_scheme}://{node}"
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
@@ -158,6 +177,7 @@ def _url_of(node: str) -> str:
     # Errors name the nodes, so their URLs must not contain passwords.
     if not is_valid or re.search(r"[@?#\s]", url):
         raise InvalidRequest("a node is a URL without credentials or a query, such as http://127.0.0.1:7480")
+    security.check_url(url)
     return url.rstrip("/")
 
 
@@ -177,12 +197,12 @@ def _failure_of(response: Response) -> Failure | None:
         return None
     if kind is None:
         # The body of a proxy's answer may quote the request.
-        kind = "overloaded" if status == 429 else "invalid" if status < 500 else "disconnected"
+        kind = "invalid" if status < 500 else "disconnected"
         reason = f"status {status} is not an answer of Starling: check the URL, and any proxy"
     else:
         reason = response.body.decode(errors="replace").strip().replace("\n", "; ")
     retry_after = response.headers.get("retry-after", "")
-    return Failure(kind, reason, float(retry_after) if retry_after.isdecimal() else 0.0)
+    return Failure(KINDS_OF_STATUSES.get(status, kind), reason, float(retry_after) if retry_after.isdecimal() else 0.0)
 
 
 def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -> float | None:
@@ -193,7 +213,7 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     if len(failures) % nodes:
         return next(pauses) if last in {"quorum_not_met", "outcome_unknown"} else 0.0
     this_round = failures[-nodes:]
-    if all(failure.kind == "internal" for failure in this_round):
+    if all(failure.kind in {"internal", "untrusted"} for failure in this_round):
         return None
     asked = min((failure.retry_after for failure in this_round if failure.retry_after), default=0.0)
     # Never earlier than an overloaded node has asked for, and not all clients at once.
@@ -211,6 +231,8 @@ def _error_of(request: Request, tried: list[tuple[str, Failure]]) -> StarlingErr
         return Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.")
     if failures[-1].kind in FINAL_ERRORS:
         return FINAL_ERRORS[failures[-1].kind](failures[-1].reason)
+    if all(failure.kind == "untrusted" for failure in failures):
+        return Denied(f"TLS failed with every node. Nothing was done.{lines}")
     if any(failure.kind == "quorum_not_met" for failure in failures):
         return QuorumNotMet(f"quorum not met. Nothing was done: try again when more nodes are up.{lines}")
     return Unavailable(f"no node served the request. Nothing was done: check the nodes, and try again.{lines}")
