@@ -1,0 +1,110 @@
+//! Certificates in the forms of `openssl`, Vault and cert-manager.
+
+use starling_proto::login::Login;
+use starling_security::{ClientFiles, ClientTls, NodeFiles, NodeTls};
+use tempfile::TempDir;
+
+use crate::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
+use crate::support::{Acceptor, assert_says, name, node, user};
+
+/// The roots `nodes` and `clients`, and the node n1.
+fn prepared() -> (Openssl, TempDir) {
+    let directory = tempfile::tempdir().unwrap();
+    let openssl = Openssl(directory.path().to_owned());
+    openssl.root("nodes", EC_SEC1);
+    openssl.root("clients", RSA_PKCS8);
+    openssl.issue("n1", EC_SEC1, "/CN=n1", "nodes", LEAF);
+    (openssl, directory)
+}
+
+fn files(openssl: &Openssl, holder: &str) -> NodeFiles {
+    NodeFiles {
+        authority: openssl.file("nodes.crt"),
+        certificate: openssl.file(&format!("{holder}.crt")),
+        key: openssl.file(&format!("{holder}.key")),
+        client_authority: Some(openssl.file("clients.crt")),
+    }
+}
+
+fn showing(openssl: &Openssl, holder: &str) -> ClientTls {
+    let NodeFiles { authority, certificate, key, .. } = files(openssl, holder);
+    ClientTls::new(ClientFiles { authority, identity: Some((certificate, key)) }, Login::Certificate).unwrap()
+}
+
+async fn start(files: NodeFiles) -> Acceptor {
+    Acceptor::start(&NodeTls::load(files, &name("n1")).unwrap(), "n1").await
+}
+
+#[tokio::test]
+async fn keys_of_each_common_algorithm_and_format_work_on_both_sides() {
+    let (openssl, _directory) = prepared();
+    let p384 = "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384 -out {}";
+    let p521 = "ecparam -name secp521r1 -genkey -out {}";
+    for key in [RSA_PKCS8, RSA_PKCS1, EC_SEC1, p384, p521, "genpkey -algorithm ed25519 -out {}"] {
+        openssl.issue("n1", key, "/CN=n1", "nodes", LEAF);
+        openssl.issue("alice", key, "/O=Example/CN=alice", "clients", LEAF);
+        assert_eq!(
+            start(files(&openssl, "n1")).await.accepts(&showing(&openssl, "alice")).await,
+            user("alice"),
+            "{key}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_chain_with_its_key_in_one_file_and_a_name_only_among_the_hosts_is_accepted() {
+    let (openssl, _directory) = prepared();
+    openssl.issue("middle", EC_SEC1, "/CN=middle", "nodes", AUTHORITY);
+    let hosts = "subjectAltName=critical,DNS:n1.starling.default.svc\nkeyUsage=digitalSignature,keyEncipherment";
+    openssl.issue("n1", RSA_PKCS1, "/", "middle", hosts);
+    assert_says(NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err(), "append the intermediate");
+
+    openssl.cat(&["n1.key", "n1.crt", "middle.crt", "nodes.crt"], "n1.key");
+    openssl.cat(&["n1.crt", "middle.crt"], "n1.crt");
+    let in_one = NodeFiles { certificate: openssl.file("n1.key"), ..files(&openssl, "n1") };
+    assert_eq!(start(in_one).await.accepts(&showing(&openssl, "n1")).await, node("n1"));
+}
+
+#[tokio::test]
+async fn two_intermediates_of_one_root_separate_nodes_from_clients_unless_the_root_is_trusted() {
+    let (openssl, _directory) = prepared();
+    openssl.root("root", EC_SEC1);
+    for (authority, holder) in [("nodes", "n1"), ("clients", "n2")] {
+        openssl.issue(authority, EC_SEC1, &format!("/CN={authority}"), "root", AUTHORITY);
+        openssl.issue(holder, EC_SEC1, &format!("/CN={holder}"), authority, LEAF);
+    }
+    openssl.cat(&["n2.crt", "clients.crt", "root.crt"], "n2.crt");
+    assert_eq!(start(files(&openssl, "n1")).await.accepts(&showing(&openssl, "n2")).await, user("n2"));
+
+    openssl.cat(&["nodes.crt", "root.crt"], "nodes.crt");
+    assert_says(NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err(), "put only the intermediate");
+}
+
+#[tokio::test]
+async fn a_certificate_that_both_authorities_verify_or_that_names_nobody_is_refused() {
+    let (openssl, _directory) = prepared();
+    openssl.issue("middle", EC_SEC1, "/CN=middle", "nodes", AUTHORITY);
+    openssl.issue("clients", EC_SEC1, "/CN=clients", "middle", AUTHORITY);
+    openssl.issue("both", EC_SEC1, "/CN=n2", "clients", LEAF);
+    openssl.cat(&["both.crt", "clients.crt", "middle.crt"], "both.crt");
+    openssl.issue("nobody", EC_SEC1, "/O=Example", "clients", LEAF);
+    let mut n1 = start(files(&openssl, "n1")).await;
+    assert_says(n1.refuses(&showing(&openssl, "both")).await.1, "both nodes and clients");
+    assert_says(n1.refuses(&showing(&openssl, "nobody")).await.1, "names no user");
+}
+
+#[test]
+fn the_usual_mistakes_with_openssl_are_explained() {
+    let (openssl, _directory) = prepared();
+    let refusal = || NodeTls::load(files(&openssl, "n1"), &name("n1")).unwrap_err();
+    openssl.issue("n1", EC_SEC1, "/CN=n1", "nodes", "extendedKeyUsage=serverAuth");
+    assert_says(refusal(), "needs serverAuth and clientAuth");
+    openssl.issue("n1", EC_SEC1, "/CN=n1", "nodes", AUTHORITY);
+    assert_says(refusal(), "CA:FALSE");
+    openssl.issue("n1", "genrsa -out {} 1024", "/CN=n1", "nodes", LEAF);
+    assert_says(refusal(), "RSA of 2048");
+    for format in ["", "-traditional"] {
+        openssl.run(&format!("genrsa {format} -aes128 -passout pass:example -out n1.key 2048"));
+        assert_says(refusal(), "is encrypted with a passphrase");
+    }
+}
