@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use chitchat::ChitchatEnvelope;
 use starling_proto::data::DataServiceRequest;
 use starling_proto::peer::{GcStep, PeerServiceRequest};
 
@@ -118,8 +117,9 @@ impl NetworkObserver for MessageObserver {
         }
     }
 
-    fn datagram_sent(&mut self, envelope: &ChitchatEnvelope, is_lost: bool) {
-        self.transcript.add_to_fingerprint(format!("{is_lost} {envelope:?}").as_bytes());
+    fn datagram_sent(&mut self, datagram: &[u8], is_lost: bool) {
+        self.transcript.add_to_fingerprint(&[u8::from(is_lost)]);
+        self.transcript.add_to_fingerprint(datagram);
     }
 
     fn link_incident(&mut self, link: Link, incident: LinkIncident) {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::RngExt as _;
+use starling_core::keyring::{Keyring, SecretKey};
 use starling_core::wall::WallTime;
 use starling_gossip::Gossip;
+use starling_gossip::seal::{Seal, SealMode};
 use starling_node::config::{Config, Settings};
 use starling_node::disk_recovery::RestartAs;
 use starling_node::environment::{Blocking, Environment, Unfinished, WallClock, Work};
@@ -30,6 +32,8 @@ pub const MAX_OBJECT_BYTES: usize = 64 << 10;
 /// Free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
 const ZONES: usize = 3;
+/// Real nodes exchange their key over TLS, which simulated nodes do not use.
+const GOSSIP_KEY: SecretKey = SecretKey([0x5e; 32]);
 
 /// Clones are the same disk.
 #[derive(Clone)]
@@ -334,7 +338,10 @@ impl NodeProcess {
         let store = Arc::new(store);
         self.status.lock().store = Arc::downgrade(&store);
         let (settings, announcement) = gossip_parts(&config, &store, &environment).await?;
-        let transport = GossipTransport(self.network.clone());
+        let (keys, clock) = (Keyring::new(GOSSIP_KEY, WallTime(0)), self.clock.clone());
+        let clock = Arc::new(move || clock.now());
+        let seal = Seal::new(announcement.name.clone(), &settings.cluster_name, SealMode::Require, keys, clock);
+        let transport = GossipTransport { network: self.network.clone(), seal };
         let gossip = Gossip::start_with_transport(settings, announcement, &transport).await?;
         let listener = Box::new(self.network.listen());
         let running = RunningNode::start(Parts { config, environment, store, gossip, listener });

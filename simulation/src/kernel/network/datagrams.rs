@@ -1,33 +1,68 @@
-//! The transport of gossip. Envelopes are delivered as values, because only chitchat itself can serialise them.
+//! The wire below sealed gossip.
+//!
+//! Only chitchat's real UDP socket can serialise an envelope. So an envelope stays in the network's [`Envelopes`], and
+//! the message that is sealed and sent is a ticket for it. A node gets the envelope only if the seal lets the ticket
+//! through.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use chitchat::ChitchatEnvelope;
-use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
+use chitchat::transport::{Socket, Transport};
+use starling_gossip::seal::{Seal, Wire};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{HostId, NetworkHandle};
 
-/// Chitchat wants the size of each envelope for its statistics, which nothing reads.
-const UNKNOWN_SIZE: usize = 0;
+/// Envelopes of lost datagrams are never claimed. At the limit the oldest is dropped, and its ticket is malformed.
+const MAX_ENVELOPES: usize = 4096;
 
-pub struct GossipTransport(pub NetworkHandle);
+pub struct GossipTransport {
+    pub network: NetworkHandle,
+    pub seal: Arc<Seal>,
+}
 
 #[async_trait]
 impl Transport for GossipTransport {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let Some(mut state) = self.0.lock() else { anyhow::bail!("the process has ended") };
-        state.host(self.0.host).has_datagram_socket = true;
-        Ok(Box::new(DatagramSocket(self.0.clone())))
+        let Some(mut state) = self.network.lock() else { anyhow::bail!("the process has ended") };
+        state.host(self.network.host).has_datagram_socket = true;
+        Ok(self.seal.socket(DatagramSocket(self.network.clone())))
+    }
+}
+
+/// The envelopes that were sent and have not been received.
+#[derive(Default)]
+pub struct Envelopes {
+    deposited: u64,
+    waiting: BTreeMap<u64, ChitchatEnvelope>,
+}
+
+impl Envelopes {
+    /// The ticket has a hash of the envelope, so that the fingerprint of a run covers the content of gossip.
+    fn deposit(&mut self, envelope: ChitchatEnvelope) -> Vec<u8> {
+        let hash = xxh3_64(format!("{envelope:?}").as_bytes());
+        self.deposited += 1;
+        self.waiting.insert(self.deposited, envelope);
+        if self.waiting.len() > MAX_ENVELOPES {
+            self.waiting.pop_first();
+        }
+        [self.deposited.to_le_bytes(), hash.to_le_bytes()].concat()
+    }
+
+    fn claim(&mut self, ticket: &[u8]) -> Option<ChitchatEnvelope> {
+        self.waiting.remove(&u64::from_le_bytes(*ticket.first_chunk()?))
     }
 }
 
 struct DatagramSocket(NetworkHandle);
 
 impl DatagramSocket {
-    fn poll_receive(&self, context: &Context<'_>) -> Poll<(SocketAddr, ChitchatEnvelope)> {
+    fn poll_receive(&self, context: &Context<'_>) -> Poll<(SocketAddr, Vec<u8>)> {
         let Some(mut state) = self.0.lock() else { return Poll::Pending };
         let host = state.host(self.0.host);
         match host.datagrams.pop_front() {
@@ -41,23 +76,30 @@ impl DatagramSocket {
 }
 
 #[async_trait]
-impl Socket for DatagramSocket {
-    fn local_addr(&self) -> anyhow::Result<SocketAddr> {
+impl Wire for DatagramSocket {
+    fn local_address(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.0.address())
     }
 
-    async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
+    async fn send(&mut self, to: SocketAddr, datagram: &[u8]) -> anyhow::Result<()> {
         if let (Some(mut state), Some(to)) = (self.0.lock(), HostId::from_address(&to.to_string()))
             && state.has_host(to)
         {
-            state.send_datagram(self.0.host, to, envelope);
+            state.send_datagram(self.0.host, to, datagram);
         }
-        Ok(SendOutcome { num_bytes_sent: UNKNOWN_SIZE })
+        Ok(())
     }
 
-    async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
-        let (from_addr, envelope) = poll_fn(|context| self.poll_receive(context)).await;
-        Ok(RecvOutcome { from_addr, envelope, num_bytes_received: UNKNOWN_SIZE })
+    async fn receive(&mut self) -> anyhow::Result<(SocketAddr, Vec<u8>)> {
+        Ok(poll_fn(|context| self.poll_receive(context)).await)
+    }
+
+    async fn encode(&mut self, envelope: ChitchatEnvelope) -> anyhow::Result<Vec<u8>> {
+        Ok(self.0.lock().map(|mut state| state.envelopes.deposit(envelope)).unwrap_or_default())
+    }
+
+    async fn decode(&mut self, ticket: &[u8]) -> anyhow::Result<Option<ChitchatEnvelope>> {
+        Ok(self.0.lock().and_then(|mut state| state.envelopes.claim(ticket)))
     }
 }
 

@@ -8,8 +8,8 @@
 //!
 //! A silenced connection loses all packets, until TCP gives it up.
 //!
-//! Left out: bandwidth, duplicated datagrams (chitchat's envelopes cannot be copied), and the timeout after which TCP
-//! gives up a connection over a cut link.
+//! Left out: bandwidth, duplicated datagrams (the seal drops them), and the timeout after which TCP gives up a
+//! connection over a cut link.
 
 mod connection;
 mod datagrams;
@@ -20,8 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-use chitchat::ChitchatEnvelope;
 
 use super::rng::SimRng;
 use super::time::SimTime;
@@ -95,7 +93,7 @@ pub enum LinkIncident {
 pub trait NetworkObserver: Send {
     fn connection_opened(&mut self, _connection: u64, _from: HostId, _to: HostId) {}
     fn bytes_sent(&mut self, _connection: u64, _from_dialer: bool, _bytes: &[u8]) {}
-    fn datagram_sent(&mut self, _envelope: &ChitchatEnvelope, _is_lost: bool) {}
+    fn datagram_sent(&mut self, _datagram: &[u8], _is_lost: bool) {}
     fn link_incident(&mut self, _link: Link, _incident: LinkIncident) {}
 }
 

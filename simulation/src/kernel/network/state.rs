@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::task::Waker;
 use std::time::Duration;
 
-use chitchat::ChitchatEnvelope;
 use rand::RngExt as _;
 
 use super::connection::{Connection, Handshake, Segment, Side};
+use super::datagrams::Envelopes;
 use super::{HostId, Link, LinkIncident, LinkQuality, NetworkObserver};
 use crate::kernel::rng::SimRng;
 use crate::kernel::time::{self, SimTime};
@@ -42,7 +42,7 @@ pub struct Host {
     pub backlog: VecDeque<u64>,
     pub acceptor: Option<Waker>,
     pub has_datagram_socket: bool,
-    pub datagrams: VecDeque<(SocketAddr, ChitchatEnvelope)>,
+    pub datagrams: VecDeque<(SocketAddr, Vec<u8>)>,
     pub datagram_reader: Option<Waker>,
 }
 
@@ -55,7 +55,7 @@ enum Packet {
     Reset(u64, Side),
     /// TCP gives up a connection without acknowledgements.
     TimedOut(u64, Side),
-    Datagram(Box<ChitchatEnvelope>),
+    Datagram(Vec<u8>),
 }
 
 struct Delivery {
@@ -91,6 +91,7 @@ pub struct State {
     pub link_qualities: BTreeMap<Link, LinkQuality>,
     pub cuts: BTreeMap<Link, usize>,
     pub connections: BTreeMap<u64, Connection>,
+    pub envelopes: Envelopes,
     /// Woken after the lock on this state is released, because a waker may need it.
     pub to_wake: Vec<Waker>,
     hosts: Vec<Host>,
@@ -122,6 +123,7 @@ impl State {
             link_qualities: BTreeMap::new(),
             cuts: BTreeMap::new(),
             connections: BTreeMap::new(),
+            envelopes: Envelopes::default(),
             to_wake: Vec::new(),
             hosts: (0..hosts).map(host).collect(),
             observer,
@@ -274,13 +276,13 @@ impl State {
         self.schedule(at, link, Packet::Segment(id, to));
     }
 
-    pub fn send_datagram(&mut self, from: HostId, to: HostId, envelope: ChitchatEnvelope) {
+    pub fn send_datagram(&mut self, from: HostId, to: HostId, datagram: &[u8]) {
         let link = (from, to);
         let loss = self.quality(link).loss;
         let is_lost = self.rng.random_bool(loss);
-        self.observer.datagram_sent(&envelope, is_lost);
+        self.observer.datagram_sent(datagram, is_lost);
         if !is_lost {
-            self.send(link, Packet::Datagram(Box::new(envelope)));
+            self.send(link, Packet::Datagram(datagram.to_vec()));
         }
     }
 
@@ -342,10 +344,10 @@ impl State {
             Packet::Refusal(id) => self.end_handshake(id, Handshake::Refused),
             Packet::Segment(id, side) => self.receive_segment(id, side),
             Packet::Reset(id, side) | Packet::TimedOut(id, side) => self.receive_reset(id, side),
-            Packet::Datagram(envelope) => {
+            Packet::Datagram(datagram) => {
                 let host = self.host(to);
                 if host.has_datagram_socket && host.datagrams.len() < MAX_DATAGRAMS {
-                    host.datagrams.push_back((from.address(), *envelope));
+                    host.datagrams.push_back((from.address(), datagram));
                     let reader = host.datagram_reader.take();
                     self.to_wake.extend(reader);
                 }
