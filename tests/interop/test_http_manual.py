@@ -11,9 +11,9 @@ END = "\x1e"
 VARYING = r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=Vclock: )\S+|(?<![\w-])[\w-]{22}(?=\"|$)"
 
 
-def transcript():
+def transcript(page):
     """Pairs of a command and its output."""
-    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs" / "http.md").read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
     return [step.split("\n", 1) for step in re.split(r"^\$ ", "".join(blocks), flags=re.MULTILINE)[1:]]
 
 
@@ -32,7 +32,7 @@ def stable(output):
 
 
 def test_each_command_prints_what_the_manual_shows():
-    steps = transcript()
+    steps = transcript("http.md")
     assert len(steps) > 20
     for (command, shown), printed in zip(steps, outputs_of(command for command, _ in steps), strict=True):
         assert stable(printed) == stable(shown), command
