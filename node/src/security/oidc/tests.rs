@@ -1,0 +1,181 @@
+use std::path::PathBuf;
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::claims::LEEWAY;
+use super::*;
+
+const NOW: WallTime = WallTime(1_000_000);
+
+/// An issuer whose keys are in a file. A key has a number, which is also its id.
+struct Issuer(TempDir);
+
+impl Issuer {
+    fn with_keys(numbers: &[u8]) -> Issuer {
+        let issuer = Issuer(tempfile::tempdir().unwrap());
+        issuer.publish(numbers);
+        issuer
+    }
+
+    fn file(&self) -> PathBuf {
+        self.0.path().join("keys.json")
+    }
+
+    fn publish(&self, numbers: &[u8]) {
+        let jwk = |number: &u8| {
+            let x = URL_SAFE_NO_PAD.encode(key(*number).public_key());
+            json!({ "kty": "OKP", "crv": "Ed25519", "kid": number.to_string(), "x": x })
+        };
+        let unusable = [json!({ "kty": "oct", "kid": "1", "k": "c2VjcmV0" }), json!({ "kty": 7 })];
+        let keys: Vec<Value> = unusable.into_iter().chain(numbers.iter().map(jwk)).collect();
+        std::fs::write(self.file(), json!({ "keys": keys }).to_string()).unwrap();
+    }
+
+    fn config(&self) -> Oidc {
+        Oidc {
+            issuer: "https://id.example".to_owned(),
+            audience: "starling".to_owned(),
+            keys: self.file().display().to_string(),
+            keys_authority: None,
+            algorithms: vec!["EdDSA".to_owned()],
+            user_claim: "sub".to_owned(),
+            roles_claim: None,
+        }
+    }
+
+    /// Returns after its first fetch.
+    async fn running_verifier(&self) -> Arc<Verifier> {
+        let verifier = Verifier::new(self.config()).unwrap();
+        tokio::spawn(Arc::clone(&verifier).keep_keys_fresh());
+        next_fetch(&verifier).await;
+        verifier
+    }
+}
+
+fn key(number: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[number; 32]).unwrap()
+}
+
+/// A token for alice that ends 100 s after `NOW`, with these further or other claims.
+fn token(number: u8, changes: Value) -> String {
+    signed(number, json!({ "alg": "EdDSA", "kid": number.to_string() }), changes)
+}
+
+fn signed(number: u8, header: Value, changes: Value) -> String {
+    let mut claims = json!({ "iss": "https://id.example", "aud": "starling", "sub": "alice", "exp": 1100 });
+    claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    format!("{message}.{}", URL_SAFE_NO_PAD.encode(key(number).sign(message.as_bytes())))
+}
+
+async fn check(verifier: &Verifier, jwt: &str, now: WallTime) -> Result<OidcUser, Rejection> {
+    verifier.identify(jwt).await?.user_at(now)
+}
+
+async fn next_fetch(verifier: &Verifier) {
+    verifier.known.subscribe().changed().await.unwrap();
+}
+
+#[tokio::test]
+async fn each_wrong_claim_is_refused_for_its_own_reason() {
+    let verifier = Verifier::new(Issuer::with_keys(&[1]).config()).unwrap();
+    for (changes, expected) in [
+        (json!({ "aud": ["other", "starling"], "nbf": 1000.5 }), None),
+        (json!({ "iss": "https://id.example/" }), Some(Rejection::Issuer)),
+        (json!({ "iss": null }), Some(Rejection::Issuer)),
+        (json!({ "aud": [] }), Some(Rejection::Audience)),
+        (json!({ "aud": null }), Some(Rejection::Audience)),
+        (json!({ "exp": null }), Some(Rejection::Times)),
+        (json!({ "nbf": "soon" }), Some(Rejection::Times)),
+        (json!({ "exp": -1 }), Some(Rejection::Expired)),
+        (json!({ "exp": 1e300, "nbf": 1e300 }), Some(Rejection::Early)),
+        (json!({ "sub": "a b" }), Some(Rejection::User)),
+        (json!({ "sub": "root" }), Some(Rejection::Root)),
+        (json!({ "filler": "x".repeat(MAX_TOKEN_BYTES) }), Some(Rejection::TooLong)),
+    ] {
+        assert_eq!(check(&verifier, &token(1, changes.clone()), NOW).await.err(), expected, "{changes}");
+    }
+    let critical = signed(1, json!({ "alg": "EdDSA", "kid": "1", "crit": ["b64"] }), json!({}));
+    assert_eq!(check(&verifier, &critical, NOW).await, Err(Rejection::Malformed));
+}
+
+#[tokio::test]
+async fn a_remembered_token_is_valid_only_between_its_times_and_their_leeway() {
+    let verifier = Verifier::new(Issuer::with_keys(&[1]).config()).unwrap();
+    let (jwt, first, end) = (token(1, json!({ "nbf": 1000 })), NOW.before(LEEWAY), WallTime(1_100_000).after(LEEWAY));
+    assert_eq!(check(&verifier, &jwt, first).await.unwrap().expires, end);
+    assert!(verifier.known.borrow().keys.as_ref().unwrap().recall(digest(&SHA256, jwt.as_bytes()).as_ref()).is_some());
+    assert_eq!(check(&verifier, &jwt, WallTime(first.0 - 1)).await, Err(Rejection::Early));
+    assert_eq!(check(&verifier, &jwt, end).await, Err(Rejection::Expired));
+}
+
+#[tokio::test]
+async fn roles_come_from_a_claim_or_a_dotted_path_and_invalid_names_are_ignored() {
+    let issuer = Issuer::with_keys(&[1]);
+    let claims = json!({ "realm": { "roles": ["reader", "/not a name", 7] }, "https://shop.example/role": "writer" });
+    for (claim, expected) in [("realm.roles", "reader"), ("https://shop.example/role", "writer"), ("sub.roles", "")] {
+        let verifier = Verifier::new(Oidc { roles_claim: Some(claim.to_owned()), ..issuer.config() }).unwrap();
+        let roles = check(&verifier, &token(1, claims.clone()), NOW).await.unwrap().roles.unwrap();
+        assert_eq!(roles.iter().map(RoleName::as_str).collect::<String>(), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_unverified_address_names_no_user() {
+    let issuer = Issuer::with_keys(&[1]);
+    let verifier = Verifier::new(Oidc { user_claim: "email".to_owned(), ..issuer.config() }).unwrap();
+    let jwt = |is_verified: bool| token(1, json!({ "email": "bob@shop.example", "email_verified": is_verified }));
+    assert_eq!(check(&verifier, &jwt(true), NOW).await.unwrap().name.as_str(), "bob@shop.example");
+    assert_eq!(check(&verifier, &jwt(false), NOW).await, Err(Rejection::UnverifiedEmail));
+}
+
+#[test]
+fn symmetric_algorithms_and_unusable_files_stop_the_start() {
+    let issuer = Issuer::with_keys(&[1]);
+    let error = |config| Verifier::new(config).err().unwrap();
+    for name in ["HS256", "none"] {
+        assert!(error(Oidc { algorithms: vec![name.to_owned()], ..issuer.config() }).contains("oidc_algorithms"));
+    }
+    assert!(error(Oidc { keys_authority: Some(issuer.file()), ..issuer.config() }).contains("no certificate"));
+    std::fs::write(issuer.file(), "\"a secret\"").unwrap();
+    assert!(error(issuer.config()).ends_with(r#"it is not a JWKS: {"keys": [...]}"#));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_without_a_key_id_needs_an_issuer_with_one_key() {
+    let jwt = signed(1, json!({ "alg": "EdDSA" }), json!({}));
+    let (one, two) = (Issuer::with_keys(&[1]), Issuer::with_keys(&[1, 2]));
+    assert!(check(&*one.running_verifier().await, &jwt, NOW).await.is_ok());
+    assert_eq!(check(&*two.running_verifier().await, &jwt, NOW).await, Err(Rejection::UnknownKey));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_key_causes_a_fetch_but_not_within_the_pause() {
+    let issuer = Issuer::with_keys(&[1]);
+    let verifier = issuer.running_verifier().await;
+    sleep(REFRESH_PAUSE * 2).await;
+    issuer.publish(&[1, 2]);
+    assert!(check(&verifier, &token(2, json!({})), NOW).await.is_ok());
+    let fetched = Instant::now();
+    issuer.publish(&[1, 2, 3]);
+    assert_eq!(check(&verifier, &token(3, json!({})), NOW).await, Err(Rejection::UnknownKey));
+    next_fetch(&verifier).await;
+    assert!((REFRESH_PAUSE..REFRESH_PAUSE * 2).contains(&fetched.elapsed()));
+    assert!(check(&verifier, &token(3, json!({})), NOW).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_outlast_a_failed_fetch_and_a_withdrawn_key_ends_its_remembered_tokens() {
+    let issuer = Issuer::with_keys(&[1]);
+    let (verifier, jwt) = (issuer.running_verifier().await, token(1, json!({})));
+    std::fs::write(issuer.file(), "{").unwrap();
+    next_fetch(&verifier).await;
+    assert!(check(&verifier, &jwt, NOW).await.is_ok());
+    issuer.publish(&[]);
+    next_fetch(&verifier).await;
+    assert_eq!(check(&verifier, &jwt, NOW).await, Err(Rejection::UnknownKey));
+}
