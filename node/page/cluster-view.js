@@ -4,8 +4,9 @@ import { report } from "./api.js";
 import { busiestKeys } from "./busiest-keys.js";
 import { announce, byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
-import { isDown, verdictOf } from "./health.js";
+import { isAtRisk, isDown, verdictOf } from "./health.js";
 import { hints } from "./hints.js";
+import { may } from "./login.js";
 import { nodeDetails, nodeTable } from "./nodes.js";
 import { membersOf } from "./ring-model.js";
 import { ringLegend, ringPicture } from "./ring.js";
@@ -40,6 +41,10 @@ export async function refresh(round, signal) {
     if (name === "top" && reports.top.value) recordTraffic(reports.top.value);
     draw();
   };
+  if (!may("metrics")) {
+    reports.cluster = {};
+    return draw();
+  }
   await load("cluster");
   const status = reports.cluster.value;
   if (!status?.cluster) return;
@@ -77,6 +82,7 @@ function withComingLayout(status, coming) {
 }
 
 function drawVerdict(status, error) {
+  if (!may("metrics")) return drawNoRight();
   const unknown = error ? { tone: "bad", headline: "This node cannot report on the cluster" } : null;
   const { tone, headline } = status ? verdictOf(status) : (unknown ?? { tone: "idle", headline: "Asking the nodes…" });
   const title = html("h1", { "data-key": headline }, headline);
@@ -88,12 +94,19 @@ function drawVerdict(status, error) {
     remarks.length > 0 &&
       html(
         "ul.remarks",
-        { class: tone },
+        { class: tone === "good" && status.nodes.some(isAtRisk) ? "warn" : tone },
         remarks.map((remark) => html("li", sentence(remark))),
       ),
   );
   document.title = `${headline} · Starling`;
   if (status || error) announce(headline);
+}
+
+function drawNoRight() {
+  const advice = sentence("It takes the right `metrics`. Your buckets are under Data.");
+  const words = html("div", html("h1", "You may not see the cluster"), html("p.muted", advice));
+  render(byId("verdict"), html("div.headline", icon("idle"), words));
+  document.title = "Starling";
 }
 
 function summaryOf({ cluster, layout, members, replicas, seen_by }) {

@@ -4,6 +4,7 @@ import { report, url } from "./api.js";
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
+import { may, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
 import { dataLink } from "./route.js";
 import { empty, notice } from "./widgets.js";
@@ -29,7 +30,7 @@ byId("prefix").addEventListener("input", ({ target }) => {
 
 export function show(next) {
   const previous = route;
-  route = { ...next, bucket: next.bucket ?? buckets.value?.buckets[0] };
+  route = { ...next, bucket: next.bucket ?? knownBuckets()[0] };
   if (listingOf(route) !== listingOf(previous)) keys = {};
   const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
@@ -43,13 +44,13 @@ export async function refresh(round, signal) {
   // Without an object, this request is the one that notices a node that has gone.
   rules = await report("v1/buckets", signal);
   if (round % LISTING_ROUNDS !== 0) return;
-  if (route.bucket) await loadKeys(signal);
+  if (route.bucket && may("list", route.bucket)) await loadKeys(signal);
   buckets = await report(url("buckets", { buckets: "true" }), signal);
-  if (!route.bucket && buckets.value?.buckets.length > 0) {
-    location.replace(dataLink({ ...route, bucket: buckets.value.buckets[0] }));
-  }
+  if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, bucket: knownBuckets()[0] }));
   draw();
 }
+
+const knownBuckets = () => [...(buckets.value?.buckets ?? []), ...namedBuckets()];
 
 const listingOf = ({ bucket, prefix, after }) => toQuery({ bucket, prefix, after, limit: PAGE_SIZE });
 
@@ -59,7 +60,7 @@ async function loadKeys(signal) {
 }
 
 function draw() {
-  const names = [...new Set([...(buckets.value?.buckets ?? []), route.bucket].filter(Boolean))];
+  const names = [...new Set([...knownBuckets(), route.bucket].filter(Boolean))];
   render(
     byId("bucket"),
     names.map((name) => html("option", { "data-key": name, value: name }, name)),
@@ -76,15 +77,19 @@ function describeRules({ buckets, others }) {
 
 function withoutBucket() {
   if (buckets.error) return notice("warn", buckets.error);
+  if (buckets.value && !may("list")) {
+    return empty("You may list no bucket that has keys. To open a key, end the URL with `#/data?bucket=B&key=K`.");
+  }
   return empty(buckets.value ? "There is no data yet. `starling put carts alice apples` writes a key." : "Loading…");
 }
 
 function keyList() {
-  if (keys.error) {
+  const error = may("list", route.bucket) ? keys.error : "You may not list this bucket. Enter a whole key above.";
+  if (error) {
     // A read needs fewer nodes than a listing.
     const direct =
       route.prefix && html("a", { href: dataLink({ ...route, key: route.prefix }) }, "Open the prefix as a key");
-    return [notice("warn", keys.error), direct];
+    return [notice("warn", error), direct];
   }
   if (!keys.value) return empty("Loading…");
   if (keys.value.keys.length === 0) {

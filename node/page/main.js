@@ -4,18 +4,23 @@
 // draws again. Most reports ask every node of the cluster. So only the visible view is refreshed, with one request at
 // a time, and not while the tab is hidden.
 
-import { Unreachable } from "./api.js";
+import { LoggedOut, Unreachable } from "./api.js";
 import * as clusterView from "./cluster-view.js";
 import * as dataView from "./data-view.js";
 import { byId, html, render } from "./dom.js";
-import { currentRoute } from "./route.js";
+import { forget, identify, identity, may } from "./login.js";
+import { currentRoute, dataLink } from "./route.js";
 import { badge } from "./widgets.js";
 
 const VIEWS = { cluster: clusterView, data: dataView };
 const INTERVAL_MS = 2000;
+/** Rights seldom change, so they are asked for only in one of this many rounds. */
+const LOGIN_ROUNDS = 5;
 
 let polling = new AbortController();
 let isPaused = false;
+/** The page is paused until the user logs in. Each further request would have the browser ask for a password. */
+let isLoggedOut = false;
 /** Why the last refresh has failed, or null. */
 let failure = null;
 let updatedAt = null;
@@ -24,6 +29,7 @@ addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", () => (document.hidden || isPaused ? polling.abort() : restart()));
 byId("pause").addEventListener("click", () => {
   isPaused = !isPaused;
+  isLoggedOut = false;
   if (isPaused) polling.abort();
   else restart();
   drawConnection();
@@ -52,16 +58,31 @@ async function poll(view, signal) {
   for (let round = 0; !signal.aborted && !document.hidden; round = failure ? 0 : round + 1) {
     const interval = new Promise((resolve) => setTimeout(resolve, INTERVAL_MS));
     try {
+      if (round % LOGIN_ROUNDS === 0) await identify(signal);
+      if (!location.hash && !may("metrics")) return location.replace(dataLink({}));
       await view.refresh(round, signal);
       [failure, updatedAt] = [null, new Date()];
+      if (isLoggedOut) isLoggedOut = isPaused = false;
     } catch (error) {
       if (signal.aborted) return;
-      failure = error instanceof Unreachable ? "This node does not answer." : `The page has failed: ${error.message}.`;
-      if (!(error instanceof Unreachable)) reportError(error);
+      noteFailure(error);
     }
     drawConnection();
     if (isPaused) return;
     await interval;
+  }
+}
+
+function noteFailure(error) {
+  if (error instanceof LoggedOut) {
+    failure = `You are not logged in (${error.message}).`;
+    isLoggedOut = isPaused = true;
+    forget();
+  } else if (error instanceof Unreachable) {
+    failure = "This node does not answer.";
+  } else {
+    failure = `The page has failed: ${error.message}.`;
+    reportError(error);
   }
 }
 
@@ -70,9 +91,11 @@ function drawConnection() {
   const [tone, word] = isStale ? ["bad", "Stale"] : isPaused ? ["idle", "Paused"] : ["good", "Live"];
   const time = updatedAt?.toLocaleTimeString();
   render(byId("connection"), (time || isStale) && badge(tone, word), time && html("span.muted", time));
-  render(byId("pause"), isPaused ? "Resume" : "Pause");
+  render(byId("identity"), identity());
+  render(byId("pause"), isLoggedOut ? "Log in" : isPaused ? "Resume" : "Pause");
   document.body.classList.toggle("stale", isStale);
   const age = time ? `The data below is stale: it is from ${time}.` : "There is no data yet.";
-  const next = isPaused ? "Resume to try again." : "The page keeps trying. Every other node serves it too.";
+  const resume = isLoggedOut ? "Press Log in." : "Resume to try again.";
+  const next = isPaused ? resume : "The page keeps trying. Every other node serves it too.";
   render(byId("stale"), isStale && html("p.notice.bad", html("strong", failure), ` ${age} ${next}`));
 }

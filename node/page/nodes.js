@@ -8,6 +8,7 @@ import { clusterLink } from "./route.js";
 import { badge, bar, facts, heading, notice, scroller, table } from "./widgets.js";
 
 const TITLES = ["Node", "Zone", "State", "Share", "Requests/s", "Read p99", "Write p99", "Disk"];
+const TLS = { loopback: "off, on loopback", exposed: "off, and exposed", prefer: "optional", require: "required" };
 
 /** Members that need attention come first. */
 export function nodeTable(status, top, members, selected) {
@@ -44,8 +45,10 @@ export function nodeDetails(status, top, ring, selected) {
     facts([
       ["Reason", node.reason],
       ["Address", node.address],
+      ["TLS", TLS[node.protection]],
+      ["Certificate ends", node.certificate_expires && new Date(node.certificate_expires).toLocaleDateString()],
       ["Partitions", member && `${member.held}, first primary of ${member.first}, weight ${member.weight}`],
-      ...(node.state === "silent" ? [] : ofProcess()),
+      ...(["silent", "denied"].includes(node.state) ? [] : ofProcess()),
     ]),
   ];
 }

@@ -4,10 +4,11 @@
 // sibling, the object stays as it is shown. The write carries the context of that read as a condition, so it cannot
 // replace a value that the user has not seen.
 
-import { Refused, Unreachable, report, url } from "./api.js";
+import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
 import { printable, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
+import { may } from "./login.js";
 import { newRequestId, objectUrl, readObject, resolveObject } from "./objects.js";
 import { replicas } from "./replicas.js";
 import { editableText, siblingCards } from "./siblings.js";
@@ -43,12 +44,17 @@ export function show(target) {
 export async function refresh(signal) {
   const state = shown;
   if (!state) return;
+  if (!may("read", state.target.bucket)) {
+    Object.assign(state, { object: null, error: "You may not read this bucket." });
+    render(byId("replicas"));
+    return draw();
+  }
   const location = await report(url("v1/locate", state.target), signal);
   const clocks = JSON.stringify(location.value?.replicas.map((replica) => replica.clock));
   const mayHaveChanged = !location.value || clocks !== state.clocks;
   const needsRead = !state.object || mayHaveChanged || state.object.siblings.some(hasExpired);
   if (needsRead && !state.choice) await read(state, clocks, signal);
-  const ring = await report("v1/ring", signal);
+  const ring = may("metrics") ? await report("v1/ring", signal) : {};
   render(byId("replicas"), replicas(location, ring.value));
 }
 
@@ -92,8 +98,8 @@ async function resolve(state) {
   try {
     await read(state, null);
   } catch (error) {
-    // If the node is gone now, the next refresh says so.
-    if (!(error instanceof Unreachable)) throw error;
+    // If the node or the login is gone now, the next refresh says so.
+    if (!(error instanceof Unreachable || error instanceof LoggedOut)) throw error;
   }
 }
 
@@ -130,7 +136,8 @@ function body({ target, object, error }) {
   const { siblings, isDeleted } = object;
   if (siblings.length === 0)
     return empty(isDeleted ? "This key was deleted, or has expired." : "This key has no value.");
-  const advice = "These values were written concurrently. Choose the one to keep.";
+  const next = may("write", target.bucket) ? "Choose the one to keep." : "Resolving them takes the right to write.";
+  const advice = `These values were written concurrently. ${next}`;
   return [
     siblings.length > 1 &&
       html("p.conflict", badge("warn", plural(siblings.length, "sibling")), html("span.muted", advice)),
@@ -140,7 +147,7 @@ function body({ target, object, error }) {
 
 function drawResolution() {
   const choice = shown?.choice;
-  byId("resolution").hidden = !(shown?.object?.siblings.length > 1);
+  byId("resolution").hidden = !(shown?.object?.siblings.length > 1 && may("write", shown.target.bucket));
   byId("editor").hidden = !choice || editableText(choice.sibling) === null;
   byId("cancel").hidden = !choice;
   byId("resolve").disabled = !choice;

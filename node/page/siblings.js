@@ -3,6 +3,7 @@
 import { fromByteString, hexDump, printable, toText } from "./bytes.js";
 import { html } from "./dom.js";
 import { moment, size } from "./format.js";
+import { may } from "./login.js";
 import { PREVIEW_BYTES, objectUrl } from "./objects.js";
 import { empty, facts } from "./widgets.js";
 
@@ -10,13 +11,14 @@ const DUMP_BYTES = 512;
 /** Longer texts are not compared, because each marked line is an element. */
 const MAX_COMPARED_LINES = 1000;
 
-/** Several siblings have radio buttons, whose values are their tags. */
+/** Several siblings have radio buttons, whose values are their tags. They are disabled for a reader. */
 export function siblingCards(target, siblings) {
   const texts = siblings.map(textOf);
   const common = commonLines(texts.filter((text) => text !== null));
   const card = (sibling, index) => {
     const name = siblings.length > 1 ? `sibling ${index + 1}` : "the value";
-    const choice = html("input", { type: "radio", name: "sibling", value: sibling.tag });
+    const disabled = !may("write", target.bucket);
+    const choice = html("input", { type: "radio", name: "sibling", value: sibling.tag, disabled });
     return html(
       "div.sibling",
       { "data-key": sibling.tag },

@@ -123,11 +123,11 @@ async fn truncated_requests_and_garbage_get_an_answer_and_write_nothing() {
         (format!("{put}{}\r\n", "X: v\r\n".repeat(200)), 431, "100 headers"),
         ("GET /a b HTTP/1.1\r\n\r\n".to_owned(), 400, "percent-encode"),
         ("STARLING\x01\0\x10".to_owned(), 400, "native protocol"),
-        ("\x16\x03\x01\x02\0\x01".to_owned(), 400, "TLS"),
     ];
     for (request, status, advice) in requests {
         assert_answer(&http.raw_and_close(request.as_bytes()).await, status, advice);
     }
+    assert_eq!(http.raw(b"\x16\x03\x01\x02\0\x01").await, "", "a client of TLS could not read an answer");
     http.get(ALICE).await.expect(404);
 
     let pipelined = format!("{put}Content-Length: 4\r\n\r\nfigsGET {ALICE} HTTP/1.1\r\n\r\n\0garbage\r\n\r\n");

@@ -4,6 +4,8 @@
 //!    another origin are refused. No response allows another origin to read it.
 //! 2. A foreign site can point its own name at this node, and so become the same origin (DNS rebinding). So a browser has to use
 //!    an IP address or a name that the operator has listed.
+//! 3. Over TLS, a browser adds its user's password or certificate to each request. Whether a request of a foreign page fails
+//!    would tell that page whether a key exists. So it may only link to this node.
 //!
 //! Other programs send none of these headers, and are not checked.
 
@@ -15,10 +17,11 @@ use hyper::{Request, StatusCode};
 
 use crate::config::Config;
 use crate::http::error::HttpError;
+use crate::http::transport::Channel;
 
 /// # Errors
 /// 403 with the reason.
-pub fn check<B>(config: &Config, request: &Request<B>) -> Result<(), HttpError> {
+pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Result<(), HttpError> {
     let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
     let (origin, site) = (header(ORIGIN.as_str()), header("sec-fetch-site"));
     let is_browser = header(USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/"));
@@ -30,8 +33,15 @@ pub fn check<B>(config: &Config, request: &Request<B>) -> Result<(), HttpError> 
         let message = "browsers may use this node only by its IP address, as localhost, or under a name in its setting http_hosts";
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
-    if !request.method().is_safe() && !is_same_origin(site, origin, host) {
+    if is_same_origin(channel, site, origin, host) {
+        return Ok(());
+    }
+    if !request.method().is_safe() {
         let message = "a page of another site may not change data: send the request from your server";
+        return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
+    }
+    if channel.is_tls() && header("sec-fetch-dest") != Some("document") {
+        let message = "a page of another site may not use your login: send the request from your server";
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
     Ok(())
@@ -51,10 +61,13 @@ fn host_of(authority: &str) -> Option<String> {
 }
 
 /// Browsers send `Sec-Fetch-Site` only to localhost and over TLS. It stays correct behind a proxy that changes the host.
-fn is_same_origin(site: Option<&str>, origin: Option<&str>, host: &str) -> bool {
+fn is_same_origin(channel: &Channel, site: Option<&str>, origin: Option<&str>, host: &str) -> bool {
     match (site, origin) {
         (Some(site), _) => site == "same-origin",
-        (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host)),
+        (None, Some(origin)) => origin.split_once("://").is_some_and(|(scheme, from)| {
+            // A proxy may have ended TLS, so plain text can have either scheme.
+            from.eq_ignore_ascii_case(host) && (scheme == "https" || !channel.is_tls())
+        }),
         (None, None) => true,
     }
 }

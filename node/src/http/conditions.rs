@@ -55,6 +55,11 @@ impl Preconditions {
             || matches!(self.if_none_match, Some(Tags::Listed(_)))
     }
 
+    /// Whether any of them applies to a write.
+    pub fn restrict_a_write(&self) -> bool {
+        self.need_a_read() || self.if_none_match.is_some()
+    }
+
     /// # Errors
     /// 412. `present` is none if the key has no value.
     pub fn check_write(&self, present: Option<&Validators>) -> Result<(), HttpError> {

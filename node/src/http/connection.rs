@@ -1,6 +1,7 @@
 //! Serves one connection: HTTP/1.1, or HTTP/2 for a client that begins with its preface.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -23,7 +24,9 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tower_service::Service as _;
 
+use crate::config::TlsMode;
 use crate::http::error::HttpError;
+use crate::http::transport::{Channel, Peer, Unopened};
 use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswered, Version, WatchedStream};
 use crate::http::{Api, browsers};
 use crate::telemetry::labels::Outcome;
@@ -40,49 +43,81 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The same for a connection above the limit, which holds a file descriptor that was not planned for.
 const LINGER_REFUSED: Duration = Duration::from_millis(50);
 
-pub async fn serve(api: Arc<Api>, router: Router, stream: BoxedStream) {
-    let Some(slot) = api.connections.acquire() else {
-        let message = "this node has as many HTTP connections as it takes (max_http_connections): try another node";
-        let refusal = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Overloaded, message);
-        api.responses.note(StatusCode::SERVICE_UNAVAILABLE);
-        return close(stream, Some(refusal), LINGER_REFUSED).await;
-    };
+/// What the requests of one connection share.
+#[derive(Clone)]
+struct Session {
+    api: Arc<Api>,
+    router: Router,
+    peer: Arc<Peer>,
+}
+
+pub async fn serve(api: Arc<Api>, router: Router, stream: BoxedStream, from: Option<SocketAddr>) {
+    let Some(slot) = api.connections.acquire() else { return turn_away(&api, stream).await };
     let (evicted, stopping) = (slot.evicted.clone(), api.node.cluster.tasks.stopping.clone());
+    let opened = evicted.run_until_cancelled(stopping.run_until_cancelled(open(&api, stream, from))).await;
+    let Some(Some(Some((stream, channel)))) = opened else { return };
+    let session = Session { api, router, peer: Arc::new(Peer { from, channel }) };
     let mut stream = WatchedStream::new(stream, slot);
     let served = async {
         // Boxed, so that a connection that has sent nothing costs little memory.
         match stopping.run_until_cancelled(stream.version()).await {
-            Some(Ok(Version::Http1)) => Box::pin(serve_http1(&api, &router, &mut stream)).await,
-            Some(Ok(Version::Http2)) => Box::pin(serve_http2(&api, &router, &mut stream)).await,
+            Some(Ok(Version::Http1)) => Box::pin(serve_http1(&session, &mut stream)).await,
+            Some(Ok(Version::Http2)) => Box::pin(serve_http2(&session, &mut stream)).await,
             Some(Err(_)) | None => {}
         }
     };
     if evicted.run_until_cancelled(served).await.is_some() {
         let (stream, unanswered, _slot) = stream.into_parts();
-        let answer = unanswered.map(|unanswered| explain(&api, unanswered));
+        let answer = unanswered.map(|unanswered| explain(&session.api, unanswered));
         stopping.run_until_cancelled(Box::pin(close(stream, answer, LINGER))).await;
     }
 }
 
-async fn serve_http1(api: &Arc<Api>, router: &Router, stream: &mut WatchedStream) {
+/// Where TLS is required, an answer would cost a handshake, so there is none.
+async fn turn_away(api: &Api, stream: BoxedStream) {
+    api.responses.note(StatusCode::SERVICE_UNAVAILABLE);
+    if api.transport.mode() != TlsMode::Require {
+        let message = "this node has as many HTTP connections as it takes (max_http_connections): try another node";
+        let refusal = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Overloaded, message);
+        close(stream, Some(refusal), LINGER_REFUSED).await;
+    }
+}
+
+async fn open(api: &Api, stream: BoxedStream, from: Option<SocketAddr>) -> Option<(BoxedStream, Channel)> {
+    match api.transport.open(stream).await {
+        Ok(opened) => return Some(opened),
+        Err(Unopened::Gone) => {}
+        Err(Unopened::Handshake(reason)) => api.node.security.refuse_connection(from, &reason),
+        Err(Unopened::PlainText(stream)) => {
+            api.node.security.refuse_connection(from, "plain text on the HTTP port");
+            api.responses.note(StatusCode::BAD_REQUEST);
+            Box::pin(refuse_plain_text(stream)).await;
+        }
+    }
+    None
+}
+
+pub async fn refuse_plain_text(stream: BoxedStream) {
+    close(stream, Some(HttpError::needs_tls()), LINGER).await;
+}
+
+async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
-    let service =
-        service_fn(|request| answer(Arc::clone(api), router.clone(), Activity::begin_request(&activity), request));
+    let service = service_fn(|request| answer(session.clone(), Activity::begin_request(&activity), request));
     let mut builder = http1::Builder::new();
     // The stream has the timeouts. A client may close its side of the connection before the answer.
     builder.header_read_timeout(None).half_close(true).max_buf_size(MAX_HEAD_BYTES).title_case_headers(true);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
-    until_stopped(api, connection, http1::Connection::graceful_shutdown).await;
+    until_stopped(&session.api, connection, http1::Connection::graceful_shutdown).await;
 }
 
-async fn serve_http2(api: &Arc<Api>, router: &Router, stream: &mut WatchedStream) {
+async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
-    let service =
-        service_fn(|request| answer(Arc::clone(api), router.clone(), Activity::begin_request(&activity), request));
+    let service = service_fn(|request| answer(session.clone(), Activity::begin_request(&activity), request));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
-    until_stopped(api, connection, http2::Connection::graceful_shutdown).await;
+    until_stopped(&session.api, connection, http2::Connection::graceful_shutdown).await;
 }
 
 async fn until_stopped<C: Future<Output = hyper::Result<()>>>(api: &Api, connection: C, shut_down: fn(Pin<&mut C>)) {
@@ -98,18 +133,16 @@ async fn until_stopped<C: Future<Output = hyper::Result<()>>>(api: &Api, connect
 }
 
 async fn answer(
-    api: Arc<Api>,
-    mut router: Router,
+    Session { api, mut router, peer }: Session,
     open: OpenRequest,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
 ) -> Result<Response<AnswerBody>, Infallible> {
-    let response = match browsers::check(&api.node.cluster.config, &request) {
+    let checked = browsers::check(&api.node.cluster.config, &peer.channel, &request);
+    request.extensions_mut().insert(peer);
+    let response = match checked {
         Ok(()) => match AssertUnwindSafe(router.call(request)).catch_unwind().await {
             Ok(Ok(response)) => response,
-            Err(_panic) => {
-                let message = "this node has a fault: its log has the details";
-                HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Internal, message).into_response()
-            }
+            Err(_panic) => HttpError::internal().into_response(),
         },
         Err(refusal) => refusal.into_response(),
     };
@@ -136,7 +169,7 @@ fn explain(api: &Api, unanswered: Unanswered) -> HttpError {
         ),
         Unanswered::Rejected(status) => {
             let message = "this is not a valid HTTP request: percent-encode spaces and other special bytes in the URL, and check \
-                           the headers and the length of the previous body. This port takes neither TLS nor the native protocol";
+                           the headers and the length of the previous body. This port does not take the native protocol";
             (status, message.to_owned())
         }
     };

@@ -5,19 +5,23 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
-use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::RequestError;
+use starling_proto::login::{Denied, DeniedKind};
 
 use crate::coordinator::replicas_of;
 use crate::http::text;
+use crate::http::transport::Channel;
 use crate::node::Node;
 use crate::telemetry::labels::Outcome;
 use crate::telemetry::slow_requests::describe_legs;
 
-/// The [`Outcome`] of a failed request, for programs.
+/// The [`Outcome`] of a failed request, or `denied`, for programs.
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
+/// The ways to log in that a 401 offers. A browser asks its user for the first.
+const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 
 /// Boxed, so that results stay small.
 #[derive(Debug)]
@@ -68,6 +72,35 @@ impl HttpError {
         let seconds = retry_after.as_secs_f64().ceil().max(1.0) as u64;
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Overloaded, message)
             .with_header(RETRY_AFTER, seconds.into())
+    }
+
+    /// A task of this node has panicked.
+    pub fn internal() -> HttpError {
+        let message = "this node has a fault: its log has the details";
+        HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Internal, message)
+    }
+
+    /// The answer to a failed login, or to a missing right.
+    pub fn denied(Denied { kind, message }: Denied, channel: &Channel) -> HttpError {
+        let in_a_second = |error: HttpError| error.with_header(RETRY_AFTER, HeaderValue::from_static("1"));
+        match kind {
+            // A challenge in plain text would have a browser send a password that way.
+            DeniedKind::Unauthenticated if channel.is_tls() => CHALLENGES
+                .into_iter()
+                .fold(HttpError::refused(StatusCode::UNAUTHORIZED, message), |error, challenge| {
+                    error.with_header(WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
+                }),
+            DeniedKind::Unauthenticated | DeniedKind::Forbidden => HttpError::refused(StatusCode::FORBIDDEN, message),
+            DeniedKind::Throttled => {
+                in_a_second(HttpError::new(StatusCode::TOO_MANY_REQUESTS, Outcome::Overloaded, message))
+            }
+            DeniedKind::NotReady => in_a_second(HttpError::unavailable(message)),
+        }
+    }
+
+    /// The answer to plain text on a node that requires TLS.
+    pub fn needs_tls() -> HttpError {
+        HttpError::invalid("this port takes only TLS: use https:// in the URL")
     }
 
     /// The answer to an error of the coordinator.
@@ -134,6 +167,10 @@ impl HttpError {
         self.0.outcome
     }
 
+    pub fn message(&self) -> &str {
+        &self.0.message
+    }
+
     pub fn replicas(&self) -> &[ReplicaReport] {
         &self.0.replicas
     }
@@ -144,7 +181,7 @@ impl HttpError {
         format!(
             "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\n{ERROR_KIND}: {}\r\nconnection: close\r\n\
              content-length: {}\r\n\r\n{message}\n",
-            outcome.as_str(),
+            kind_of(status, outcome),
             message.len() + 1
         )
     }
@@ -155,12 +192,16 @@ impl IntoResponse for HttpError {
         let Parts { status, outcome, message, headers, .. } = *self.0;
         let mut response = text(message + "\n");
         *response.status_mut() = status;
-        response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(outcome.as_str()));
+        response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(kind_of(status, outcome)));
         // A message can repeat parts of the request.
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         response.headers_mut().extend(headers);
         response
     }
+}
+
+fn kind_of(status: StatusCode, outcome: Outcome) -> &'static str {
+    if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) { "denied" } else { outcome.as_str() }
 }
 
 /// `w unsatisfied: got 1, wanted 2`.

@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use hyper::{StatusCode, Uri};
+use hyper::StatusCode;
+use hyper::http::request::Parts;
 use serde_json::{Map, json};
+use starling_core::access::Need;
 use starling_proto::BUILD;
 use starling_proto::control::NodeStanding;
 
+use crate::config::TlsMode;
 use crate::http::error::HttpError;
+use crate::http::guard::peer_of;
 use crate::http::{Api, json, text};
 use crate::node::Node;
 
@@ -27,17 +31,23 @@ pub async fn live() -> Response {
     text("ok\n")
 }
 
-pub async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
+/// Only callers with the right `metrics` learn the reasons.
+pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
     let is_verbose =
-        uri.query().is_some_and(|query| query.split('&').any(|pair| pair.split('=').next() == Some("verbose")));
-    readiness(&checks(&api.node), is_verbose)
+        head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair.split('=').next() == Some("verbose")));
+    let checks = checks(&api.node);
+    let is_ready = are_met(&checks);
+    let shows_checks = (is_verbose || !is_ready) && may_see_checks(&api, &head).await;
+    readiness(is_ready, if shows_checks { &checks } else { &[] })
 }
 
-/// The answer to any request before the store is open.
-pub fn while_starting(path: &str) -> Response {
+/// The answer to any request before the store is open. A terse one gives no reason.
+pub fn while_starting(path: &str, is_terse: bool) -> Response {
     match path {
         "/livez" => text("ok\n"),
-        "/readyz" => readiness(&[("store", Some("it is being opened".to_owned()))], false),
+        "/readyz" if is_terse => readiness(false, &[]),
+        "/readyz" => readiness(false, &[("store", Some("it is being opened".to_owned()))]),
+        _ if is_terse => HttpError::unavailable("this node does not serve").into_response(),
         _ => HttpError::unavailable("this node does not serve: its store is being opened").into_response(),
     }
 }
@@ -60,28 +70,38 @@ pub async fn stats(State(api): State<Arc<Api>>) -> Response {
 }
 
 pub fn is_ready(node: &Node) -> bool {
-    checks(node).iter().all(|(_, problem)| problem.is_none())
+    are_met(&checks(node))
+}
+
+async fn may_see_checks(api: &Api, head: &Parts) -> bool {
+    let caller = api.log_in_if_offered(peer_of(head), &head.headers).await;
+    caller.is_some_and(|caller| api.node.security.rights(&caller).allows(&Need::Metrics))
+}
+
+fn are_met(checks: &[Check]) -> bool {
+    checks.iter().all(|(_, problem)| problem.is_none())
 }
 
 fn checks(node: &Node) -> [Check; 3] {
     let not_serving = node.cluster.serving_ring().err().map(|not| not.reason);
     let drained = node.coordinator.is_drained().then(|| "it is being drained".to_owned());
+    let lacks_users = node.security.mode() == TlsMode::Require && !node.security.is_caught_up();
+    let paused = drained.or(lacks_users.then(|| "it has not yet learned the users from enough members".to_owned()));
     let (store, member, requests) = match node.cluster.standing() {
-        NodeStanding::Failed(_) => (not_serving, None, drained),
-        NodeStanding::Uninitialised | NodeStanding::Excluded(_) | NodeStanding::Left => (None, not_serving, drained),
-        NodeStanding::Serving | NodeStanding::Stopping => (None, None, not_serving.or(drained)),
+        NodeStanding::Failed(_) => (not_serving, None, paused),
+        NodeStanding::Uninitialised | NodeStanding::Excluded(_) | NodeStanding::Left => (None, not_serving, paused),
+        NodeStanding::Serving | NodeStanding::Stopping => (None, None, not_serving.or(paused)),
     };
     [("store", store), ("member", member), ("requests", requests)]
 }
 
 /// In the form of Kubernetes' own probes.
-fn readiness(checks: &[Check], is_verbose: bool) -> Response {
-    let is_ready = checks.iter().all(|(_, problem)| problem.is_none());
+fn readiness(is_ready: bool, shown: &[Check]) -> Response {
     let line = |(name, problem): &Check| match problem {
         None => format!("[+] {name} ok\n"),
         Some(problem) => format!("[-] {name}: {problem}\n"),
     };
-    let lines: String = checks.iter().filter(|_| is_verbose || !is_ready).map(line).collect();
+    let lines: String = shown.iter().map(line).collect();
     let (status, verdict) =
         if is_ready { (StatusCode::OK, "ok\n") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready\n") };
     (status, text(lines + verdict)).into_response()

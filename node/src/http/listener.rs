@@ -7,16 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hyper::server::conn::http1;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use starling_proto::network::{BoxedStream, Listener, Tcp};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use starling_proto::network::{BoxedStream, Listener as _, Tcp};
+use starling_security::NodeTls;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::config::Http;
+use crate::config::{Http, TlsMode};
 use crate::connection_limit::ConnectionLimit;
 use crate::http::body::BodyBudget;
+use crate::http::transport::{Transport, Unopened};
+use crate::http::watched_stream::HTTP2_START;
 use crate::http::{Api, connection, health, routes};
 use crate::node::Node;
 
@@ -31,12 +37,13 @@ struct Bound {
     listener: TcpListener,
     address: SocketAddr,
     max_connections: usize,
+    transport: Arc<Transport>,
 }
 
 impl HttpListener {
     /// # Errors
     /// The operator has chosen an address that cannot be used.
-    pub fn bind(config: Option<&Http>) -> anyhow::Result<HttpListener> {
+    pub fn bind(config: Option<&Http>, tls: Option<Arc<NodeTls>>, mode: TlsMode) -> anyhow::Result<HttpListener> {
         let Some(&Http { listen, is_default, max_connections, .. }) = config else { return Ok(HttpListener(None)) };
         let listener = match Tcp::listen(listen) {
             Err(error) if is_default && error.kind() == ErrorKind::AddrInUse => {
@@ -45,31 +52,31 @@ impl HttpListener {
             }
             listener => listener.with_context(|| format!("cannot listen on {listen} (http_listen)"))?,
         };
-        Ok(HttpListener(Some(Bound { address: listener.local_addr()?, listener, max_connections })))
+        let transport = Arc::new(Transport::new(tls, mode));
+        Ok(HttpListener(Some(Bound { address: listener.local_addr()?, listener, max_connections, transport })))
     }
 
     /// Answers probes while the node starts. Recovery after a crash can take long, and a supervisor must not take that for a
     /// hang.
     pub async fn answer_probes(&mut self) -> Infallible {
-        let Some(Bound { listener, .. }) = &mut self.0 else { return std::future::pending().await };
+        let Some(Bound { listener, transport, .. }) = &mut self.0 else { return std::future::pending().await };
         let mut probes = JoinSet::new();
         loop {
             if probes.len() >= MAX_PROBES {
                 probes.join_next().await;
             }
-            let service = service_fn(async |request| Ok::<_, Infallible>(health::while_starting(request.uri().path())));
-            let connection =
-                http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(accept(listener).await), service);
-            probes.spawn(tokio::time::timeout(PROBE_TIMEOUT, connection));
+            let (stream, _from) = accept(listener).await;
+            probes.spawn(tokio::time::timeout(PROBE_TIMEOUT, answer_probe(Arc::clone(transport), stream)));
         }
     }
 
     /// Serves HTTP until the node stops.
     pub fn serve(self, node: &Arc<Node>) {
-        let Some(Bound { mut listener, address, max_connections }) = self.0 else { return };
+        let Some(Bound { mut listener, address, max_connections, transport }) = self.0 else { return };
         node.http_address.get_or_init(|| address);
         let api = Arc::new(Api {
             node: Arc::clone(node),
+            transport,
             connections: ConnectionLimit::of_clients(max_connections, node.cluster.config.request_timeout),
             incoming: BodyBudget::default(),
             outgoing: BodyBudget::default(),
@@ -77,20 +84,40 @@ impl HttpListener {
             surveys: Default::default(),
         });
         node.cluster.tasks.spawn_until_stopped(async move {
-            log_start(address);
+            log_start(address, api.transport.mode());
             let router = routes::router(Arc::clone(&api));
             loop {
-                let stream = accept(&mut listener).await;
-                api.node.cluster.tasks.spawn(connection::serve(Arc::clone(&api), router.clone(), stream));
+                let (stream, from) = accept(&mut listener).await;
+                api.node.cluster.tasks.spawn(connection::serve(Arc::clone(&api), router.clone(), stream, from));
             }
         });
     }
 }
 
-async fn accept(listener: &mut TcpListener) -> BoxedStream {
+async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
+    let (mut stream, is_terse) = match transport.open(stream).await {
+        // No login can be checked yet, so callers over TLS learn only the status.
+        Ok((stream, channel)) => (BufReader::new(stream), channel.is_tls()),
+        Err(Unopened::PlainText(stream)) => return connection::refuse_plain_text(stream).await,
+        Err(Unopened::Gone | Unopened::Handshake(_)) => return,
+    };
+    let service = service_fn(move |request: Request<Incoming>| {
+        std::future::ready(Ok::<_, Infallible>(health::while_starting(request.uri().path(), is_terse)))
+    });
+    let served = if stream.fill_buf().await.is_ok_and(|start| start.starts_with(HTTP2_START)) {
+        http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
+    } else {
+        http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
+    };
+    if let Err(error) = served {
+        tracing::debug!(%error, "the connection of a probe has failed");
+    }
+}
+
+async fn accept(listener: &mut TcpListener) -> (BoxedStream, Option<SocketAddr>) {
     loop {
-        match Listener::accept(listener).await {
-            Ok(stream) => return stream,
+        match listener.accept_from().await {
+            Ok(accepted) => return accepted,
             Err(error) => {
                 // Probably out of file descriptors. Other connections may end soon.
                 tracing::warn!(%error, "cannot accept an HTTP connection");
@@ -100,15 +127,19 @@ async fn accept(listener: &mut TcpListener) -> BoxedStream {
     }
 }
 
-fn log_start(address: SocketAddr) {
-    if !address.ip().is_loopback() {
-        tracing::warn!(%address, "HTTP is neither encrypted nor authenticated: use trusted networks only");
+fn log_start(address: SocketAddr, mode: TlsMode) {
+    if mode == TlsMode::Off && !address.ip().is_loopback() {
+        tracing::warn!(%address, "HTTP is neither encrypted nor authenticated: set certs_dir, or use trusted networks only");
     }
     tracing::info!(%address, "serving HTTP");
 }
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::BodyExt as _;
+    use starling_core::secret::Secret;
+    use starling_proto::login::Login;
+    use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, ClientTls, Folder};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
 
@@ -121,13 +152,15 @@ mod tests {
     #[tokio::test]
     async fn only_the_default_port_may_be_taken() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let bind = |is_default| HttpListener::bind(Some(&config(taken.local_addr().unwrap(), is_default)));
+        let bind =
+            |is_default| HttpListener::bind(Some(&config(taken.local_addr().unwrap(), is_default)), None, TlsMode::Off);
         assert!(bind(true).unwrap().0.is_none() && bind(false).is_err());
     }
 
     #[tokio::test]
     async fn a_node_that_opens_its_store_is_live_and_not_ready() {
-        let mut http = HttpListener::bind(Some(&config(([127, 0, 0, 1], 0).into(), false))).unwrap();
+        let mut http =
+            HttpListener::bind(Some(&config(([127, 0, 0, 1], 0).into(), false)), None, TlsMode::Off).unwrap();
         let address = http.0.as_ref().unwrap().address;
         tokio::spawn(async move { http.answer_probes().await });
         for (path, status) in [("/livez", 200), ("/readyz", 503), ("/buckets/b/keys/k", 503)].repeat(MAX_PROBES) {
@@ -140,5 +173,33 @@ mod tests {
                 "{answer}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_secure_node_that_opens_its_store_answers_probes_only_over_tls_and_gives_no_reason() {
+        let directory = tempfile::tempdir().unwrap();
+        let (folder, name) = (Folder::new(directory.path().join("certs")), "n1".parse().unwrap());
+        folder.create_authorities(AUTHORITY_LIFETIME).unwrap();
+        folder.create_node(&name, &[], CERTIFICATE_LIFETIME).unwrap();
+        let tls = NodeTls::load(folder.node_files(&name), &name).unwrap();
+        let config = config(([127, 0, 0, 1], 0).into(), false);
+        let mut http = HttpListener::bind(Some(&config), Some(tls), TlsMode::Require).unwrap();
+        let address = http.0.as_ref().unwrap().address.to_string();
+        tokio::spawn(async move { http.answer_probes().await });
+
+        let client = ClientTls::new(folder.client_files(None), Login::Token(Secret::new("unused"))).unwrap();
+        let stream = TokioIo::new(client.https(&address, b"h2").await.unwrap());
+        let (mut sender, connection) =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::get(format!("https://{address}/readyz?verbose")).body(String::new()).unwrap();
+        let response = sender.send_request(request).await.unwrap();
+        assert_eq!(response.status(), 503);
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "not ready\n");
+
+        let (mut plain, mut answer) = (TcpStream::connect(&address).await.unwrap(), String::new());
+        plain.write_all(b"GET /livez HTTP/1.1\r\n\r\n").await.unwrap();
+        plain.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("https://"), "{answer}");
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use base64::Engine as _;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 use starling_admin::blob::Blob;
+use starling_core::access::Need;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_proto::data::{Keys, KeysPage, MAX_PAGE};
@@ -19,6 +21,7 @@ use starling_proto::trace::Trace;
 
 use crate::http::call::Call;
 use crate::http::error::HttpError;
+use crate::http::guard::Admitted;
 use crate::http::parameters::timeout;
 use crate::http::target::{Query, bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, JSON, headers, json, json_line, response};
@@ -36,13 +39,14 @@ enum Form {
 /// The keys of a bucket with a prefix.
 struct Listing {
     api: Arc<Api>,
+    who: Admitted,
     bucket: BucketName,
     prefix: Bytes,
     trace: Trace,
     timeout: Option<Duration>,
 }
 
-pub async fn buckets(State(api): State<Arc<Api>>, request: Request) -> Answer {
+pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     check_bucket_type(head.uri.path())?;
     let mut query = Query::of(&head.uri);
@@ -59,7 +63,9 @@ pub async fn buckets(State(api): State<Arc<Api>>, request: Request) -> Answer {
         let buckets = Arc::clone(&api.node.coordinator).list_buckets(request).await;
         Ok((buckets.map_err(|error| api.error(error))?, Vec::new()))
     };
-    let buckets = api.call(call, list).await?;
+    let mut buckets = api.call(call, list).await?;
+    let rights = api.node.security.rights(&who.caller);
+    buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
     if form == Form::Whole {
         return Ok(json(&json!({ "buckets": buckets })));
     }
@@ -68,11 +74,11 @@ pub async fn buckets(State(api): State<Arc<Api>>, request: Request) -> Answer {
     Ok(response(JSON, Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()))))
 }
 
-pub async fn keys(State(api): State<Arc<Api>>, request: Request) -> Answer {
+pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
     let form = Form::of(&mut query, "keys")?;
-    let listing = Listing::of(api, bucket, &mut query, headers::trace(&head.headers))?;
+    let listing = Listing::of(api, who, bucket, &mut query, headers::trace(&head.headers))?;
     // Riak's clients send `props=false`.
     query.switch("props")?;
     query.finish("keys, prefix and timeout")?;
@@ -89,10 +95,10 @@ pub async fn keys(State(api): State<Arc<Api>>, request: Request) -> Answer {
 }
 
 /// `/v1/keys`: one page, in the shape of `starling keys`.
-pub async fn page(State(api): State<Arc<Api>>, request: Request) -> Answer {
+pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
-    let listing = Listing::of(Arc::clone(&api), query.bucket()?, &mut query, headers::trace(&head.headers))?;
+    let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, headers::trace(&head.headers))?;
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
     let is_possible = |limit: &usize| (1..=MAX_PAGE).contains(limit);
     let limit = query
@@ -116,9 +122,15 @@ impl Form {
 }
 
 impl Listing {
-    fn of(api: Arc<Api>, bucket: BucketName, query: &mut Query<'_>, trace: Trace) -> Result<Listing, HttpError> {
+    fn of(
+        api: Arc<Api>,
+        who: Admitted,
+        bucket: BucketName,
+        query: &mut Query<'_>,
+        trace: Trace,
+    ) -> Result<Listing, HttpError> {
         let prefix = query.bytes("prefix")?.unwrap_or_default().into_owned().into();
-        Ok(Listing { api, bucket, prefix, trace, timeout: timeout(query)? })
+        Ok(Listing { api, who, bucket, prefix, trace, timeout: timeout(query)? })
     }
 
     async fn write_page(&self, after: Option<Bytes>, writer: &mut ListWriter) -> Result<Bytes, HttpError> {
@@ -126,6 +138,8 @@ impl Listing {
     }
 
     async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<KeysPage, HttpError> {
+        // For each page, so that a list that is read slowly does not outlive a revocation.
+        self.api.authorize(&self.who, &Need::List(self.bucket.clone()))?;
         let call =
             Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
         let keys = Keys { bucket: self.bucket.clone(), prefix: self.prefix.clone(), after, limit };

@@ -11,6 +11,7 @@ use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, TEXT_FORMAT, TextEncoder};
 use starling_core::ring::Phase;
 use starling_proto::BUILD;
+use starling_proto::conditions::Protection;
 
 use crate::counters::Counter;
 use crate::http::{Api, health, response};
@@ -42,6 +43,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.cluster(node);
     scrape.hints(node);
     scrape.store(node);
+    scrape.security(node);
     drop(tokio::time::timeout(DISK_TIMEOUT, scrape.disk(node)).await);
     scrape.0.retain(|family| !family.get_metric().is_empty());
     scrape.0.sort_by(|one, other| one.name().cmp(other.name()));
@@ -181,6 +183,32 @@ impl Scrape {
         );
         let reserve = node.cluster.config.store.disk_reserve as f64;
         self.gauge("starling_disk_reserve_bytes", "Free space below which writes are refused", reserve);
+    }
+
+    /// An open node has each series too, with the value 0.
+    fn security(&mut self, node: &Node) {
+        let (security, conditions) = (&node.security, node.security.conditions());
+        let modes = Protection::ALL.map(|mode| ([mode.as_str()], f64::from(mode == conditions.protection)));
+        self.gauges("starling_protection", "1 for the way in which the ports are protected", ["mode"], modes);
+        self.gauge(
+            "starling_certificate_expiry_timestamp_seconds",
+            "When the certificate or an authority expires; 0 without TLS",
+            conditions.certificate_expires.map_or(0.0, |expires| (expires.0 / 1000) as f64),
+        );
+        let in_use = security.keyrings().map(|keys| (keys.gossip.in_use.0, keys.contexts.in_use.0));
+        let (gossip, contexts) = in_use.unwrap_or_default();
+        let keys = [(["gossip"], f64::from(gossip)), (["contexts"], f64::from(contexts))];
+        self.gauges("starling_key_generation", "The key in use; 0 without TLS", ["purpose"], keys);
+        let series = |(reason, count): (&'static str, u64)| ([reason], count as f64);
+        let refusals = security.refusals().into_iter().map(series);
+        self.counters_by(
+            "starling_access_refusals_total",
+            "Refused connections, logins and calls",
+            ["reason"],
+            refusals,
+        );
+        let rejections = security.gossip_rejections().into_iter().map(series);
+        self.counters_by("starling_gossip_rejections_total", "Datagrams that were dropped", ["reason"], rejections);
     }
 
     async fn disk(&mut self, node: &Node) {

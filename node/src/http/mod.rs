@@ -1,22 +1,26 @@
 //! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/http.md` describes
 //! it, and `openapi.json` specifies it.
 //!
-//! A put, in reading order: `listener.rs` accepts the connection → `connection.rs` serves it → `routes.rs` finds the handler →
+//! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake → `connection.rs`
+//! serves it → `routes.rs` finds the handler → `guard.rs` checks the login (`login.rs`) and the right →
 //! `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands it to the same
 //! coordinator as the native protocol. A get begins in `read.rs`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
+mod accounts;
 mod body;
 mod browsers;
 mod call;
 mod conditions;
 mod connection;
 mod error;
+mod guard;
 mod headers;
 mod health;
 mod listener;
 mod lists;
+mod login;
 mod metrics;
 mod page;
 mod parameters;
@@ -27,6 +31,7 @@ mod reports;
 mod representation;
 mod routes;
 mod target;
+mod transport;
 mod watched_stream;
 mod write;
 
@@ -41,6 +46,7 @@ use self::body::BodyBudget;
 pub use self::listener::HttpListener;
 use self::metrics::ResponseCounts;
 use self::reports::Surveys;
+use self::transport::Transport;
 use crate::connection_limit::ConnectionLimit;
 use crate::node::Node;
 
@@ -49,6 +55,7 @@ type Answer = Result<Response, error::HttpError>;
 /// What all handlers share.
 struct Api {
     node: Arc<Node>,
+    transport: Arc<Transport>,
     connections: Arc<ConnectionLimit>,
     /// For bodies that are being received.
     incoming: BodyBudget,

@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = files![
     "hints.js",
     "icon.svg",
     "index.html",
+    "login.js",
     "main.js",
     "nodes.js",
     "object-view.js",

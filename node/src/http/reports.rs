@@ -2,15 +2,20 @@
 //!
 //! Most of them ask every node over a control connection, and a node accepts few of those. So each report is made for one request
 //! at a time, and the requests that have waited meanwhile share it.
+//!
+//! The right `metrics` shows the names of all buckets, and no keys. So only the busiest keys differ between the callers of a shared
+//! report: they share the answers of the nodes, and each gets a report of its own.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
 use hyper::Uri;
 use serde::Serialize;
+use starling_admin::SilentNode;
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::busiest_keys::BusiestKeysReport;
 use starling_admin::hints::HintsReport;
@@ -21,11 +26,13 @@ use starling_admin::status::StatusReport;
 use starling_admin::survey::{NodeAddress, Survey, present_nodes};
 use starling_admin::top::{Sample, TopReport};
 use starling_admin::transfers::ring_change;
-use starling_client::ControlClient;
+use starling_core::access::Need;
 use starling_core::ring::Ring;
+use starling_proto::control::BusiestKeys;
 use tokio::sync::Mutex;
 
 use crate::http::error::HttpError;
+use crate::http::guard::Admitted;
 use crate::http::target::bucket_of;
 use crate::http::{Answer, Api, JSON, json, json_line, response};
 
@@ -41,14 +48,14 @@ pub struct Surveys {
     hints: SharedReport,
     tombstones: SharedReport,
     top: SharedReport,
-    busiest_keys: SharedReport,
+    busiest_keys: SharedReport<(Vec<BusiestKeys>, Vec<SilentNode>)>,
     /// The last one for `top`, and when it was taken.
     sample: Mutex<Option<(Instant, Vec<Sample>)>>,
 }
 
 /// The last report of a kind, and when it was finished.
 #[derive(Default)]
-struct SharedReport(Mutex<Option<(Instant, Bytes)>>);
+struct SharedReport<T = Bytes>(Mutex<Option<(Instant, T)>>);
 
 #[derive(Serialize)]
 struct Status {
@@ -100,13 +107,18 @@ pub async fn tombstones(State(api): State<Arc<Api>>) -> Answer {
     api.surveys.tombstones.answer(async { Ok(survey(&api).await?.tombstones().await) }).await
 }
 
-pub async fn busiest_keys(State(api): State<Arc<Api>>) -> Answer {
-    let report = async {
+pub async fn busiest_keys(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>) -> Answer {
+    let asked = async {
         let survey = survey(&api).await?;
         let (answers, silent) = survey.ask_each(nodes_of(&survey), ask_busiest_keys).await;
-        Ok(BusiestKeysReport::new(answers.into_iter().map(|(_, keys)| keys), silent))
+        Ok((answers.into_iter().map(|(_, keys)| keys).collect(), silent))
     };
-    api.surveys.busiest_keys.answer(report).await
+    let (mut answers, silent) = api.surveys.busiest_keys.share(asked).await?;
+    let rights = api.node.security.rights(&who.caller);
+    for answer in &mut answers {
+        answer.keys.retain(|busy| rights.allows(&Need::List(busy.key.bucket().clone())));
+    }
+    Ok(json(&BusiestKeysReport::new(answers, silent)))
 }
 
 /// The rates since the previous request, or within the next second.
@@ -125,9 +137,11 @@ pub async fn top(State(api): State<Arc<Api>>) -> Answer {
     api.surveys.top.answer(report).await
 }
 
-pub async fn buckets(State(api): State<Arc<Api>>) -> Answer {
-    let (ring, settings) = (known_ring(&api)?, api.node.cluster.store.settings());
-    Ok(json(&BucketsReport::new(ring.read(), &settings, &Names::of_layout(ring.read()))))
+pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>) -> Answer {
+    let (ring, rights) = (known_ring(&api)?, api.node.security.rights(&who.caller));
+    let layout = ring.read().with_rules_of(|bucket| rights.sees(bucket));
+    let settings = api.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket));
+    Ok(json(&BucketsReport::new(&layout, &settings, &Names::of_layout(&layout))))
 }
 
 pub async fn bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
@@ -137,16 +151,21 @@ pub async fn bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
 
 impl SharedReport {
     async fn answer<R: Serialize>(&self, report: impl Future<Output = Result<R, HttpError>>) -> Answer {
+        Ok(response(JSON, self.share(async { Ok(json_line(&report.await?)) }).await?))
+    }
+}
+
+impl<T: Clone> SharedReport<T> {
+    async fn share(&self, report: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
         let asked = Instant::now();
         let mut last = self.0.lock().await;
-        let json = match &*last {
-            Some((finished, json)) if *finished > asked => json.clone(),
+        match &*last {
+            Some((finished, report)) if *finished > asked => Ok(report.clone()),
             Some(_) | None => {
-                let json = json_line(&report.await?);
-                last.insert((Instant::now(), json)).1.clone()
+                let report = report.await?;
+                Ok(last.insert((Instant::now(), report)).1.clone())
             }
-        };
-        Ok(response(JSON, json))
+        }
     }
 }
 
@@ -158,7 +177,7 @@ async fn survey(api: &Api) -> Result<Survey, HttpError> {
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
         host => host,
     };
-    let control = ControlClient::connect(&SocketAddr::new(host, listen.port()).to_string()).await;
+    let control = starling_admin::network::connect(&SocketAddr::new(host, listen.port()).to_string()).await;
     Ok(Survey::over(control.map_err(HttpError::unavailable)?, api.node.stats.cluster_view()).await)
 }
 

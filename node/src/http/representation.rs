@@ -22,7 +22,6 @@ use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::coordinator::get::Found;
-use crate::coordinator::response::context_of;
 use crate::http::Answer;
 use crate::http::body::BodyBudget;
 use crate::http::conditions::Validators;
@@ -80,13 +79,12 @@ impl Snapshot {
 
     /// Covers what a reader sees. None if the key was never written.
     pub fn context(&self) -> Option<Bytes> {
-        (!self.object().is_unwritten())
-            .then(|| context_of(&self.found.ring, &self.key, self.object().seen_at(&self.time)))
+        (!self.object().is_unwritten()).then(|| self.found.context(&self.key, self.object().seen_at(&self.time)))
     }
 
     /// Also covers the values that a wrong clock may hide, which a delete has to remove.
     pub fn whole_context(&self) -> Bytes {
-        context_of(&self.found.ring, &self.key, self.object().seen())
+        self.found.context(&self.key, self.object().seen())
     }
 
     /// The 404 of a key without a value.

@@ -1,63 +1,97 @@
-//! All resources.
+//! All resources, and the right that each one takes.
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
+use axum::handler::Handler;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{MethodRouter, get};
 use hyper::{Method, StatusCode, Uri};
 use serde_json::json;
 
 use crate::http::error::HttpError;
+use crate::http::guard::Right::{self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write};
+use crate::http::guard::{Resource, Routes};
 use crate::http::headers::accepts;
 use crate::http::target::check_bucket_type;
-use crate::http::{Api, JSON, health, json, lists, metrics, page, placement, props, read, reports, response, write};
+use crate::http::{
+    Api, JSON, accounts, health, json, lists, metrics, page, placement, props, read, reports, response, write,
+};
+
+const DOCUMENT: &str = include_str!("openapi.json");
 
 pub fn router(api: Arc<Api>) -> Router {
-    let own = Router::new()
-        .route("/", get(root))
-        .route("/page/{file}", get(page::file))
-        .route("/ping", get(health::ping))
-        .route("/livez", get(health::live))
-        .route("/readyz", get(health::ready))
-        .route("/stats", get(health::stats))
-        .route("/metrics", get(metrics::scrape))
-        .route("/v1/openapi.json", get(async || response(JSON, include_str!("openapi.json"))))
+    routes().into_router(api, no_resource, wrong_method)
+}
+
+fn routes() -> Routes {
+    let own = Routes::default()
+        .route("/", get(Public, root))
+        .route("/page/{file}", get(Public, page::file))
+        .route("/ping", get(Public, health::ping))
+        .route("/livez", get(Public, health::live))
+        .route("/readyz", get(Public, health::ready))
+        .route("/stats", get(Metrics, health::stats))
+        .route("/metrics", get(Metrics, metrics::scrape))
+        .route("/v1/openapi.json", get(Login, async || response(JSON, DOCUMENT)))
         .route("/v1/object", object())
-        .route("/v1/keys", get(lists::page))
-        .route("/v1/locate", get(placement::locate))
-        .route("/v1/buckets", get(reports::buckets))
-        .route("/v1/buckets/{bucket}", get(reports::bucket))
-        .route("/v1/cluster", get(reports::cluster))
-        .route("/v1/ring", get(reports::ring))
-        .route("/v1/transfers", get(reports::transfers))
-        .route("/v1/hints", get(reports::hints))
-        .route("/v1/tombstones", get(reports::tombstones))
-        .route("/v1/top", get(reports::top))
-        .route("/v1/busiest-keys", get(reports::busiest_keys))
-        .route("/types/{type}/props", get(props::of_type).put(props::set_type));
-    let all = ["", "/types/{type}"].into_iter().fold(own, with_buckets);
-    all.fallback(no_resource).method_not_allowed_fallback(wrong_method).with_state(api)
+        .route("/v1/keys", get(List, lists::page))
+        .route("/v1/locate", get(Read, placement::locate))
+        .route("/v1/buckets", get(Login, reports::buckets))
+        .route("/v1/buckets/{bucket}", get(See, reports::bucket))
+        .route("/v1/cluster", get(Metrics, reports::cluster))
+        .route("/v1/ring", get(Metrics, reports::ring))
+        .route("/v1/transfers", get(Metrics, reports::transfers))
+        .route("/v1/hints", get(Metrics, reports::hints))
+        .route("/v1/tombstones", get(Metrics, reports::tombstones))
+        .route("/v1/top", get(Metrics, reports::top))
+        .route("/v1/busiest-keys", get(Metrics, reports::busiest_keys))
+        .route("/types/{type}/props", get(Login, props::of_type).on(Method::PUT, Operate, props::set_type));
+    ["", "/types/{type}"].into_iter().fold(with_accounts(own), with_buckets)
+}
+
+fn with_accounts(routes: Routes) -> Routes {
+    let password = delete(Admin, accounts::remove_password).on(Method::PUT, Admin, accounts::set_password);
+    let role_of_user = delete(Admin, accounts::revoke_role).on(Method::PUT, Admin, accounts::grant_role);
+    routes
+        .route("/v1/whoami", get(Login, accounts::whoami))
+        .route("/v1/users", get(Admin, accounts::users).on(Method::POST, Admin, accounts::add_user))
+        .route("/v1/users/{user}", delete(Admin, accounts::remove_user))
+        .route("/v1/users/{user}/password", password)
+        .route("/v1/users/{user}/roles/{role}", role_of_user)
+        .route("/v1/roles", get(Admin, accounts::roles))
+        .route("/v1/roles/{role}", delete(Admin, accounts::remove_role).on(Method::PUT, Admin, accounts::set_role))
+        .route("/v1/tokens", get(Admin, accounts::tokens).on(Method::POST, Admin, accounts::create_token))
+        .route("/v1/tokens/{id}", delete(Admin, accounts::revoke_token))
 }
 
 /// Riak's resources.
-fn with_buckets(router: Router<Arc<Api>>, prefix: &str) -> Router<Arc<Api>> {
-    let keys = get(lists::keys).post(write::create);
-    router
-        .route(&format!("{prefix}/buckets"), get(lists::buckets))
-        .route(
-            &format!("{prefix}/buckets/{{bucket}}/props"),
-            get(props::of_bucket).put(props::set).delete(props::reset),
-        )
+fn with_buckets(routes: Routes, prefix: &str) -> Routes {
+    let keys = get(List, lists::keys).on(Method::POST, Write, write::create);
+    let properties =
+        get(See, props::of_bucket).on(Method::PUT, Settings, props::set).on(Method::DELETE, Settings, props::reset);
+    routes
+        .route(&format!("{prefix}/buckets"), get(Login, lists::buckets))
+        .route(&format!("{prefix}/buckets/{{bucket}}/props"), properties)
         .route(&format!("{prefix}/buckets/{{bucket}}/keys"), keys.clone())
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/"), keys)
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}"), object())
-        .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}/preflist"), get(placement::preflist))
+        .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}/preflist"), get(Read, placement::preflist))
 }
 
-fn object() -> MethodRouter<Arc<Api>> {
-    get(read::get).put(write::put).post(write::put).delete(write::delete)
+/// `write.rs` also asks for `Read` if a write can tell what the key holds.
+fn object() -> Resource {
+    let writes = [Method::PUT, Method::POST].into_iter();
+    let object = writes.fold(get(Read, read::get), |object, method| object.on(method, Write, write::put));
+    object.on(Method::DELETE, Write, write::delete)
+}
+
+fn get<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Resource {
+    Resource::default().on(Method::GET, right, handler)
+}
+
+fn delete<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Resource {
+    Resource::default().on(Method::DELETE, right, handler)
 }
 
 /// Riak's clients find its resources here. Everybody else gets the page.
@@ -110,4 +144,33 @@ async fn no_resource(uri: Uri) -> HttpError {
 async fn wrong_method(method: Method) -> Response {
     let message = format!("this resource does not take {method}: the header Allow lists its methods");
     HttpError::refused(StatusCode::METHOD_NOT_ALLOWED, message).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::Value;
+
+    use super::*;
+
+    /// The process tests try each operation of the document, so they try each route.
+    #[test]
+    fn the_document_has_exactly_the_routes_and_states_their_rights() {
+        let document: Value = serde_json::from_str(DOCUMENT).unwrap();
+        let mut documented = BTreeSet::from(["get /page/{file} public".to_owned()]);
+        for (path, item) in document["paths"].as_object().unwrap() {
+            let item = item["$ref"].as_str().map_or(item, |target| document.pointer(&target[1..]).unwrap());
+            for (method, operation) in item.as_object().unwrap() {
+                if operation.get("responses").is_some() {
+                    let (method, right) = (method.replace("head", "get"), operation["x-right"].as_str().unwrap());
+                    documented.insert(format!("{method} {path} {right}"));
+                }
+            }
+        }
+        let line = |(path, method, right): (&str, &Method, Right)| {
+            format!("{method} {} {right:?}", path.replace("{type}", "default")).to_lowercase()
+        };
+        assert_eq!(routes().operations().map(line).collect::<BTreeSet<_>>(), documented);
+    }
 }

@@ -32,8 +32,12 @@ pub fn check_bucket_type(path: &str) -> Result<&str, HttpError> {
     Err(HttpError::refused(StatusCode::NOT_FOUND, message))
 }
 
-/// The bucket of a path that has one.
+/// The bucket in the path, or in the parameter `bucket` if the path has no place for one. The caller's rights are checked for
+/// this bucket, so handlers must not find theirs in another way.
 pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
+    if is_named_by_query(uri) {
+        return Query::of(uri).bucket();
+    }
     let path = uri.path().strip_prefix("/v1").unwrap_or(uri.path());
     bucket_named(&decode(check_bucket_type(path)?.split('/').nth(2).unwrap_or_default())?)
 }
@@ -41,12 +45,17 @@ pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
 /// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..` from a
 /// path, even if they are encoded, so they need that form.
 pub fn key_of(uri: &Uri, query: &mut Query<'_>) -> Result<ObjectKey, HttpError> {
-    let (bucket, key) = if uri.path().starts_with("/v1/") {
+    let (bucket, key) = if is_named_by_query(uri) {
         (query.bucket()?, query.required("key")?)
     } else {
         (bucket_of(uri)?, decode(check_bucket_type(uri.path())?.split('/').nth(4).unwrap_or_default())?)
     };
     ObjectKey::new(bucket, Bytes::from(key.into_owned())).map_err(HttpError::invalid)
+}
+
+/// A segment of the path. The first one has the position 0.
+pub fn segment(uri: &Uri, position: usize) -> Result<Cow<'_, [u8]>, HttpError> {
+    decode(uri.path().split('/').nth(position + 1).unwrap_or_default())
 }
 
 /// `/buckets/B`.
@@ -106,6 +115,10 @@ impl<'a> Query<'a> {
         let Some((name, _)) = self.0.first() else { return Ok(()) };
         Err(HttpError::invalid(format!("there is no parameter {name}: this resource takes {known}")))
     }
+}
+
+fn is_named_by_query(uri: &Uri) -> bool {
+    uri.path().strip_prefix("/v1/").is_some_and(|rest| !rest.starts_with("buckets/"))
 }
 
 fn bucket_named(name: &[u8]) -> Result<BucketName, HttpError> {

@@ -21,7 +21,9 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection is closed if no request begins or ends in this time, and its client takes no further part of a list.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The preface of HTTP/2 begins with this, and no request of HTTP/1.1 does.
-const HTTP2_START: &[u8] = b"PRI ";
+pub const HTTP2_START: &[u8] = b"PRI ";
+/// A handshake of TLS begins with this.
+const TLS_START: &[u8] = &[0x16, 0x03];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
@@ -114,9 +116,15 @@ impl WatchedStream {
     }
 
     /// Waits for the first bytes of the client.
+    ///
+    /// # Errors
+    /// Also if they begin a TLS handshake: that client could not read an answer.
     pub async fn version(&mut self) -> io::Result<Version> {
         let mut start = [0; HTTP2_START.len()];
         self.read_exact(&mut start).await?;
+        if start.starts_with(TLS_START) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
         self.start = start.to_vec();
         if start == HTTP2_START {
             self.version = Version::Http2;

@@ -3,16 +3,21 @@
 //! `If-None-Match: *`, `If-Match` with a tag, and `X-Riak-If-Not-Modified` become conditions of the coordinator
 //! ([`starling_core::condition`]). The other conditions do not say what the writer has seen, so they are only checked on a read
 //! before the write.
+//!
+//! A condition and `returnbody` tell what the key holds, so they take the right to read it too. Other writes of a caller without
+//! that right get an answer that leaves out what the key has held.
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{self, State};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::header::{CONTENT_RANGE, LOCATION};
 use hyper::{HeaderMap, StatusCode};
 use starling_admin::units::moment;
+use starling_core::access::Need;
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
@@ -28,6 +33,7 @@ use crate::http::body::{Limit, Share};
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
+use crate::http::guard::Admitted;
 use crate::http::headers::{
     self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
@@ -49,17 +55,24 @@ struct Asked<'a> {
     headers: &'a HeaderMap,
 }
 
-pub async fn put(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+pub async fn put(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Admitted>,
+    request: extract::Request,
+) -> Answer {
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
-    let (value, _share) = asked.receive_value(&api, body).await?;
-    asked.carry_out(&api, value).await
+    asked.store(&api, &who, body).await
 }
 
 /// A POST without a key. The key follows from the id of the request, so a repeated request creates one object.
-pub async fn create(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+pub async fn create(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Admitted>,
+    request: extract::Request,
+) -> Answer {
     let (head, body) = request.into_parts();
     let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
     let name = format!("{:032x}", xxh3_128(&id.0.to_le_bytes()));
@@ -67,20 +80,28 @@ pub async fn create(State(api): State<Arc<Api>>, request: extract::Request) -> A
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
     let asked = Asked::new(key, id, Query::of(&head.uri), &head.headers)?;
-    let (value, _share) = asked.receive_value(&api, body).await?;
-    let mut response = asked.carry_out(&api, value).await?;
+    let mut response = asked.store(&api, &who, body).await?;
     *response.status_mut() = StatusCode::CREATED;
     response.headers_mut().insert(LOCATION, location);
     Ok(response)
 }
 
-pub async fn delete(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
+pub async fn delete(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Admitted>,
+    request: extract::Request,
+) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let mut asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
     (asked.parameters.ttl, asked.parameters.returns_body) = (Ttl::BucketDefault, false);
-    asked.carry_out(&api, Value::Tombstone).await
+    let may_read = asked.check_reading(&api, &who)?;
+    match asked.carry_out(&api, Value::Tombstone).await {
+        Ok(_) if !may_read => Ok(StatusCode::NO_CONTENT.into_response()),
+        Err(error) if !may_read && error.outcome() == Outcome::NotFound => Ok(StatusCode::NO_CONTENT.into_response()),
+        answer => answer,
+    }
 }
 
 impl<'a> Asked<'a> {
@@ -100,6 +121,31 @@ impl<'a> Asked<'a> {
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
         Ok(Asked { key, id, parameters, context, is_if_not_modified, preconditions, headers })
+    }
+
+    async fn store(&self, api: &Api, who: &Admitted, body: Body) -> Answer {
+        let may_read = self.check_reading(api, who)?;
+        let (value, _share) = self.receive_value(api, body).await?;
+        let mut response = self.carry_out(api, value).await?;
+        if !may_read {
+            response.headers_mut().remove(SIBLINGS);
+            if self.parameters.ttl == Ttl::Keep {
+                response.headers_mut().remove(EXPIRES_AT);
+            }
+        }
+        Ok(response)
+    }
+
+    /// Whether the caller may read the key.
+    ///
+    /// # Errors
+    /// 403 if not, and the write would tell what the key holds.
+    fn check_reading(&self, api: &Api, who: &Admitted) -> Result<bool, HttpError> {
+        let need = Need::Read(self.key.bucket().clone());
+        if self.is_if_not_modified || self.preconditions.restrict_a_write() || self.parameters.returns_body {
+            return api.authorize(who, &need).map(|()| true);
+        }
+        Ok(api.node.security.rights(&who.caller).allows(&need))
     }
 
     async fn receive_value(&self, api: &Api, body: Body) -> Result<(Value, Share), HttpError> {

@@ -5,6 +5,7 @@ mod mapping;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use hyper::header::HeaderValue;
@@ -21,6 +22,7 @@ use starling_proto::control::{ControlError, SettingsChange};
 use self::mapping::{Properties, Reasons, Update};
 use crate::http::body::Limit;
 use crate::http::error::{ERROR_KIND, HttpError};
+use crate::http::guard::Admitted;
 use crate::http::target::{bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::telemetry::labels::Outcome;
@@ -45,10 +47,10 @@ pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     Ok(json(&json!({ "props": properties(&api, None)?.shown() })))
 }
 
-pub async fn set(State(api): State<Arc<Api>>, request: Request) -> Answer {
+pub async fn set(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
     let bucket = bucket_of(request.uri())?;
     match requested_update(&api, Some(bucket.clone()), request).await? {
-        Ok(update) => apply(&api, bucket, update).await,
+        Ok(update) => apply(&api, &who, bucket, update).await,
         Err(reasons) => Ok(rejection(&reasons)),
     }
 }
@@ -65,10 +67,10 @@ pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
     })
 }
 
-pub async fn reset(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
+pub async fn reset(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, uri: Uri) -> Answer {
     let bucket = bucket_of(&uri)?;
     let update = properties(&api, Some(bucket.clone()))?.reset();
-    apply(&api, bucket, update).await
+    apply(&api, &who, bucket, update).await
 }
 
 /// During a change of the ring, the rules are those of the newest layout.
@@ -106,13 +108,16 @@ fn rejection(reasons: &Reasons) -> Response {
 }
 
 /// The rules come first, because they need a majority and can fail.
-async fn apply(api: &Api, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
+async fn apply(api: &Api, who: &Admitted, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
     let version = match rules {
-        Some(rules) => Some(commit(api, Change::Bucket { bucket: bucket.clone(), rules }).await?),
+        Some(rules) => Some(commit(api, who, bucket.clone(), rules).await?),
         None => None,
     };
     if !settings.is_empty() {
-        api.node.settings.set(SettingsChange { bucket, changes: settings }).await.map_err(control_error)?;
+        let names: Vec<&str> = settings.keys().map(String::as_str).collect();
+        let act = format!("change the settings of `{bucket}`: {}", names.join(", "));
+        let (sync, change) = (Arc::clone(&api.node.settings), SettingsChange { bucket, changes: settings });
+        audited(api, who, act, async move { sync.set(change).await.map_err(control_error) }).await?;
     }
     match version {
         Some(version) if !settles(api, version).await => {
@@ -125,17 +130,32 @@ async fn apply(api: &Api, bucket: BucketName, Update { rules, settings }: Update
     }
 }
 
-async fn commit(api: &Api, change: Change) -> Result<LayoutVersion, HttpError> {
+async fn commit(api: &Api, who: &Admitted, bucket: BucketName, rules: BucketRules) -> Result<LayoutVersion, HttpError> {
     let busy =
         || HttpError::unavailable("the ring is changing, and n_val, allow_mult and last_write_wins are part of it");
     if !settles(api, LayoutVersion(0)).await {
         return Err(busy());
     }
-    // In a task of its own: the vote must not stop half-way when the client leaves.
-    let changes = Arc::clone(&api.node.ring_changes);
-    let chosen = api.node.cluster.tasks.spawn_for_request(async move { changes.commit_alone(change).await }).await;
-    let chosen = chosen.unwrap_or_else(|panic| Err(ControlError::Internal(panic.to_string())));
-    chosen.map_err(control_error)?.ok_or_else(busy)
+    let act = format!("change the replicas or the sibling mode of `{bucket}`");
+    let (changes, change) = (Arc::clone(&api.node.ring_changes), Change::Bucket { bucket, rules });
+    let vote = async move { changes.commit_alone(change).await.map_err(control_error)?.ok_or_else(busy) };
+    audited(api, who, act, vote).await
+}
+
+/// In a task of its own: when the client leaves, a vote must not stop half-way, and no change may miss the audit log.
+async fn audited<T: Send + 'static>(
+    api: &Api,
+    who: &Admitted,
+    act: String,
+    change: impl Future<Output = Result<T, HttpError>> + Send + 'static,
+) -> Result<T, HttpError> {
+    let (security, caller) = (Arc::clone(&api.node.security), who.caller.clone());
+    let task = api.node.cluster.tasks.spawn_for_request(async move {
+        let changed = change.await;
+        security.audit(&caller, &act, changed.as_ref().map(drop).map_err(|error| error.message().to_owned()));
+        changed
+    });
+    task.await.unwrap_or_else(|_panic| Err(HttpError::internal()))
 }
 
 /// Waits until this layout or a later one is the only one in use. False if that takes too long.

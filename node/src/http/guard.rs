@@ -1,0 +1,157 @@
+//! What stands between a request and its handler: the login, and the right that its route states.
+//!
+//! [`Routes`] takes a handler only together with a [`Right`], so no route can be added without one. The check looks at the
+//! URL and the headers only. It comes before the body is read, and before anything that could tell whether a key exists.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::routing::{MethodFilter, MethodRouter};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode, Uri};
+use starling_core::access::Need;
+
+use crate::config::TlsMode;
+use crate::http::error::HttpError;
+use crate::http::target::bucket_of;
+use crate::http::transport::Peer;
+use crate::http::{Answer, Api};
+use crate::security::Caller;
+
+/// What a route asks of its caller. Rights on a bucket are for the one that the URL names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Right {
+    /// No login. The handler gets no [`Admitted`].
+    Public,
+    /// Any user. The handler filters what it shows.
+    Login,
+    Read,
+    Write,
+    List,
+    /// Any right on the bucket, or `metrics`.
+    See,
+    Settings,
+    Metrics,
+    Operate,
+    Admin,
+}
+
+/// A caller who has the right of the route. Handlers take it as an extension of the request.
+#[derive(Clone)]
+pub struct Admitted {
+    pub caller: Caller,
+    peer: Arc<Peer>,
+    /// Names the request in the audit log. Its path could contain a key.
+    call: &'static str,
+}
+
+/// The handlers of one path.
+#[derive(Clone, Default)]
+pub struct Resource {
+    handlers: MethodRouter<Arc<Api>>,
+    rights: Vec<(Method, Right)>,
+}
+
+#[derive(Default)]
+pub struct Routes(Vec<(String, Resource)>);
+
+impl Resource {
+    /// A handler of GET also takes HEAD.
+    pub fn on<H: Handler<T, Arc<Api>>, T: 'static>(mut self, method: Method, right: Right, handler: H) -> Resource {
+        let filter = MethodFilter::try_from(method.clone()).expect("it is a standard method");
+        self.handlers = self.handlers.on(filter, move |api, request| guarded(api, request, right, handler));
+        self.rights.push((method, right));
+        self
+    }
+}
+
+impl Routes {
+    pub fn route(mut self, path: &str, resource: Resource) -> Routes {
+        self.0.push((path.to_owned(), resource));
+        self
+    }
+
+    /// Only users learn that a path or a method does not exist.
+    pub fn into_router<P, M, T: 'static, U: 'static>(self, api: Arc<Api>, wrong_path: P, wrong_method: M) -> Router
+    where
+        P: Handler<T, Arc<Api>>,
+        M: Handler<U, Arc<Api>>,
+    {
+        let add = |router: Router<_>, (path, resource): (String, Resource)| router.route(&path, resource.handlers);
+        (self.0.into_iter().fold(Router::new(), add))
+            .fallback(move |api, request| guarded(api, request, Right::Login, wrong_path))
+            .method_not_allowed_fallback(move |api, request| guarded(api, request, Right::Login, wrong_method))
+            .with_state(api)
+    }
+
+    #[cfg(test)]
+    pub fn operations(&self) -> impl Iterator<Item = (&str, &Method, Right)> {
+        self.0.iter().flat_map(|(path, resource)| {
+            resource.rights.iter().map(move |(method, right)| (path.as_str(), method, *right))
+        })
+    }
+}
+
+impl Api {
+    /// Checks a right against the caller's present roles. A refusal is counted and audited.
+    pub fn authorize(&self, admitted: &Admitted, need: &Need) -> Result<(), HttpError> {
+        let allowed = self.node.security.authorize(&admitted.caller, need, admitted.call);
+        allowed.map_err(|denied| HttpError::denied(denied, &admitted.peer.channel))
+    }
+}
+
+/// The other side of the request's connection.
+pub fn peer_of(head: &Parts) -> &Arc<Peer> {
+    head.extensions.get().expect("the connection adds its peer to each request")
+}
+
+async fn guarded<H: Handler<T, Arc<Api>>, T>(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    right: Right,
+    handler: H,
+) -> Answer {
+    let (mut head, body) = request.into_parts();
+    if right != Right::Public {
+        let peer = Arc::clone(peer_of(&head));
+        let caller =
+            api.log_in(&peer, &head.headers).await.map_err(|denied| HttpError::denied(denied, &peer.channel))?;
+        let admitted = Admitted { caller, peer, call: call_of(&head.method) };
+        api.authorize(&admitted, &need_of(&api, &admitted.caller, right, &head.uri)?)?;
+        head.extensions.insert(admitted);
+    }
+    Ok(handler.call(Request::from_parts(head, body), api).await)
+}
+
+fn need_of(api: &Api, caller: &Caller, right: Right, uri: &Uri) -> Result<Need, HttpError> {
+    let is_open = api.node.security.mode() == TlsMode::Off;
+    Ok(match right {
+        Right::Public | Right::Login => Need::Login,
+        Right::Read => Need::Read(bucket_of(uri)?),
+        Right::Write => Need::Write(bucket_of(uri)?),
+        Right::List => Need::List(bucket_of(uri)?),
+        Right::See if api.node.security.rights(caller).sees(&bucket_of(uri)?) => Need::Login,
+        Right::See | Right::Settings => Need::Settings(bucket_of(uri)?),
+        Right::Metrics => Need::Metrics,
+        Right::Operate => Need::Operate,
+        Right::Admin if is_open => {
+            let message =
+                "this node runs without TLS, so it has no users, roles or tokens: set certs_dir to turn it on";
+            return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
+        }
+        Right::Admin => Need::Admin,
+    })
+}
+
+fn call_of(method: &Method) -> &'static str {
+    match method.as_str() {
+        "GET" => "HTTP GET",
+        "HEAD" => "HTTP HEAD",
+        "PUT" => "HTTP PUT",
+        "POST" => "HTTP POST",
+        "DELETE" => "HTTP DELETE",
+        _ => "HTTP",
+    }
+}

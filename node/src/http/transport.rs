@@ -1,0 +1,106 @@
+//! The beginning of a connection: TLS or plain text, as the setting `tls` allows.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_proto::network::BoxedStream;
+use starling_security::{Certified, NodeTls, Port, SecurityError, sniff};
+use tokio::time::{Instant, timeout_at};
+
+use crate::config::TlsMode;
+use crate::connection_limit::{ConnectionLimit, ConnectionSlot};
+
+/// From accepting a connection to the end of its handshake. Then it is closed.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Handshakes at once. Further ones wait.
+const MAX_HANDSHAKES: usize = 256;
+/// A handshake that has taken this long gives way to a waiting one, so stalled ones cannot keep clients out.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_INTERVAL: Duration = Duration::from_millis(50);
+
+pub struct Transport {
+    tls: Option<Arc<NodeTls>>,
+    mode: TlsMode,
+    handshakes: Arc<ConnectionLimit>,
+}
+
+/// The other side of a connection.
+#[derive(Debug)]
+pub struct Peer {
+    pub from: Option<SocketAddr>,
+    pub channel: Channel,
+}
+
+#[derive(Debug)]
+pub enum Channel {
+    Plain,
+    /// With the certificate of the client, if it has shown one.
+    Tls(Option<Certified>),
+}
+
+/// Why a connection is not served.
+pub enum Unopened {
+    /// The client has sent nothing, or has left.
+    Gone,
+    /// The client speaks plain text, and the node requires TLS.
+    PlainText(BoxedStream),
+    Handshake(String),
+}
+
+impl Transport {
+    pub fn new(tls: Option<Arc<NodeTls>>, mode: TlsMode) -> Transport {
+        Transport { tls, mode, handshakes: ConnectionLimit::new(MAX_HANDSHAKES, HANDSHAKE_PATIENCE) }
+    }
+
+    pub fn mode(&self) -> TlsMode {
+        self.mode
+    }
+
+    /// Returns the stream that carries HTTP. Without TLS, it reads nothing.
+    pub async fn open(&self, stream: BoxedStream) -> Result<(BoxedStream, Channel), Unopened> {
+        if self.mode == TlsMode::Off {
+            return Ok((stream, Channel::Plain));
+        }
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let Ok(Ok((stream, is_tls))) = timeout_at(deadline, sniff(stream)).await else { return Err(Unopened::Gone) };
+        match &self.tls {
+            Some(tls) if is_tls => {
+                // Boxed, so that a connection that has sent nothing costs little memory.
+                let done = timeout_at(deadline, Box::pin(self.handshake(tls, stream))).await;
+                done.unwrap_or_else(|_elapsed| Err(too_slow()))
+            }
+            _ if self.mode == TlsMode::Prefer => Ok((stream, Channel::Plain)),
+            _ => Err(Unopened::PlainText(stream)),
+        }
+    }
+
+    async fn handshake(&self, tls: &NodeTls, stream: BoxedStream) -> Result<(BoxedStream, Channel), Unopened> {
+        let turn = self.turn().await;
+        let accepted = turn.evicted.run_until_cancelled(tls.accept(stream, Port::Http)).await.ok_or_else(too_slow)?;
+        let (stream, handshake) = accepted.map_err(|error| match error {
+            SecurityError::Broken(_) => Unopened::Gone,
+            refusal => Unopened::Handshake(refusal.to_string()),
+        })?;
+        Ok((stream, Channel::Tls(handshake.certified)))
+    }
+
+    async fn turn(&self) -> ConnectionSlot {
+        loop {
+            match self.handshakes.acquire() {
+                Some(slot) => return slot,
+                None => tokio::time::sleep(WAIT_INTERVAL).await,
+            }
+        }
+    }
+}
+
+impl Channel {
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Channel::Tls(_))
+    }
+}
+
+fn too_slow() -> Unopened {
+    Unopened::Handshake("the TLS handshake took too long".to_owned())
+}
