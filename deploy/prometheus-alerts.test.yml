@@ -299,3 +299,36 @@ tests:
         eval_time: 12m
         exp_samples:
           - { labels: '{alertname="StarlingSyncsSlow", instance="a"}', value: 1 }
+
+  - name: a certificate fires from 30 days before its end, and a node without TLS does not
+    interval: 1m
+    input_series:
+      # 30 days and 10 minutes after the start of the test.
+      - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="a"}', values: 2592600x30 }
+      - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="b"}', values: 31536000x30 }
+      - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="c"}', values: 0x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="StarlingCertificateExpiring", instance="a"}', value: 1 }
+
+  - name: an exposed node fires soon, one that prefers TLS after a day, and one on loopback never
+    interval: 1m
+    input_series:
+      - { series: 'starling_protection{job="starling", instance="a", mode="exposed"}', values: 1x1500 }
+      - { series: 'starling_protection{job="starling", instance="b", mode="exposed"}', values: 0x1500 }
+      - { series: 'starling_protection{job="starling", instance="b", mode="loopback"}', values: 1x1500 }
+      - { series: 'starling_protection{job="starling", instance="c", mode="prefer"}', values: 1x1500 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 23h
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeExposed", instance="a", mode="exposed"}', value: 1 }
+      - expr: *firing
+        eval_time: 24h
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeExposed", instance="a", mode="exposed"}', value: 1 }
+          - { labels: '{alertname="StarlingPlainTextAccepted", instance="c", mode="prefer"}', value: 1 }

@@ -176,3 +176,33 @@ groups:
           summary: >-
             One sync in 100 takes over {{ $value | humanizeDuration }} on {{ $labels.instance }}. Check the disk with
             `iostat -x`, and what else uses it.
+
+  - name: starling-security
+    rules:
+      # A node without TLS reports 0.
+      - alert: StarlingCertificateExpiring
+        expr: (starling_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            A certificate that {{ $labels.instance }} uses expires in {{ $value | humanizeDuration }}. Run
+            `starling certs show` for its name, and `starling certs renew`.
+
+      - alert: StarlingNodeExposed
+        expr: starling_protection{mode="exposed"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.instance }} listens beyond loopback without TLS, so anybody who reaches it can read, write and
+            wipe. Secure the cluster as docs/security.md describes.
+
+      # The way from an open cluster to a secure one takes two rolling restarts.
+      - alert: StarlingPlainTextAccepted
+        expr: starling_protection{mode="prefer"} == 1
+        for: 1d
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.instance }} still takes plain text without a login. When all nodes and clients use TLS, restart
+            it with tls = "require".
