@@ -1,0 +1,132 @@
+//! What callers learn of data and of the node that their rights do not cover: nothing.
+
+use serde_json::{Value, json};
+use starling_tests::{Cluster, Reply, eventually};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::{ALICE, Session};
+
+const ABSENT: &str = "/buckets/carts/keys/absent";
+
+/// All of a reply but its date.
+fn content(mut reply: Reply) -> String {
+    reply.headers.remove("Date");
+    format!("{reply:?}")
+}
+
+fn buckets_in(list: &Value) -> Vec<&str> {
+    let mut names: Vec<&str> = list.as_array().unwrap().iter().map(|item| item["bucket"].as_str().unwrap()).collect();
+    names.sort_unstable();
+    names
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_is_the_same_whether_the_key_exists_or_not() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    root.put(ALICE, "figs").await.expect(204);
+    let stranger = Session::with_grants(&cluster, "bob", &["read:other", "write:other"]).await;
+    for (mut caller, status) in [(stranger, 403), (Session::anonymous(&cluster).await, 401)] {
+        for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
+            for headers in [&[][..], &[("If-None-Match", "*")], &[("If-Match", "*")]] {
+                let present = caller.send(method, ALICE, headers, "").await.expect(status);
+                assert_eq!(content(present), content(caller.send(method, ABSENT, headers, "").await));
+            }
+        }
+    }
+    assert_eq!(root.get(ALICE).await.expect(200).text(), "figs");
+    root.get(ABSENT).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_may_only_write_cannot_read_by_writing() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    let context = root.put(&format!("{ALICE}?ttl=1h"), "figs").await.expect(204).header("X-Riak-Vclock").to_owned();
+    let mut writer = Session::with_grants(&cluster, "bob", &["write:carts"]).await;
+    let conditions = [
+        ("If-Match", "*"),
+        ("If-None-Match", "*"),
+        ("If-None-Match", "tag"),
+        ("If-Unmodified-Since", "Sun, 06 Nov 1994 08:49:37 GMT"),
+        ("X-Riak-If-Not-Modified", context.as_str()),
+    ];
+    for method in ["PUT", "DELETE"] {
+        for condition in conditions {
+            writer.send(method, ALICE, &[condition], "").await.expect_saying(403, "bob may not read `carts`");
+        }
+    }
+    writer.put(&format!("{ALICE}?returnbody=true"), "").await.expect_saying(403, "bob may not read `carts`");
+    assert_eq!(root.get(ALICE).await.expect(200).text(), "figs");
+
+    let written = writer.put(&format!("{ALICE}?ttl=keep"), "tea").await.expect(204);
+    assert!(["X-Starling-Siblings", "X-Starling-Expires-At"].iter().all(|name| !written.headers.contains_key(*name)));
+    root.get(ALICE).await.expect(300);
+    let deleted = writer.send("DELETE", ALICE, &[], "").await.expect(204);
+    assert_eq!(content(deleted), content(writer.send("DELETE", ABSENT, &[], "").await));
+    root.get(ALICE).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_refused_before_its_body_is_sent() {
+    let cluster = Cluster::start_secure(1).await;
+    cluster.add_user("bob", &["read:carts"], None).await;
+    let mut stream = cluster.tls_of("bob").https(&cluster.http(1).0.to_string(), b"http/1.1").await.unwrap();
+    let head = format!("PUT {ALICE} HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 1000\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 403");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_of_buckets_show_only_those_of_the_user() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    for (bucket, props) in
+        [("carts", r#""r":1"#), ("pay", r#""r":1"#), ("hr", r#""allow_mult":false"#), ("shop-1", r#""w":1"#)]
+    {
+        root.put(&format!("/buckets/{bucket}/props"), &format!(r#"{{"props":{{{props}}}}}"#)).await.expect(204);
+        root.put(&format!("/buckets/{bucket}/keys/k"), "v").await.expect(204);
+    }
+    let mut alice = Session::with_grants(&cluster, "alice", &["read:carts", "list:shop-*"]).await;
+    assert_eq!(alice.get("/buckets?buckets=true").await.json(), json!({ "buckets": ["shop-1"] }));
+    assert_eq!(alice.get("/buckets?buckets=stream").await.text(), r#"{"buckets":["shop-1"]}{"buckets":[]}"#);
+    assert_eq!(buckets_in(&alice.get("/v1/buckets").await.json()["buckets"]), ["carts", "shop-1"]);
+    assert_eq!(buckets_in(&root.get("/v1/buckets").await.json()["buckets"]), ["carts", "hr", "pay", "shop-1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_who_ask_for_the_busiest_keys_at_once_each_get_their_own() {
+    let cluster = Cluster::start_secure(3).await;
+    let mut root = Session::of(&cluster, "root").await;
+    let mut watcher = Session::with_grants(&cluster, "watcher", &["metrics"]).await;
+    let mut alice = Session::with_grants(&cluster, "alice", &["metrics", "list:carts", "read:pay"]).await;
+    for _ in 0..5 {
+        for key in [ALICE, "/buckets/pay/keys/bob"].repeat(20) {
+            root.get(key).await.expect(404);
+        }
+        let url = "/v1/busiest-keys";
+        let (all, none, some) = tokio::join!(root.get(url), watcher.get(url), alice.get(url));
+        assert_eq!(all.json()["silent"], json!([]));
+        assert_eq!(buckets_in(&all.json()["keys"]), ["carts", "pay"]);
+        assert_eq!(buckets_in(&none.json()["keys"]), [""; 0]);
+        assert_eq!(buckets_in(&some.json()["keys"]), ["carts"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_tells_its_reasons_only_to_a_user_with_metrics() {
+    let cluster = Cluster::builder(1).secure().start_uninitialised().await;
+    let root = async || Session::of(&cluster, "root").await.get("/readyz").await.expect(503).text();
+    eventually("the store is open", async || {
+        Some(root().await).filter(|text| text.contains("[-] member")).ok_or_else(String::new)
+    })
+    .await;
+    let mut anonymous = Session::anonymous(&cluster).await;
+    assert_eq!(anonymous.get("/readyz?verbose").await.expect(503).text(), "not ready\n");
+    let mut unknown = Session::of(&cluster, "mallory").await;
+    assert_eq!(unknown.get("/readyz?verbose").await.expect(503).text(), "not ready\n");
+    assert_eq!(anonymous.get("/livez").await.expect(200).text(), "ok\n");
+}

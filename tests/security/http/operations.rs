@@ -1,0 +1,132 @@
+//! Each operation of `openapi.json` against each right. A unit test of the node shows that the document has all its routes.
+
+use serde_json::Value;
+use starling_tests::Cluster;
+
+use super::Session;
+
+const DOCUMENT: &str = include_str!("../../../node/src/http/openapi.json");
+
+const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
+/// They show nothing, or only what the user's rights cover.
+const FOR_ANY_USER: [&str; 6] = [
+    "GET /buckets",
+    "GET /types/default/buckets",
+    "GET /types/default/props",
+    "GET /v1/buckets",
+    "GET /v1/openapi.json",
+    "GET /v1/whoami",
+];
+
+/// Users with these grants, and the rights of operations that they have on the bucket `carts`.
+const USERS: [(&[&str], &[&str]); 9] = [
+    (&[], &[]),
+    (&["read:cart", "write:carts2", "list:other*", "settings:Carts"], &[]),
+    (&["read:carts"], &["read", "see"]),
+    (&["write:cart*"], &["write", "see"]),
+    (&["list:carts"], &["list", "see"]),
+    (&["settings:carts"], &["settings", "see"]),
+    (&["metrics"], &["metrics", "see"]),
+    (&["operate"], &["operate", "metrics", "see"]),
+    (&["admin"], &["read", "write", "list", "settings", "see", "metrics", "operate", "admin"]),
+];
+
+struct Operation {
+    /// `GET /buckets/{bucket}/props`.
+    name: String,
+    method: String,
+    url: String,
+    right: String,
+}
+
+fn operations() -> Vec<Operation> {
+    let document: Value = serde_json::from_str(DOCUMENT).unwrap();
+    let mut all = Vec::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        let item = item["$ref"].as_str().map_or(item, |target| document.pointer(&target[1..]).unwrap());
+        for (method, operation) in item.as_object().unwrap().iter().filter(|(_, part)| part["responses"].is_object()) {
+            let (method, right) = (method.to_uppercase(), operation["x-right"].as_str().unwrap().to_owned());
+            all.push(Operation { name: format!("{method} {path}"), method, url: url_of(path), right });
+        }
+    }
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    assert!(all.len() > 60, "only {} operations were found", all.len());
+    all
+}
+
+fn url_of(path: &str) -> String {
+    let names =
+        [("{bucket}", "carts"), ("{key}", "k"), ("{user}", "nobody"), ("{role}", "none"), ("{id}", "0000000000000001")];
+    let query = match path {
+        "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
+        "/v1/keys" => "?bucket=carts",
+        _ => "",
+    };
+    names.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value)) + query
+}
+
+#[test]
+fn only_the_named_operations_take_no_right() {
+    let with = |right| operations().into_iter().filter(move |one| one.right == right).map(|one| one.name);
+    assert_eq!(with("public").collect::<Vec<_>>(), PUBLIC);
+    assert_eq!(with("login").collect::<Vec<_>>(), FOR_ANY_USER);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_login_each_operation_but_the_public_ones_is_401() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut anonymous = Session::anonymous(&cluster).await;
+    for Operation { name, method, url, .. } in operations() {
+        let reply = anonymous.send(&method, &url, &[], "").await;
+        if PUBLIC.contains(&name.as_str()) {
+            assert_eq!(reply.status, 200, "{name}");
+            continue;
+        }
+        assert_eq!((reply.status, reply.header("X-Starling-Error")), (401, "denied"), "{name}");
+        let schemes = reply.headers.get_all("WWW-Authenticate").iter().map(|value| &value.as_bytes()[..6]);
+        assert_eq!(schemes.collect::<Vec<_>>(), [b"Basic ", b"Bearer"], "{name}");
+    }
+    for (method, url) in [("GET", "/no/such/path"), ("PATCH", "/v1/users"), ("HEAD", "/metrics"), ("GET", "/v1/keys")] {
+        assert_eq!(anonymous.send(method, url, &[], "").await.status, 401, "{method} {url}");
+    }
+    anonymous.get("/page/main.js").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_operation_is_403_for_exactly_the_users_without_its_right() {
+    let cluster = Cluster::start_secure(1).await;
+    for (number, (grants, rights)) in USERS.into_iter().enumerate() {
+        let name = format!("user{number}");
+        let mut user = Session::with_grants(&cluster, &name, grants).await;
+        for Operation { name: operation, method, url, right } in operations() {
+            let reply = user.send(&method, &url, &[], "").await;
+            let context = format!("{operation} with {grants:?}: {reply:?}");
+            if ["public", "login"].iter().chain(rights).any(|held| *held == right) {
+                assert!(![401, 403].contains(&reply.status) && reply.status < 500, "{context}");
+            } else {
+                assert_eq!((reply.status, reply.header("X-Starling-Error")), (403, "denied"), "{context}");
+                let says_why = reply.text().starts_with(&format!("permission denied: {name} may not "));
+                assert!(says_why || method == "HEAD", "{context}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_right_is_checked_for_the_bucket_that_is_used() {
+    let cluster = Cluster::start_secure(1).await;
+    Session::of(&cluster, "root").await.put("/buckets/pay/keys/k", "secret").await.expect(204);
+    let mut alice = Session::with_grants(&cluster, "alice", &["read:carts", "list:carts"]).await;
+    for (url, status) in [
+        ("/buckets/p%61y/keys/k?bucket=carts", 403),
+        ("/v1/buckets/pay?bucket=carts", 403),
+        ("/buckets/carts%2F..%2Fpay/keys/k", 403),
+        ("/buckets/carts/../pay/keys/k", 404),
+        ("/v1/object?bucket=carts&bucket=pay&key=k", 400),
+        ("/v1/object?bucket=carts&b%75cket=pay&key=k", 400),
+        ("/v1/keys?bucket=pay&bucket=carts", 400),
+        ("/types/carts/buckets/pay/keys/k", 404),
+    ] {
+        assert_eq!(alice.get(url).await.status, status, "{url}");
+    }
+}
