@@ -97,9 +97,9 @@ fn a_cluster_file_of_a_newer_format_is_not_changed() {
     let dir = tempfile::tempdir().unwrap();
     let text = "format = 3\n[new]\nnodes = 'elsewhere'\n";
     fs::write(dir.path().join("cluster.toml"), text).unwrap();
-    assert!(matches!(LocalCluster::open(dir.path()), Err(LocalError::NewerFormat { found: 2, .. })));
+    assert!(matches!(LocalCluster::open(dir.path()), Err(LocalError::NewerFormat { found: 3, .. })));
     let refused = LocalCluster::create(dir.path(), shape(1)).unwrap_err();
-    assert!(matches!(refused, LocalError::NewerFormat { found: 2, .. }), "{refused}");
+    assert!(matches!(refused, LocalError::NewerFormat { found: 3, .. }), "{refused}");
     assert_eq!(fs::read_to_string(dir.path().join("cluster.toml")).unwrap(), text);
 }
 
