@@ -58,7 +58,9 @@ pub fn tls() -> Option<ClientTls> {
 /// A node has refused a connection. The next command of a shell reads or asks for the secrets again.
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {
-        Some((plan, _)) => format!("the login was {plan}; `starling whoami` shows whether it works, and its rights"),
+        Some((plan, _)) => {
+            format!("the login was {plan}, with the authority {}: check both", plan.authority.display())
+        }
         None => "log in with --certs-dir DIR, or with --tls-authority-file and --user or --token-file: \
                  `starling whoami --help` has examples"
             .to_owned(),

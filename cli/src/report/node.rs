@@ -78,7 +78,10 @@ impl InfoReport {
             facts.push(("protection", protection::described(protection.as_str())));
             facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
         }
-        facts.extend(status.counters.iter().map(|(name, number)| (name.as_str(), count(*number))));
+        // These are no counts, and are shown above.
+        let security = status.security().map(SecurityConditions::counters).unwrap_or_default();
+        let counters = status.counters.iter().filter(|(name, _)| !security.contains_key(*name));
+        facts.extend(counters.map(|(name, number)| (name.as_str(), count(*number))));
         page.line(page.paint(status.name.as_str(), Tone::Strong));
         page.facts(&facts);
     }
