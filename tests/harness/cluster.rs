@@ -1,22 +1,30 @@
 //! A cluster of node processes: starts it, and controls its processes and its network.
 
+mod builder;
 mod ring;
+mod security;
 mod state;
 
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use starling_client::{Client, ClientOptions};
+use starling_client::{Client, ClientError, ClientOptions, ControlClient};
 use starling_core::layout::BucketRules;
 use starling_core::name::{BucketName, NodeName};
 use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
 use starling_proto::BUILD;
+use starling_proto::network::Network;
 use starling_recorder::DirectClient;
+use starling_security::Folder;
 
+pub use self::builder::Builder;
+pub use self::security::password_login;
 use crate::cleanup::remove_old_clusters;
+use crate::dialer::Dialer;
 use crate::relay::{Forgotten, Relay};
 use crate::wait::wait_limit;
 use crate::{BUILD_FIRST, blocking};
@@ -38,6 +46,12 @@ pub struct Cluster {
     left: BTreeSet<usize>,
     /// Forwards the traffic between the nodes, if the test can interrupt it.
     relay: Option<Relay>,
+    dialer: Arc<Dialer>,
+    certs: OnceLock<Folder>,
+    /// Program and flags for nodes that start from now on.
+    launch: Launch,
+    /// Their variables, which stay when the flags change.
+    variables: BTreeMap<String, String>,
 }
 
 impl Cluster {
@@ -72,9 +86,14 @@ impl Cluster {
 
     /// Like [`Cluster::start_uninitialised`], with flags for each node.
     pub async fn start_uninitialised_with(nodes: usize, flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::create(nodes, flags);
-        blocking(|| cluster.processes.start_all().unwrap());
-        cluster.ready().await
+        Cluster::builder(nodes).flags(flags).start_uninitialised().await
+    }
+
+    /// Starts all nodes of a cluster that was only [created](Builder::create), and waits until gossip connects them.
+    pub async fn start_all(&mut self) {
+        blocking(|| self.processes.start_all().unwrap());
+        self.wait_for_gossip(self.size()).await;
+        self.check_build().await;
     }
 
     /// Like [`Cluster::start`], with a relay between the nodes, so that the test can partition the network.
@@ -121,10 +140,7 @@ impl Cluster {
 
     /// Like [`Cluster::start_with_spares`], with flags for each node.
     pub async fn start_with_spares_and_flags(members: usize, nodes: usize, flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::start_uninitialised_with(nodes, flags).await;
-        cluster.up = (1..=members).collect();
-        cluster.init(BTreeMap::new()).await;
-        cluster
+        Cluster::builder(nodes).members(members).flags(flags).start().await
     }
 
     /// Prepares the processes without starting them.
@@ -134,13 +150,23 @@ impl Cluster {
     }
 
     fn create_with(nodes: usize, launch: Launch) -> Cluster {
-        let shape = Shape { nodes, zones: nodes.min(3), ports: Ports::Free, launch };
+        let shape = Shape { nodes, zones: nodes.min(3), ports: Ports::Free, launch: launch.clone() };
         let processes = blocking(|| {
             remove_old_clusters();
             EphemeralCluster::create(shape).unwrap()
         });
         let addresses = processes.view().addresses().iter().map(ToString::to_string).collect();
-        Cluster { processes, addresses, up: (1..=nodes).collect(), left: BTreeSet::new(), relay: None }
+        Cluster {
+            processes,
+            addresses,
+            up: (1..=nodes).collect(),
+            left: BTreeSet::new(),
+            relay: None,
+            dialer: Arc::default(),
+            certs: OnceLock::new(),
+            launch,
+            variables: BTreeMap::new(),
+        }
     }
 
     /// Waits until gossip connects all nodes, and checks their build.
@@ -210,13 +236,22 @@ impl Cluster {
         (1..=self.size()).filter(|index| !self.up.contains(index) && !self.left.contains(index)).collect()
     }
 
+    /// The network of the harness: plain TCP, or TLS as root.
+    pub fn network(&self) -> Arc<dyn Network> {
+        self.dialer.clone()
+    }
+
+    pub async fn control(&self, index: usize) -> Result<ControlClient, ClientError> {
+        ControlClient::connect_over(&*self.dialer, self.address(index)).await
+    }
+
     pub async fn client(&self) -> Client {
-        Client::connect(self.addresses.iter().cloned()).await.unwrap()
+        Client::connect_over(self.network(), self.addresses.iter().cloned(), ClientOptions::default()).await.unwrap()
     }
 
     /// Like [`Cluster::client`], for tests in which a slow answer must not cause a retry.
     pub async fn patient_client(&self) -> Client {
-        Client::connect_with(self.addresses.iter().cloned(), PATIENT_CLIENT).await.unwrap()
+        Client::connect_over(self.network(), self.addresses.iter().cloned(), PATIENT_CLIENT).await.unwrap()
     }
 
     /// A client that can reach only these nodes.
@@ -227,12 +262,12 @@ impl Cluster {
 
     /// A client that sends its requests to this node only.
     pub async fn direct(&self, index: usize) -> DirectClient {
-        DirectClient::dial(self.address(index)).await.unwrap()
+        self.try_direct(index).await.unwrap()
     }
 
     /// Like [`Cluster::direct`], for a node that may refuse the connection.
     pub async fn try_direct(&self, index: usize) -> Result<DirectClient, String> {
-        DirectClient::dial(self.address(index)).await.map_err(|error| error.to_string())
+        DirectClient::dial_over(&*self.dialer, self.address(index)).await.map_err(|error| error.to_string())
     }
 
     pub fn kill(&mut self, index: usize) {
@@ -261,24 +296,26 @@ impl Cluster {
     /// Starts a node without waiting for it.
     pub fn launch(&mut self, index: usize) {
         let relayed = self.relay.as_ref().map(|relay| (relay.address(index).to_string(), relay.seeds()));
-        blocking(|| {
-            if let Some((address, seeds)) = relayed {
-                let args = ["--advertise", &address, "--seeds", &seeds].map(str::to_owned).into();
-                self.processes.set_launch(Launch { args, ..Launch::default() }).unwrap();
-            }
-            self.processes.start(index).unwrap();
-        });
+        if let Some((address, seeds)) = relayed {
+            self.set_flags(&["--advertise", &address, "--seeds", &seeds]);
+        }
+        blocking(|| self.processes.start(index).unwrap());
     }
 
     /// Sets the flags for nodes that start from now on.
     pub fn set_flags(&mut self, flags: &[&str]) {
         let args = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        blocking(|| self.processes.set_launch(Launch { args, ..Launch::default() }).unwrap());
+        self.set_launch(Launch { args, ..Launch::default() });
     }
 
     /// Sets the program for nodes that start from now on. None stands for the program of this build.
     pub fn set_build(&mut self, program: Option<PathBuf>) {
-        blocking(|| self.processes.set_launch(Launch { binary: program, ..Launch::default() }).unwrap());
+        self.set_launch(Launch { binary: program, ..Launch::default() });
+    }
+
+    fn set_launch(&mut self, launch: Launch) {
+        self.launch = Launch { env: self.variables.clone(), ..launch };
+        blocking(|| self.processes.set_launch(self.launch.clone()).unwrap());
     }
 
     /// Starts a node, and waits until it serves and all other members see it.

@@ -8,15 +8,16 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use starling_client::{ClientTls, Login, Secret};
 use starling_local::HTTP_PORT_OFFSET;
+use starling_proto::network::{BoxedStream, Network as _, Tcp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 use crate::Cluster;
 
 /// The HTTP port of a node. Each request gets a connection of its own.
-#[derive(Debug, Clone, Copy)]
-pub struct Http(pub SocketAddr);
+#[derive(Clone, Copy)]
+pub struct Http(pub SocketAddr, Option<&'static ClientTls>);
 
 /// A connection that is kept alive.
 pub struct HttpConnection(SendRequest<Full<Bytes>>, SocketAddr);
@@ -29,13 +30,37 @@ pub struct Reply {
 }
 
 impl Cluster {
+    /// HTTPS as root, if the harness uses TLS.
     pub fn http(&self, index: usize) -> Http {
         let node = self.listen_address(index);
-        Http(SocketAddr::new(node.ip(), node.port() + HTTP_PORT_OFFSET))
+        let http = Http::at(SocketAddr::new(node.ip(), node.port() + HTTP_PORT_OFFSET));
+        self.own_tls().map_or(http, |tls| http.over(tls.clone()))
+    }
+
+    /// HTTPS for requests that have a header `Authorization`, or no login.
+    pub fn https_without_certificate(&self, index: usize) -> Http {
+        // Only the native protocol sends this login.
+        self.http(index).over(self.tls_with(Login::Token(Secret::new("unused"))))
     }
 }
 
 impl Http {
+    /// Without TLS.
+    pub fn at(address: SocketAddr) -> Http {
+        Http(address, None)
+    }
+
+    /// The same port, without TLS.
+    pub fn plain(self) -> Http {
+        Http::at(self.0)
+    }
+
+    /// The same port with TLS, and with the certificate of this client if it has one.
+    pub fn over(self, tls: ClientTls) -> Http {
+        // Leaked, so that `Http` stays `Copy`. A test is a process of its own.
+        Http(self.0, Some(Box::leak(Box::new(tls))))
+    }
+
     pub async fn get(self, path: &str) -> Reply {
         self.send("GET", path, &[], "").await
     }
@@ -53,7 +78,7 @@ impl Http {
     }
 
     pub async fn connect(self) -> Result<HttpConnection, String> {
-        let stream = TcpStream::connect(self.0).await.map_err(|error| error.to_string())?;
+        let stream = self.stream().await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         tokio::spawn(connection);
         Ok(HttpConnection(sender, self.0))
@@ -61,17 +86,26 @@ impl Http {
 
     /// Sends these bytes, and returns all that comes back until the node closes the connection.
     pub async fn raw(self, bytes: &[u8]) -> String {
-        let mut stream = TcpStream::connect(self.0).await.unwrap();
+        let mut stream = self.stream().await.unwrap();
         stream.write_all(bytes).await.unwrap();
+        stream.flush().await.unwrap();
         read_all(stream).await
     }
 
     /// Like [`Http::raw`], and says that nothing more will be sent.
     pub async fn raw_and_close(self, bytes: &[u8]) -> String {
-        let mut stream = TcpStream::connect(self.0).await.unwrap();
+        let mut stream = self.stream().await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream.shutdown().await.unwrap();
         read_all(stream).await
+    }
+
+    async fn stream(self) -> Result<BoxedStream, String> {
+        let address = self.0.to_string();
+        match self.1 {
+            Some(tls) => tls.https(&address, b"http/1.1").await.map_err(|error| error.to_string()),
+            None => Tcp.connect(&address).await.map_err(|error| error.to_string()),
+        }
     }
 
     /// The sum of the series whose lines begin with this text.
@@ -135,7 +169,7 @@ impl Reply {
     }
 }
 
-async fn read_all(mut stream: TcpStream) -> String {
+async fn read_all(mut stream: BoxedStream) -> String {
     let mut answer = Vec::new();
     let read = tokio::time::timeout(crate::wait::wait_limit(), stream.read_to_end(&mut answer)).await;
     read.expect("the node closes the connection").unwrap();

@@ -3,10 +3,11 @@
 //! A [`Cluster`] runs on free ports in a temporary directory, and is killed when its test ends. Tests wait for events,
 //! never for a fixed time: see [`eventually`]. A [`Recorder`] records the operations of clients, and checks the promises
 //! at the end. A [`DirectClient`] sends requests to one node, and never retries on another. [`Starling`] runs the command
-//! line, and [`Http`] sends HTTP requests.
+//! line, and [`Http`] sends HTTP requests. On a [secure](Builder::secure) cluster, all of them act as root.
 
 mod cleanup;
 mod cluster;
+mod dialer;
 mod http;
 mod load;
 mod local;
@@ -15,6 +16,7 @@ mod relay;
 #[path = "../../storage/tests/support/small_disk.rs"]
 mod small_disk;
 mod starling;
+mod user_connection;
 mod wait;
 mod wrong_clock;
 
@@ -26,7 +28,7 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_proto::data::Put;
 
-pub use cluster::{Cluster, PATIENT_NODES};
+pub use cluster::{Builder, Cluster, PATIENT_NODES, password_login};
 pub use http::{Http, HttpConnection, Reply};
 pub use load::Load;
 pub use local::Local;
@@ -35,6 +37,7 @@ pub use relay::{Connections, Forgotten, Ways};
 pub use small_disk::SmallDisk;
 pub use starling::{CommandOutput, Starling, list, program, text};
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
+pub use user_connection::{Admission, UserConnection};
 pub use wait::{eventually, short_or_soak};
 pub use wrong_clock::WrongClock;
 

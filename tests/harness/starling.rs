@@ -14,6 +14,8 @@ use crate::{BUILD_FIRST, Cluster, blocking};
 pub struct Starling {
     program: PathBuf,
     nodes: String,
+    /// With this folder it logs in as root.
+    certs: Option<PathBuf>,
     /// Inside the directory of the cluster, so that it is kept when the test fails.
     home: PathBuf,
     _own_home: Option<TempDir>,
@@ -45,11 +47,17 @@ impl Starling {
     fn with_nodes(cluster: &Cluster, nodes: String) -> Starling {
         let home = cluster.dir().join("home");
         fs::create_dir_all(&home).unwrap();
-        Starling::in_home(home, nodes, None)
+        let certs = cluster.own_tls().map(|_| cluster.certs().path().to_owned());
+        Starling { certs, ..Starling::in_home(home, nodes, None) }
+    }
+
+    /// Without the certificates of a secure cluster.
+    pub fn without_login(self) -> Starling {
+        Starling { certs: None, ..self }
     }
 
     fn in_home(home: PathBuf, nodes: String, own_home: Option<TempDir>) -> Starling {
-        let starling = Starling { program: program("starling"), nodes, home, _own_home: own_home };
+        let starling = Starling { program: program("starling"), nodes, certs: None, home, _own_home: own_home };
         let version = starling.run(&["--version"]).text().trim().to_owned();
         assert!(
             version.contains(BUILD),
@@ -79,6 +87,9 @@ impl Starling {
         command.env("HOME", &self.home);
         if !self.nodes.is_empty() {
             command.env("STARLING_NODES", &self.nodes);
+        }
+        if let Some(certs) = &self.certs {
+            command.env("STARLING_CERTS_DIR", certs);
         }
         command.args(args).stdin(Stdio::null());
         command

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use starling_client::ControlClient;
 use starling_proto::control::InjectedFaults;
 use tokio::task::JoinHandle;
 
@@ -25,7 +24,7 @@ impl Cluster {
     /// Sets the clock of a node ahead. The node has to be started with `--chaos`, and to know the clocks of its peers if
     /// it has any.
     pub async fn set_clock_ahead(&self, index: usize, by: Duration) -> WrongClock {
-        let control = ControlClient::connect(self.address(index)).await.unwrap();
+        let control = self.control(index).await.unwrap();
         eventually("the node has compared its clock with its peers'", || async {
             let metrics = control.metrics(CALL_TIMEOUT).await.map_err(|error| error.to_string())?;
             let knows_enough = metrics.clock.is_some() || self.size() == 1;

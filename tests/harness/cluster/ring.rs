@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use starling_client::{Client, ClientError, ControlClient, Fetched, ring_change};
+use starling_client::{Client, ClientError, Fetched, ring_change};
 use starling_core::change::Change;
 use starling_core::ids::NodeId;
 use starling_core::layout::{BucketRules, Layout, LayoutVersion};
@@ -36,7 +36,7 @@ impl Cluster {
             replicas: ReplicaCount::DEFAULT,
             buckets,
         };
-        let control = ControlClient::connect(self.address(index)).await?;
+        let control = self.control(index).await?;
         control.init(init, Duration::from_secs(30)).await
     }
 
@@ -45,7 +45,7 @@ impl Cluster {
     /// # Panics
     /// If another change is chosen first.
     pub async fn change(&self, through: usize, changes: Vec<Change>) -> LayoutVersion {
-        let control = ControlClient::connect(self.address(through)).await.unwrap();
+        let control = self.control(through).await.unwrap();
         match ring_change::propose(&control, &changes).await.unwrap() {
             Committed::Chosen(version) => version,
             Committed::Other { epoch } => panic!("another change was chosen first, in epoch {epoch}"),
@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Waits until a node reports that the change to this layout is complete.
     pub async fn wait_settled(&self, index: usize, version: LayoutVersion) {
-        let connect = || ControlClient::connect(self.address(index));
+        let connect = || self.control(index);
         let settled = ring_change::wait_settled(connect, version, Instant::now() + wait_limit(), |_| {}).await;
         settled.unwrap_or_else(|error| panic!("n{index}: {error}"));
     }

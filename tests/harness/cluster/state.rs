@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_client::{Client, ClientError, ControlClient};
+use starling_client::{Client, ClientError, ClientOptions};
 use starling_core::ids::NodeId;
 use starling_core::token::Partition;
 use starling_proto::control::{ClusterView, NodeStanding, NodeStatus, Transfers};
@@ -15,19 +15,19 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     pub async fn status(&self, index: usize) -> Result<NodeStatus, String> {
-        let control = ControlClient::connect(self.address(index)).await.map_err(|error| error.to_string())?;
+        let control = self.control(index).await.map_err(|error| error.to_string())?;
         control.status(CALL_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     /// The cluster as this node sees it.
     pub async fn view(&self, index: usize) -> Result<ClusterView, String> {
-        let control = ControlClient::connect(self.address(index)).await.map_err(|error| error.to_string())?;
+        let control = self.control(index).await.map_err(|error| error.to_string())?;
         control.cluster(CALL_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     /// The data that a node is moving because of a ring change.
     pub async fn transfers(&self, index: usize) -> Result<Transfers, ClientError> {
-        ControlClient::connect(self.address(index)).await?.transfers(CALL_TIMEOUT).await
+        self.control(index).await?.transfers(CALL_TIMEOUT).await
     }
 
     /// Makes a node check all its records against its hash trees, and returns the size of the records in bytes.
@@ -35,7 +35,7 @@ impl Cluster {
     /// # Panics
     /// If a record is damaged.
     pub async fn verify(&self, index: usize) -> u64 {
-        let control = ControlClient::connect(self.address(index)).await.unwrap();
+        let control = self.control(index).await.unwrap();
         let (mut bytes, mut from) = (0, Some(Partition(0)));
         while let Some(next) = from {
             let page = control.verify(next, VERIFY_TIMEOUT).await.unwrap();
@@ -78,7 +78,8 @@ impl Cluster {
                 NodeStanding::Serving => {}
                 other => return Err(format!("{other:?}")),
             }
-            Client::connect([self.address(index)]).await.map(drop).map_err(|error| error.to_string())
+            let client = Client::connect_over(self.network(), [self.address(index)], ClientOptions::default());
+            client.await.map(drop).map_err(|error| error.to_string())
         })
         .await;
     }

@@ -1,0 +1,75 @@
+//! Starts a cluster with several options at once.
+
+use std::collections::BTreeMap;
+
+use starling_core::layout::BucketRules;
+use starling_core::name::BucketName;
+
+use super::Cluster;
+
+#[must_use]
+pub struct Builder {
+    nodes: usize,
+    members: usize,
+    flags: Vec<String>,
+    buckets: BTreeMap<BucketName, BucketRules>,
+    is_secure: bool,
+}
+
+impl Cluster {
+    pub fn builder(nodes: usize) -> Builder {
+        Builder { nodes, members: nodes, flags: Vec::new(), buckets: BTreeMap::new(), is_secure: false }
+    }
+
+    /// Like [`Cluster::start`], with nodes that require TLS.
+    pub async fn start_secure(nodes: usize) -> Cluster {
+        Cluster::builder(nodes).secure().start().await
+    }
+}
+
+impl Builder {
+    /// The nodes require TLS, with the certificates of [`Cluster::certs`]. The harness acts as root.
+    pub fn secure(self) -> Builder {
+        Builder { is_secure: true, ..self }
+    }
+
+    /// Flags for each node.
+    pub fn flags(self, flags: &[&str]) -> Builder {
+        Builder { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..self }
+    }
+
+    pub fn buckets(self, buckets: BTreeMap<BucketName, BucketRules>) -> Builder {
+        Builder { buckets, ..self }
+    }
+
+    /// Only the first `members` nodes form the cluster, and the others can join it.
+    pub fn members(self, members: usize) -> Builder {
+        Builder { members, ..self }
+    }
+
+    /// Returns when all members serve.
+    pub async fn start(mut self) -> Cluster {
+        let buckets = std::mem::take(&mut self.buckets);
+        let cluster = self.start_uninitialised().await;
+        cluster.init(buckets).await;
+        cluster
+    }
+
+    /// Returns when gossip connects the nodes.
+    pub async fn start_uninitialised(self) -> Cluster {
+        let mut cluster = self.create();
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Starts no node.
+    pub fn create(self) -> Cluster {
+        let mut cluster = Cluster::create(self.nodes, &self.flags.iter().map(String::as_str).collect::<Vec<_>>());
+        cluster.up = (1..=self.members).collect();
+        if self.is_secure {
+            cluster.set_tls("require");
+            cluster.use_tls();
+        }
+        cluster
+    }
+}

@@ -1,0 +1,37 @@
+//! The network of the harness and of its clients: plain TCP at first, and TLS from some moment on.
+
+use std::io;
+use std::sync::OnceLock;
+
+use futures::future::BoxFuture;
+use starling_client::ClientTls;
+use starling_proto::hello::{Hello, HelloError, ServerHello};
+use starling_proto::network::{BoxedStream, Network, Tcp};
+
+#[derive(Default)]
+pub struct Dialer {
+    pub tls: OnceLock<ClientTls>,
+}
+
+impl Dialer {
+    fn current(&self) -> &dyn Network {
+        match self.tls.get() {
+            Some(tls) => tls,
+            None => &Tcp,
+        }
+    }
+}
+
+impl Network for Dialer {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        self.current().connect(address)
+    }
+
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+    ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
+        self.current().open(address, hello)
+    }
+}
