@@ -1,0 +1,264 @@
+//! Calls every method of every service, with and without its right.
+//!
+//! A new method cannot be forgotten: the matches here name each one, and the requests are those of `wire.golden`, which are
+//! checked against the number of methods.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use starling_core::codec;
+use starling_proto::access::AccessRequest;
+use starling_proto::call_within;
+use starling_proto::calls::client::{self, Caller};
+use starling_proto::control::{ControlServiceRequest as Control, ControlServiceResponse};
+use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse};
+use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity};
+use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::network::{Network, Tcp, dial};
+use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
+use starling_security::{NodeTls, PlainText};
+use starling_tests::{Admission, Cluster, eventually};
+use tarpc::RequestName;
+use tarpc::client::stub::Stub as _;
+
+const GOLDEN: &str = include_str!("../../../proto/tests/wire.golden");
+const WITHIN: Duration = Duration::from_secs(30);
+
+/// The bucket of all examples is `carts`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Right {
+    Login,
+    Read,
+    Write,
+    ReadAndWrite,
+    List,
+    Settings,
+    Metrics,
+    Operate,
+    Admin,
+    Node,
+}
+
+/// Each right has a user with nothing else, and one with everything else.
+const USERS: [(&str, &[&str]); 16] = [
+    ("nothing", &[]),
+    ("only-read", &["read:carts"]),
+    ("only-write", &["write:carts"]),
+    ("read-write", &["read:carts", "write:carts"]),
+    ("only-list", &["list:carts"]),
+    ("only-settings", &["settings:carts"]),
+    ("only-metrics", &["metrics"]),
+    ("only-operate", &["operate"]),
+    ("only-admin", &["admin"]),
+    ("no-read", &["read:other", "write", "list", "settings", "operate"]),
+    ("no-write", &["read", "write:other", "list", "settings", "operate"]),
+    ("no-list", &["read", "write", "list:other", "settings", "operate"]),
+    ("no-settings", &["read", "write", "list", "settings:other", "operate"]),
+    ("no-metrics", &["read", "write", "list", "settings"]),
+    ("no-operate", &["read", "write", "list", "settings", "metrics"]),
+    ("no-admin", &["read", "write", "list", "settings", "operate"]),
+];
+/// Was an administrator when it connected.
+const REMOVED: &str = "removed";
+/// Has the certificate of a node.
+const NODE: &str = "node";
+
+impl Right {
+    /// A caller that has it, and those that lack it.
+    fn callers(self) -> (&'static str, &'static [&'static str]) {
+        match self {
+            Right::Login => ("nothing", &[]),
+            Right::Read => ("only-read", &["no-read"]),
+            Right::Write => ("only-write", &["no-write"]),
+            Right::ReadAndWrite => ("read-write", &["no-read", "no-write"]),
+            Right::List => ("only-list", &["no-list"]),
+            Right::Settings => ("only-settings", &["no-settings"]),
+            Right::Metrics => ("only-metrics", &["no-metrics"]),
+            Right::Operate => ("only-operate", &["no-operate"]),
+            Right::Admin => ("only-admin", &["no-admin"]),
+            Right::Node => (NODE, &["root", "only-admin"]),
+        }
+    }
+
+    fn of_data(request: &Data) -> Right {
+        match request {
+            Data::Buckets {} | Data::Layout {} => Right::Login,
+            Data::Get { .. }
+            | Data::GetLasting { .. }
+            | Data::GetAnnotated { .. }
+            | Data::GetOwn { .. }
+            | Data::GetOwnLasting { .. }
+            | Data::Locate { .. } => Right::Read,
+            Data::PutLasting { request } if request.condition.is_some() => Right::ReadAndWrite,
+            Data::PutIf { .. } => Right::ReadAndWrite,
+            Data::Put { .. } | Data::PutFor { .. } | Data::PutForGood { .. } | Data::PutLasting { .. } => Right::Write,
+            Data::Keys { .. } => Right::List,
+        }
+    }
+
+    fn of_control(request: &Control) -> Right {
+        match request {
+            Control::Whoami {} | Control::Layout {} | Control::Settings {} => Right::Login,
+            Control::Set { .. } => Right::Settings,
+            Control::Status {}
+            | Control::Cluster {}
+            | Control::Log { .. }
+            | Control::Plan {}
+            | Control::Transition {}
+            | Control::Transfers {}
+            | Control::Repairing { .. }
+            | Control::Filling {}
+            | Control::Tombstones {}
+            | Control::Vitals {}
+            | Control::Reach {}
+            | Control::PeerHealth {}
+            | Control::RefusedWrites {}
+            | Control::ProcessUsage {}
+            | Control::DisplacedNodes {}
+            | Control::HttpAddress {}
+            | Control::BusiestKeys {}
+            | Control::Spans { .. }
+            | Control::Keyrings {} => Right::Metrics,
+            Control::Init { .. }
+            | Control::Stage { .. }
+            | Control::Unstage {}
+            | Control::Commit { .. }
+            | Control::Repair { .. }
+            | Control::Verify { .. }
+            | Control::ForcePlan { .. }
+            | Control::Force { .. }
+            | Control::Drain { .. }
+            | Control::Trouble { .. }
+            | Control::Silence { .. }
+            | Control::TakePlace {}
+            | Control::RestoreCopies { .. } => Right::Operate,
+            Control::Accounts {} | Control::ChangeAccess { .. } => Right::Admin,
+            Control::Candidate { .. }
+            | Control::Adopt { .. }
+            | Control::Register { .. }
+            | Control::RegisterConfirmed { .. }
+            | Control::ReapedSince { .. }
+            | Control::PrepareRestored { .. }
+            | Control::ExchangeSecurity { .. } => Right::Node,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_method_of_the_data_service_needs_its_right_and_no_other() {
+    check_service::<Data, DataServiceResponse>(Class::Data, "[data: requests]", Right::of_data).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_method_of_the_control_service_needs_its_right_and_no_other() {
+    check_service::<Control, ControlServiceResponse>(Class::Control, "[control: requests]", Right::of_control).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_peer_service_answers_a_member_and_not_even_root() {
+    let cluster = Cluster::start_secure(2).await;
+    let n2 = cluster.status(2).await.unwrap();
+    let identity = NodeIdentity { node: n2.node, name: n2.name, run: n2.run };
+    for class in [Class::Peer, Class::Bulk] {
+        let as_client = Hello::of_client(class, n2.cluster);
+        let as_member = Hello { from: Some(identity.clone()), ..as_client.clone() };
+        // No method is reached without a connection.
+        for hello in [&as_client, &as_member] {
+            let refused = dial(&cluster.tls_of("root"), cluster.address(1), hello, WITHIN).await.err();
+            assert!(matches!(refused, Some(HelloError::NotWelcome(HelloRefused::NotAMember))), "{refused:?}");
+        }
+        let member = open::<Peer, PeerServiceResponse>(&cluster, &*network_of_node(&cluster, 2), &as_member).await;
+        for example in examples::<Peer>("[peer: requests]") {
+            assert_eq!(call(&member, &example).await, Ok(()), "{}", decode::<Peer>(&example).name());
+        }
+    }
+}
+
+async fn check_service<Req, Resp>(class: Class, heading: &str, right_of: fn(&Req) -> Right)
+where
+    Req: Serialize + DeserializeOwned + RequestName + 'static,
+    Resp: DeserializeOwned + Send + 'static,
+{
+    let cluster = Cluster::start_secure(1).await;
+    let callers = connect_all::<Req, Resp>(&cluster, class).await;
+    let examples = examples::<Req>(heading);
+    // All refusals first: an admitted call may drain the node, or change its ring.
+    for example in &examples {
+        let request = decode::<Req>(example);
+        let refused = call(&callers[REMOVED], example).await;
+        assert!(refused.is_err(), "{} is answered for a removed user", request.name());
+        for user in right_of(&request).callers().1 {
+            let denied = call(&callers[user], example).await.expect_err(request.name());
+            assert_eq!(denied.kind, DeniedKind::Forbidden, "{}: {denied}", request.name());
+            assert!(denied.message.starts_with(&format!("permission denied: {user} may not ")), "{denied}");
+        }
+    }
+    for example in &examples {
+        let request = decode::<Req>(example);
+        let user = right_of(&request).callers().0;
+        assert_eq!(call(&callers[user], example).await, Ok(()), "{}", request.name());
+    }
+}
+
+async fn connect_all<Req: 'static, Resp>(cluster: &Cluster, class: Class) -> BTreeMap<&'static str, Caller<Req, Resp>>
+where
+    Resp: DeserializeOwned + Send + 'static,
+{
+    let (hello, mut callers) = (Hello::of_client(class, None), BTreeMap::new());
+    for (user, grants) in USERS.into_iter().chain([(REMOVED, &["admin"][..])]) {
+        cluster.add_user(user, grants, None).await;
+        callers.insert(user, open(cluster, &cluster.tls_of(user), &hello).await);
+    }
+    cluster.change_access(AccessRequest::RemoveUser(REMOVED.parse().unwrap())).await;
+    callers.insert("root", open(cluster, &cluster.tls_of("root"), &hello).await);
+    callers.insert(NODE, open(cluster, &*network_of_node(cluster, 1), &hello).await);
+    callers
+}
+
+fn network_of_node(cluster: &Cluster, index: usize) -> Arc<dyn Network> {
+    let name = Cluster::name(index);
+    NodeTls::load(cluster.certs().node_files(&name), &name).unwrap().network(Arc::new(Tcp), PlainText::Refused)
+}
+
+/// Connects to n1.
+async fn open<Req: 'static, Resp>(cluster: &Cluster, network: &dyn Network, hello: &Hello) -> Caller<Req, Resp>
+where
+    Resp: DeserializeOwned + Send + 'static,
+{
+    let dial = || async { dial(network, cluster.address(1), hello, WITHIN).await.map_err(|error| error.to_string()) };
+    let (caller, calls) = client::open(eventually("the node takes the connection", dial).await.0, hello.class);
+    tokio::spawn(calls);
+    caller
+}
+
+async fn call<Req, Resp>(caller: &Caller<Req, Resp>, example: &[u8]) -> Result<(), Denied>
+where
+    Req: Serialize + DeserializeOwned + RequestName,
+{
+    Admission::settled(|| async { Admission::of_call(&caller.call(call_within(WITHIN), decode(example)).await) }).await
+}
+
+/// The encoded requests under a heading of `wire.golden`. The first byte of each is the number of its method.
+fn examples<Req: DeserializeOwned>(heading: &str) -> Vec<Vec<u8>> {
+    let rows = GOLDEN.lines().skip_while(|line| *line != heading).skip(1).take_while(|line| !line.is_empty());
+    let examples: Vec<Vec<u8>> = rows.map(|row| bytes_of(row.rsplit(' ').next().unwrap())).collect();
+    let methods = u8::try_from(examples.len()).unwrap();
+    assert!(examples.iter().map(|example| example[0]).eq(0..methods), "{heading} has one row for each method");
+    let beyond = codec::decode::<Req>(&[methods], 1, "a request").err().map(|error| format!("{error:?}"));
+    assert!(
+        beyond.as_ref().is_some_and(|error| error.contains("variant index")),
+        "{heading} lacks a method: {beyond:?}"
+    );
+    examples
+}
+
+fn decode<Req: DeserializeOwned>(example: &[u8]) -> Req {
+    codec::decode(example, example.len(), "a request").unwrap()
+}
+
+fn bytes_of(hex: &str) -> Vec<u8> {
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+}
