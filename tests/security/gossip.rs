@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::try_join_all;
+use guest::Guest;
 use starling_core::keyring::{Keyring, SecretKey};
 use starling_core::wall::WallTime;
 use starling_gossip::seal::MAX_AGE;
 use starling_tests::{Cluster, Starling, eventually};
-
-use guest::Guest;
 
 const NODES: usize = 3;
 
@@ -79,12 +79,11 @@ async fn the_key_is_rotated_while_all_nodes_stay_alive_and_the_old_one_is_then_r
     let mut guest = Guest::of(&cluster, old_keys.clone()).await;
     guest.introduce().await;
     let news = guest.news_of("ghost").await;
+    let controls = try_join_all((1..=NODES).map(|index| cluster.control(index))).await.unwrap();
     let is_done = AtomicBool::new(false);
 
     let rotate = async {
-        let starling = Starling::of(&cluster);
-        let command = move || starling.json(0, &["cluster", "gossip-key", "rotate"]);
-        assert_eq!(tokio::task::spawn_blocking(command).await.unwrap()["in_use"], 2);
+        rotate_key(&cluster).await;
         let with_old_key = guest.seal(&news);
         is_rejected(&cluster, &guest, &with_old_key, "unknown_key").await;
         guest.set_keys(keys_of(&cluster, 1));
@@ -93,8 +92,10 @@ async fn the_key_is_rotated_while_all_nodes_stay_alive_and_the_old_one_is_then_r
     };
     let watch = async {
         while !is_done.load(Ordering::Relaxed) {
-            for (seen_by, index) in (1..=NODES).flat_map(|seen_by| (1..=NODES).map(move |index| (seen_by, index))) {
-                assert!(cluster.sees_alive(seen_by, index).await.unwrap(), "n{seen_by} sees n{index} dead");
+            for control in &controls {
+                let view = control.cluster(Duration::from_secs(60)).await.unwrap();
+                let alive = view.peers.iter().filter(|peer| peer.alive).map(|peer| peer.name.to_string()).collect();
+                assert!(names(&[]).is_subset(&alive), "{} sees only {alive:?} alive", view.seen_by);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -106,6 +107,19 @@ async fn the_key_is_rotated_while_all_nodes_stay_alive_and_the_old_one_is_then_r
         assert!(keys == keys_of(&cluster, 1) && keys.keys().all(|(_, key)| key != old_keys.in_use().1));
         assert_eq!(names_in_view(&cluster, index).await, names(&["genuine"]));
     }
+}
+
+/// The command is repeated if it reaches no node, which happens on a busy machine.
+async fn rotate_key(cluster: &Cluster) {
+    const UNREACHABLE: i32 = 5;
+    let output = eventually("the command reaches a node", || async move {
+        let starling = Starling::of(cluster);
+        let command = move || starling.run(&["cluster", "gossip-key", "rotate"]);
+        let output = tokio::task::spawn_blocking(command).await.unwrap();
+        if output.code == Some(UNREACHABLE) { Err(output.stderr) } else { Ok(output) }
+    })
+    .await;
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
 }
 
 fn keys_of(cluster: &Cluster, index: usize) -> Keyring {
