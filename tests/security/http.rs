@@ -13,7 +13,7 @@ use hyper::Request;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use starling_client::{ClientTls, Login};
-use starling_tests::{Cluster, Reply};
+use starling_tests::{Cluster, Reply, eventually};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 const PASSWORD: &str = "correct: horse";
@@ -93,6 +93,15 @@ impl Session {
         let (head, body) = response.unwrap().into_parts();
         Reply { status: head.status.as_u16(), headers: head.headers, body: body.collect().await.unwrap().to_bytes() }
     }
+}
+
+/// A new node serves root a moment before it serves other users.
+pub async fn wait_until_ready(cluster: &Cluster) {
+    eventually("n1 is ready", async || {
+        let reply = cluster.http(1).get("/readyz").await;
+        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+    })
+    .await;
 }
 
 fn basic(user: &str, password: &str) -> String {

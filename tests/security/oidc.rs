@@ -10,18 +10,14 @@ use starling_client::{Login, Secret};
 use starling_tests::{Cluster, Reply, eventually};
 
 use self::issuer::{Issuer, Key, encoded};
-use super::http::{Session, bearer};
+use super::http::{Session, bearer, wait_until_ready};
 
 const ALICE: &str = "/buckets/carts/keys/alice";
 
 async fn cluster_of(issuer: &Issuer, more: &[&str]) -> Cluster {
     let flags = ["--oidc-issuer", &issuer.url, "--oidc-audience", "starling", "--oidc-algorithms", "RS256,ES256"];
     let cluster = Cluster::builder(1).secure().flags(&[&flags[..], more].concat()).start().await;
-    eventually("n1 serves users", async || {
-        let reply = cluster.http(1).get("/readyz").await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    wait_until_ready(&cluster).await;
     cluster
 }
 

@@ -96,8 +96,12 @@ async fn a_wrong_change_is_400_and_its_answer_quotes_no_password() {
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_and_refusals_are_audited_without_keys_and_are_counted() {
     let cluster = Cluster::start_secure(1).await;
-    let mut alice = Session::with_grants(&cluster, "alice", &["settings:carts"]).await;
-    alice.put("/buckets/carts/props", r#"{"props":{"r":"one","allow_mult":false}}"#).await.expect(204);
+    let change = r#"{"props":{"r":"one","allow_mult":false}}"#;
+    let mut bob = Session::with_grants(&cluster, "bob", &["settings:carts"]).await;
+    bob.put("/buckets/carts/props", change).await.expect(403);
+    assert_eq!(bob.get("/buckets/carts/props").await.json()["props"]["r"], "quorum", "no part of it is applied");
+    let mut alice = Session::with_grants(&cluster, "alice", &["settings:carts", "operate"]).await;
+    alice.put("/buckets/carts/props", change).await.expect(204);
     alice.get("/buckets/carts/keys/private-key-name").await.expect(403);
     let lines = eventually("the refusal is audited", async || {
         let lines: Vec<Value> = cluster.audit_lines(1).into_iter().filter(|line| line["user"] == "alice").collect();

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use starling_tests::Cluster;
 
-use super::Session;
+use super::{Session, wait_until_ready};
 
 const DOCUMENT: &str = include_str!("../../../node/src/http/openapi.json");
 
@@ -75,6 +75,7 @@ fn only_the_named_operations_take_no_right() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_login_each_operation_but_the_public_ones_is_401() {
     let cluster = Cluster::start_secure(1).await;
+    wait_until_ready(&cluster).await;
     let mut anonymous = Session::anonymous(&cluster).await;
     for Operation { name, method, url, .. } in operations() {
         let reply = anonymous.send(&method, &url, &[], "").await;
