@@ -54,15 +54,24 @@ fn a_reader_of_the_settings_may_stop_early() {
     }
 }
 
-/// The guide cites tests as `file::name`.
 #[test]
 fn every_test_that_the_consistency_guide_cites_exists() {
-    let guide = include_str!("../docs/consistency.md");
+    assert_cited_tests_exist(include_str!("../docs/consistency.md"), ".");
+}
+
+#[test]
+fn every_test_that_the_security_guide_cites_exists() {
+    let (_, attempts) = include_str!("../docs/security.md").split_once("| attempt |").unwrap();
+    assert_cited_tests_exist(attempts, "security");
+}
+
+/// A guide cites tests as `module::name`.
+fn assert_cited_tests_exist(guide: &str, folder: &str) {
     let quoted = guide.split('`').skip(1).step_by(2);
-    let cited: Vec<(&str, &str)> = quoted.filter_map(|text| text.split_once("::")).collect();
+    let cited: Vec<(&str, &str)> = quoted.filter_map(|text| text.rsplit_once("::")).collect();
     assert!(cited.len() > 10, "{cited:?}");
     for (file, name) in cited {
-        let path = format!("{}/{file}.rs", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/{folder}/{}.rs", env!("CARGO_MANIFEST_DIR"), file.replace("::", "/"));
         let source = std::fs::read_to_string(&path).unwrap();
         assert!(source.contains(&format!("fn {name}(")), "there is no {name} in {path}");
     }

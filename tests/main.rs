@@ -37,6 +37,7 @@ mod restored_copies;
 mod ring_changes;
 mod ring_commands;
 mod ring_under_load;
+mod security;
 mod siblings;
 mod size_limits;
 mod smoke;

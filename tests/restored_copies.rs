@@ -13,7 +13,19 @@ const KEYS: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_were_made_one_after_another_continue_as_a_new_cluster_with_all_their_data() {
-    let mut cluster = Cluster::start(NODES).await;
+    restore_copies_of(Cluster::start(NODES).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_a_secure_cluster_continue_with_their_users() {
+    let cluster = Cluster::start_secure(NODES).await;
+    cluster.add_user("alice", &["read:carts"], None).await;
+    let cluster = restore_copies_of(cluster).await;
+    let carts = cluster.client_of("alice").await.bucket("carts").unwrap();
+    assert_eq!(texts(&carts.get("k1").await.unwrap()), ["apples"]);
+}
+
+async fn restore_copies_of(mut cluster: Cluster) -> Cluster {
     let (starling, client) = (Starling::of(&cluster), cluster.client().await);
     let carts = client.bucket("carts").unwrap();
     for n in 0..KEYS {
@@ -96,4 +108,5 @@ async fn copies_that_were_made_one_after_another_continue_as_a_new_cluster_with_
     for index in 1..=NODES {
         cluster.verify(index).await;
     }
+    cluster
 }

@@ -107,8 +107,7 @@ fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iter
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::examples::layout;
-    use crate::examples::{peer, status};
+    use crate::examples::{layout, peer, status};
     use crate::probe::NodeStats;
 
     /// A member that serves, and the members to which it is connected.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -55,6 +56,10 @@ impl AddressBook {
 impl Network for AddressBook {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         async move { self.network.connect(&self.current(address)).await }.boxed()
+    }
+
+    fn extra_time(&self) -> Duration {
+        self.network.extra_time()
     }
 
     fn open<'a>(

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -29,6 +30,10 @@ impl Network for ColocatedNetwork {
             Ok(self.relay(self.network.connect(address).await?, address))
         }
         .boxed()
+    }
+
+    fn extra_time(&self) -> Duration {
+        self.network.extra_time()
     }
 
     fn open<'a>(

@@ -5,10 +5,9 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use starling_admin::SilentNode;
-use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, is_denial, reason};
 use starling_admin::survey::{NodeAddress, Survey, present_nodes};
+use starling_admin::{SilentNode, network};
 use starling_client::{Attempt, ClientError, ControlClient};
 use starling_core::access::Grant;
 use starling_core::layout::Layout;
@@ -174,8 +173,7 @@ pub fn members_seen(view: &ClusterView) -> impl Iterator<Item = &PeerView> {
 
 #[cfg(test)]
 mod tests {
-    use starling_admin::examples::layout;
-    use starling_admin::examples::peer;
+    use starling_admin::examples::{layout, peer};
     use starling_core::ids::ClusterId;
 
     use super::*;

@@ -1,8 +1,7 @@
 //! Failures: the message, what to do next, and the exit code.
 
-use std::fmt;
-use std::io;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use starling_admin::names::Names;

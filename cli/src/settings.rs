@@ -1,10 +1,7 @@
 //! The addresses to connect to: from --node, else STARLING_NODES, else the configuration file, else the local cluster.
 
-use std::env;
-use std::fmt;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{env, fmt, fs, io};
 
 use serde::Deserialize;
 use starling_local::{ClusterView, DEFAULT_BASE_PORT, LocalCluster};

@@ -87,7 +87,6 @@ pub use get::{Fetched, Get};
 pub use keys::Keys;
 pub use many::{DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
-
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;
 pub use starling_core::secret::Secret;

@@ -10,14 +10,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec;
 use crate::ids::{ClusterId, DirectoryId, NodeId};
 use crate::name::{BucketName, NodeName, ObjectKey, Zone};
 use crate::object::SiblingMode;
-use crate::placement;
 use crate::preference::PreferenceList;
 use crate::quorum::ReplicaCount;
 use crate::token::{Partition, PartitionCount, Token};
+use crate::{codec, placement};
 
 /// Longest encoded layout that is decoded. There is room for 32768 partitions with 7 replicas, a thousand members and
 /// their buckets.

@@ -1,10 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
-use std::thread;
+use std::{env, fs, io, thread};
 
 use starling_core::name::{NodeName, Zone};
 

@@ -11,12 +11,11 @@ use crate::binary::find_binary;
 use crate::cluster::LocalCluster;
 use crate::error::{LocalError, failed, failed_to};
 use crate::launch::{Launch, Start};
-use crate::log;
 use crate::node_ref::NodeRef;
-use crate::ports;
 use crate::process::ProcessId;
 use crate::state::{StartedProcess, State};
 use crate::view::NodeState;
+use crate::{log, ports};
 
 impl LocalCluster {
     /// Sets binary, flags and environment for later starts. Running nodes are not affected. Returns the former value.

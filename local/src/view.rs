@@ -1,8 +1,7 @@
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use starling_core::name::{NodeName, Zone};
 

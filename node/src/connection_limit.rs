@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// A client connection may be closed in favour of a new one after this time without activity, or twice the longest
 /// request if that is longer. The client connects again when it needs to.
 const MIN_IDLE: Duration = Duration::from_secs(10);
+const WAIT_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct ConnectionLimit {
     max: usize,
@@ -65,6 +66,16 @@ impl ConnectionLimit {
         let (number, evicted) = (open.opened, CancellationToken::new());
         open.by_number.insert(number, Connection { last_active: now, evicted: evicted.clone() });
         Some(ConnectionSlot { limit: Arc::clone(self), number, evicted })
+    }
+
+    /// Waits until a connection has ended or is idle. With a `min_idle` of zero it never waits.
+    pub async fn acquire_in_turn(self: &Arc<Self>) -> ConnectionSlot {
+        loop {
+            match self.acquire() {
+                Some(slot) => return slot,
+                None => tokio::time::sleep(WAIT_INTERVAL).await,
+            }
+        }
     }
 
     /// The number of open connections.

@@ -17,7 +17,7 @@ use crate::environment::Environment;
 use crate::local_store::LocalStore;
 use crate::node::Node;
 use crate::own_address;
-use crate::security::Secured;
+use crate::security::SecurityParts;
 use crate::server::accept_connections;
 
 /// How long a stopping node waits for requests in flight, and then for its tasks.
@@ -70,11 +70,11 @@ impl Running {
         Running::start_with_security(parts, None)
     }
 
-    /// Starts a node on the current runtime. With `secured`, its gossip has to use [`Secured::seal`].
+    /// Starts a node on the current runtime. With `secured`, its gossip has to use [`SecurityParts::seal`].
     ///
     /// # Panics
     /// If the configuration turns TLS on, and `secured` is missing.
-    pub fn start_with_security(parts: Parts, secured: Option<Secured>) -> Running {
+    pub fn start_with_security(parts: Parts, secured: Option<SecurityParts>) -> Running {
         assert!(secured.is_some() || parts.config.security.mode == TlsMode::Off, "TLS is configured, but not loaded");
         let Parts { config, environment, store, gossip, listener } = parts;
         let node = Node::with_security(config, environment, store, gossip.view(), secured);

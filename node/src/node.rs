@@ -36,7 +36,7 @@ use crate::ring_change::force_remove::ForcedRemoval;
 use crate::ring_change::init::{ClusterInit, Reservation};
 use crate::ring_change::phases::Phases;
 use crate::ring_change::streaming::Streaming;
-use crate::security::{Secured, Security};
+use crate::security::{Security, SecurityParts};
 use crate::stats::Stats;
 use crate::telemetry::Telemetry;
 use crate::tombstone_gc::TombstoneGc;
@@ -90,7 +90,7 @@ impl Node {
         environment: Environment,
         store: Arc<Store>,
         gossip: watch::Receiver<Arc<View>>,
-        secured: Option<Secured>,
+        secured: Option<SecurityParts>,
     ) -> Arc<Node> {
         let chaos = environment.chaos.clone();
         let names = Names::new(Arc::clone(&environment.resolver));
@@ -106,7 +106,13 @@ impl Node {
         let cluster = Cluster::new(config, store, names, network, gossip);
         let security = Security::new(cluster.clone(), secured, below_tls);
         let telemetry = Telemetry::new(cluster.clone());
-        let coordinator = Coordinator::new(cluster.clone(), admission.clone(), counters.clone(), telemetry.clone(), security.signer());
+        let coordinator = Coordinator::new(
+            cluster.clone(),
+            admission.clone(),
+            counters.clone(),
+            telemetry.clone(),
+            security.signer(),
+        );
         let handoff = HintedHandoff::new(cluster.clone(), counters.clone());
         let tree_sync = TreeSync::new(cluster.clone(), counters.clone());
         let anti_entropy = AntiEntropy::new(cluster.clone(), tree_sync.clone(), admission.clone(), counters.clone());

@@ -22,7 +22,7 @@ use crate::environment::Environment;
 use crate::http::HttpListener;
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
 use crate::node::Node;
-use crate::security::Secured;
+use crate::security::SecurityParts;
 use crate::telemetry::otlp;
 use crate::threads::Threads;
 use crate::{descriptors, disk_reserve};
@@ -79,17 +79,33 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
 }
 
 fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
-    let Some(files) = config.security.files.clone() else { return Ok(None) };
+    let Some(files) = config.security.files.clone() else {
+        // A forgotten flag or an empty variable must not open the data to everybody.
+        anyhow::ensure!(
+            !(config.security.is_automatic && SecurityParts::exist_in(&config.data_dir)),
+            "{} belongs to a node with TLS, but no certificates are set: set `certs_dir`, or `tls = \"off\"` to open it to everybody",
+            config.data_dir.display()
+        );
+        return Ok(None);
+    };
     forbid_core_dumps();
-    Ok(Some(NodeTls::load(files, &config.name)?))
+    if files.client_authority.is_none() {
+        tracing::warn!("there is no authority for clients, so no user can log in here by certificate, not even root");
+    }
+    // Its text includes its cause.
+    NodeTls::load(files, &config.name).map(Some).map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-async fn start(config: Config, listener: TcpListener, tls: Option<Arc<NodeTls>>) -> anyhow::Result<(Parts, Option<Secured>)> {
+async fn start(
+    config: Config,
+    listener: TcpListener,
+    tls: Option<Arc<NodeTls>>,
+) -> anyhow::Result<(Parts, Option<SecurityParts>)> {
     let environment = environment(&config);
     let store = open_store(&config, &environment).await?;
     let load = {
-        let (config, environment, store) = (config.clone(), environment.clone(), Arc::clone(&store));
-        move || tls.map(|tls| Secured::load(&config, environment, &store, tls)).transpose()
+        let (config, environment) = (config.clone(), environment.clone());
+        move || tls.map(|tls| SecurityParts::load(&config, environment, tls)).transpose()
     };
     let secured = environment.block(load).await??;
     let gossip = start_gossip(&config, &environment, &store, secured.as_ref()).await?;
@@ -148,12 +164,19 @@ async fn open_store(config: &Config, environment: &Environment) -> anyhow::Resul
     Ok(Arc::new(store))
 }
 
-async fn start_gossip(config: &Config, environment: &Environment, store: &Store, secured: Option<&Secured>) -> anyhow::Result<Gossip> {
+async fn start_gossip(
+    config: &Config,
+    environment: &Environment,
+    store: &Store,
+    secured: Option<&SecurityParts>,
+) -> anyhow::Result<Gossip> {
     let (settings, announcement) = gossip_parts(config, store, environment).await?;
     let started = match (secured, &environment.chaos) {
         (Some(secured), _) => Gossip::start_with_transport(settings, announcement, &secured.seal().transport()).await,
         (None, None) => Gossip::start(settings, announcement).await,
-        (None, Some(chaos)) => Gossip::start_with_transport(settings, announcement, &chaos.transport(UdpTransport)).await,
+        (None, Some(chaos)) => {
+            Gossip::start_with_transport(settings, announcement, &chaos.transport(UdpTransport)).await
+        }
     };
     started.with_context(|| format!("cannot gossip on {} (UDP)", config.listen))
 }

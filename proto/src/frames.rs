@@ -372,9 +372,10 @@ fn check_length(length: usize, limit: usize, kind: io::ErrorKind) -> io::Result<
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
     use tokio::io::{AsyncWriteExt as _, DuplexStream};
+
+    use super::*;
 
     const LIMITS: MessageLimits = MessageLimits { received: 4 << 20, sent: 1 << 20 };
 

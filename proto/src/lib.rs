@@ -42,13 +42,13 @@ pub mod network;
 pub mod peer;
 pub mod trace;
 
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
 pub use tarpc::ServerError;
 pub use tarpc::client::RpcError;
 pub use tarpc::context::Context as CallContext;
 pub use tarpc::trace::TraceId;
-
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 /// Version and git hash of this build, as `0.1.0 (0123456789ab)`; `0.1.0 (debug)` if it is not optimised.
 pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("STARLING_GIT_HASH"), ")");

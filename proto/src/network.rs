@@ -52,6 +52,11 @@ pub trait Network: Send + Sync + 'static {
         }
         .boxed()
     }
+
+    /// The time that [`Network::open`] may need beyond a plain handshake. [`dial`] adds it to its limit.
+    fn extra_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Accepts connections.
@@ -169,6 +174,7 @@ pub async fn dial(
     hello: &Hello,
     within: Duration,
 ) -> Result<(BoxedStream, ServerHello), HelloError> {
+    let within = within.saturating_add(network.extra_time());
     tokio::time::timeout(within, network.open(address, hello)).await.unwrap_or(Err(HelloError::TimedOut))
 }
 

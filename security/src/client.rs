@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
@@ -16,7 +17,7 @@ use starling_proto::network::{BoxedStream, Network, Tcp};
 
 use crate::authority::Authority;
 use crate::configs::{self, Identity};
-use crate::dialer::Dialer;
+use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::pem::PemFile;
 use crate::verifiers::Trust;
 use crate::{Folder, PlainText, SecurityError};
@@ -106,6 +107,10 @@ impl ClientTls {
 impl Network for ClientTls {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         async move { self.dialer(address).await.connect().await }.boxed()
+    }
+
+    fn extra_time(&self) -> Duration {
+        EXTRA_TIME
     }
 
     fn open<'a>(

@@ -5,6 +5,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustls::pki_types::ServerName;
@@ -19,6 +20,9 @@ use tokio_rustls::client::TlsStream;
 
 use crate::certificate::Certificate;
 use crate::reasons::{self, NO_TLS, is_not_tls, tls_error};
+
+/// TLS and the login take two more round trips, and a password may wait for its hash.
+pub(crate) const EXTRA_TIME: Duration = Duration::from_secs(3);
 
 /// What a node does if a peer does not speak TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +74,10 @@ impl Dialer<'_> {
         match self.attempt().await {
             Ok(Attempt::Established(stream)) => Ok(stream),
             Ok(Attempt::NotTls) => Err(no_tls()),
-            Ok(Attempt::Broken(error)) => Err(error.into()),
+            Ok(Attempt::Broken(error)) => {
+                let reason = format!("{NO_TLS} on this port, or has just stopped ({error})");
+                Err(io::Error::new(error.kind(), reason).into())
+            }
             Err(HelloError::NotStarling) => Err(HelloError::Tls("this is not the port for HTTP".to_owned())),
             Err(error) => Err(error),
         }

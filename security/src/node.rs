@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 
 use crate::authority::{Chain, Usage};
-use crate::dialer::Dialer;
+use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::node::files::{Contents, Loaded};
 use crate::pem::PemFile;
 use crate::{Certified, PlainText, SecurityError, reasons};
@@ -161,6 +161,10 @@ impl NodeNetwork {
 impl Network for NodeNetwork {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         self.dialer(address).connect().boxed()
+    }
+
+    fn extra_time(&self) -> Duration {
+        EXTRA_TIME
     }
 
     fn open<'a>(

@@ -51,7 +51,9 @@ pub(crate) fn of_certificate(error: &Error) -> String {
     let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
     match error {
         CertificateError::UnknownIssuer => {
-            format!("{WRONG_AUTHORITY}: it is of another cluster, or its file lacks an intermediate certificate")
+            format!(
+                "{WRONG_AUTHORITY}: it is of another cluster, or its file lacks an intermediate certificate, or the authority was rotated"
+            )
         }
         CertificateError::ExpiredContext { not_after, .. } => format!("has expired at {}: renew it", date(*not_after)),
         CertificateError::NotValidYetContext { not_before, .. } => {

@@ -14,18 +14,23 @@ use crate::configs::random;
 /// Longest file with a secret, a key or certificates. A longer one is refused.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
 
-/// Reads a password or a token, without a byte order mark and one line end.
+/// Reads a password or a token: the one line of a file that is not blank.
 ///
 /// # Errors
-/// The file cannot be read, is open to other users, is empty, is not text, or has more than 1 MiB.
+/// The file cannot be read, is open to other users, is not text, or has more than 1 MiB. Or it has no such line, several,
+/// or one that ends with a space.
 pub fn read_secret(path: &Path) -> Result<Secret, SecurityError> {
     let bytes = read_secret_bytes(path, MAX_FILE_BYTES)?;
     let text = decode(&bytes).ok_or_else(|| SecurityError::unusable(path, "is not text: save it as UTF-8"))?;
-    let line = text.strip_suffix('\n').unwrap_or(&text);
-    match line.strip_suffix('\r').unwrap_or(line) {
-        "" => Err(SecurityError::unusable(path, "is empty: write the secret into it")),
-        secret => Ok(Secret::new(secret)),
-    }
+    let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
+    let problem = match lines[..] {
+        [] => "is empty: write the secret into it",
+        // `echo secret > file` adds one on Windows. Nobody can see whether it belongs to the secret.
+        [line] if line.ends_with(char::is_whitespace) => "has a space at the end of its line: remove it",
+        [line] => return Ok(Secret::new(line)),
+        _ => "has several lines: keep only the one with the secret",
+    };
+    Err(SecurityError::unusable(path, problem))
 }
 
 /// Reads a file that no other user may have access to. Its group may, if the file belongs to root and this process to
@@ -147,10 +152,10 @@ mod tests {
 
     #[test]
     fn a_secret_is_the_same_whichever_editor_has_saved_it() {
-        let utf16: Vec<u8> = "\u{feff} pä ss \r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let saved = [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n"];
+        let utf16: Vec<u8> = "\u{feff}pä ss\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let saved = ["pä ss", "pä ss\n", "pä ss\r\n", "\npä ss\n \n\n", "\u{feff}pä ss\r\n"];
         for bytes in saved.map(str::as_bytes).into_iter().chain([utf16.as_slice()]) {
-            assert_eq!(read(bytes).unwrap(), " pä ss ");
+            assert_eq!(read(bytes).unwrap(), "pä ss");
         }
     }
 
@@ -158,6 +163,8 @@ mod tests {
     fn a_file_without_a_secret_is_refused_and_not_quoted() {
         assert!(read(b"\n").unwrap_err().contains("is empty"));
         assert!(read(&vec![b'x'; MAX_FILE_BYTES + 1]).unwrap_err().contains("more than 1048576 bytes"));
+        assert!(read(b"hunter2 \r\n").unwrap_err().contains("a space at the end"));
+        assert!(read(b"alice\nhunter2\n").unwrap_err().contains("several lines"));
         let latin1 = read(b"hunter\xe4").unwrap_err();
         assert!(latin1.contains("UTF-8") && !latin1.contains("hunter"), "{latin1}");
     }

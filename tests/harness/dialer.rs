@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use starling_client::ClientTls;
@@ -25,6 +26,10 @@ impl Dialer {
 impl Network for Dialer {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         self.current().connect(address)
+    }
+
+    fn extra_time(&self) -> Duration {
+        self.current().extra_time()
     }
 
     fn open<'a>(

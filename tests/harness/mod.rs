@@ -22,12 +22,6 @@ mod wrong_clock;
 
 use std::path::PathBuf;
 
-use starling_client::Fetched;
-use starling_core::ids::RequestId;
-use starling_core::name::ObjectKey;
-use starling_core::quorum::Level;
-use starling_proto::data::Put;
-
 pub use cluster::{Builder, Cluster, PATIENT_NODES, password_login};
 pub use http::{Http, HttpConnection, Reply};
 pub use load::Load;
@@ -36,6 +30,11 @@ pub use recorder::{RecordedCluster, Recorder};
 pub use relay::{Connections, Forgotten, Ways};
 pub use small_disk::SmallDisk;
 pub use starling::{CommandOutput, Starling, list, program, text};
+use starling_client::Fetched;
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::quorum::Level;
+use starling_proto::data::Put;
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
 pub use wait::{eventually, short_or_soak};

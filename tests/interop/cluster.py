@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import re
 import subprocess
 import tempfile
 import time
@@ -27,6 +28,12 @@ def eventually(what: str, look: Callable[[], T | None]) -> T:
         assert time.monotonic() < deadline, f"waited in vain until {what}"
         time.sleep(0.1)
     return found
+
+
+def transcript(page: str) -> list[list[str]]:
+    """The commands of a page of the manual, each with its output."""
+    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
+    return [step.split("\n", 1) for step in re.split(r"^\$ ", "".join(blocks), flags=re.MULTILINE)[1:]]
 
 
 class Cluster:

@@ -3,18 +3,12 @@
 import re
 import subprocess
 
-from cluster import ROOT, Cluster
+from cluster import Cluster, transcript
 
 FIRST_PORT = 7480
 END = "\x1e"
 # Contexts, tags and times differ from run to run.
 VARYING = r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=Vclock: )\S+|(?<![\w-])[\w-]{22}(?=\"|$)"
-
-
-def transcript(page):
-    """Pairs of a command and its output."""
-    blocks = re.findall(r"^```console\n(.*?)^```$", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
-    return [step.split("\n", 1) for step in re.split(r"^\$ ", "".join(blocks), flags=re.MULTILINE)[1:]]
 
 
 def outputs_of(commands):

@@ -5,8 +5,7 @@ import random
 import re
 import subprocess
 
-from cluster import PROGRAMS, WAIT_LIMIT
-from test_http_manual import transcript
+from cluster import PROGRAMS, WAIT_LIMIT, transcript
 
 END = "\x1e"
 # The node that was asked, times and ports differ from run to run.

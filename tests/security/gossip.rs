@@ -109,17 +109,9 @@ async fn the_key_is_rotated_while_all_nodes_stay_alive_and_the_old_one_is_then_r
     }
 }
 
-/// The command is repeated if it reaches no node, which happens on a busy machine.
 async fn rotate_key(cluster: &Cluster) {
-    const UNREACHABLE: i32 = 5;
-    let output = eventually("the command reaches a node", || async move {
-        let starling = Starling::of(cluster);
-        let command = move || starling.run(&["cluster", "gossip-key", "rotate"]);
-        let output = tokio::task::spawn_blocking(command).await.unwrap();
-        if output.code == Some(UNREACHABLE) { Err(output.stderr) } else { Ok(output) }
-    })
-    .await;
-    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    let starling = Starling::of(cluster);
+    tokio::task::spawn_blocking(move || starling.json(0, &["cluster", "gossip-key", "rotate"])).await.unwrap();
 }
 
 fn keys_of(cluster: &Cluster, index: usize) -> Keyring {

@@ -291,3 +291,18 @@ fn containing<'a>(files: &'a [PathBuf], text: &str) -> Vec<&'a str> {
     let contains = |file: &&PathBuf| String::from_utf8_lossy(&fs::read(file).unwrap()).contains(text);
     files.iter().filter(contains).map(|file| file.file_name().unwrap().to_str().unwrap()).collect()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_connection_of_a_removed_operator_is_closed_and_that_of_root_stays() {
+    let cluster = Cluster::start_secure(1).await;
+    cluster.add_user("olga", &["operate"], None).await;
+    let olga = ControlClient::connect_over(&cluster.tls_of("olga"), cluster.address(1)).await.unwrap();
+    let root = cluster.control(1).await.unwrap();
+    cluster.change_access(AccessRequest::RemoveUser("olga".parse().unwrap())).await;
+    eventually("her connection is closed", || async {
+        let error = olga.status(WITHIN).await.unwrap_err();
+        if error.is_denied() { Err(error.to_string()) } else { Ok(()) }
+    })
+    .await;
+    root.status(WITHIN).await.unwrap();
+}

@@ -5,12 +5,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use starling_admin::SilentNode;
 use starling_admin::hints::HintsReport;
 use starling_admin::names::Names;
-use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
+use starling_admin::{SilentNode, network};
 use starling_client::ClientError;
 use starling_client::ring_change::COMMIT_TIMEOUT;
 use starling_core::token::Partition;

@@ -6,8 +6,9 @@ use starling_core::codec;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 
-use super::{DAY, NOW, add_token, add_user, after, grant, merged, name, revoke, set, set_password, shop};
-use super::{set_role, try_at};
+use super::{
+    DAY, NOW, add_token, add_user, after, grant, merged, name, revoke, set, set_password, set_role, shop, try_at,
+};
 
 fn password(access: &Access) -> Option<&str> {
     access.password_hash(&name("alice")).map(Secret::expose)

@@ -47,15 +47,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use chitchat::transport::{Socket, Transport};
-use starling_core::keyring::Keyring;
-use starling_core::name::NodeName;
-use starling_core::wall::WallTime;
-
 pub use format::{MAX_DATAGRAM_BYTES, SessionId};
 pub use rejection::Rejection;
 pub use sealer::{Opened, Sealer, TooLarge};
 pub use sessions::MAX_AGE;
 pub use socket::Wire;
+use starling_core::keyring::Keyring;
+use starling_core::name::NodeName;
+use starling_core::wall::WallTime;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SealMode {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{all_alive, announcement, sees, settings};
 use starling_core::ids::NodeId;
 use starling_core::keyring::{Keyring, SecretKey};
 use starling_core::wall::WallTime;
@@ -12,6 +11,8 @@ use starling_gossip::seal::{MAX_DATAGRAM_BYTES, Seal, SealMode};
 use starling_gossip::transport::{ChitchatEnvelope, ChitchatMessage, ProtocolVersion, Socket, Transport, UdpTransport};
 use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
+
+use crate::support::{all_alive, announcement, sees, settings};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -73,7 +73,9 @@ impl Cluster {
     ) -> Option<(ControlServiceClient, ServerHello)> {
         for address in self.addresses_of(node) {
             match self.dial_control(network, &address).await {
-                Ok((control, hello)) if hello.node.node == node => return Some((control, hello)),
+                Ok((control, hello)) if hello.node.node == node && !self.is_impostor(&hello.node) => {
+                    return Some((control, hello));
+                }
                 Ok(_) => tracing::debug!(%node, address, "another node answers there"),
                 Err(error) => tracing::debug!(%node, address, %error, "cannot connect"),
             }

@@ -188,7 +188,8 @@ impl Cluster {
     /// Whether the node that answered is the expected one, and its run is not older than the last known one.
     async fn is_expected_peer(&self, link: &Link, welcome: &ServerHello) -> bool {
         let registered = self.store.ring().and_then(|ring| ring.directory_of(link.node));
-        if welcome.node.node != link.node || registered != Some(welcome.node.run.directory) {
+        let is_other = welcome.node.node != link.node || registered != Some(welcome.node.run.directory);
+        if is_other || self.is_impostor(&welcome.node) {
             // Logged once, until the right node answers.
             if !link.reached_other_node.swap(true, Ordering::Relaxed) {
                 let (peer, found) = (self.name_of(link.node), &welcome.node.name);

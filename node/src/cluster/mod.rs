@@ -39,7 +39,7 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use crate::cluster::down_since::DownSince;
 use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
-use crate::config::Config;
+use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
 use crate::tasks::Tasks;
 
@@ -108,6 +108,14 @@ impl Cluster {
     /// How this node introduces itself in a hello.
     pub fn node_identity(&self) -> NodeIdentity {
         NodeIdentity { node: self.id(), name: self.config.name.clone(), run: self.store.run() }
+    }
+
+    /// Whether a peer pairs the id of one member with the name of another. TLS proves only the name. A name of no member may
+    /// be right: a renamed member runs under its former name until its restart.
+    pub fn is_impostor(&self, peer: &NodeIdentity) -> bool {
+        let Some(ring) = self.store.ring().filter(|_| self.config.security.mode != TlsMode::Off) else { return false };
+        ring.is_member(peer.node)
+            && ring.members().iter().any(|(id, member)| *id != peer.node && member.name == peer.name)
     }
 
     /// The network over which this node reaches the others.

@@ -17,6 +17,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use http::{Collector, Http, Tracing};
+pub use keys::{KEYS, Key};
+pub use security::{Oidc, SecurityConfig, TlsMode};
+pub use settings::{Settings, Source};
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::name::{MAX_KEY_BYTES, NodeName, Zone};
 use starling_proto::connection::MAX_REQUESTS;
@@ -27,10 +31,6 @@ use starling_storage::StoreLimits;
 use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
 use self::reader::usize_of;
-pub use http::{Collector, Http, Tracing};
-pub use keys::{KEYS, Key};
-pub use security::{Oidc, SecurityConfig, TlsMode};
-pub use settings::{Settings, Source};
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
 const MAX_VALUE_BYTES: usize = 16 << 20;

@@ -15,6 +15,8 @@ const FILE_KEYS: [&str; 5] =
 #[derive(Debug, Clone)]
 pub struct SecurityConfig {
     pub mode: TlsMode,
+    /// The operator has not chosen the mode.
+    pub is_automatic: bool,
     /// None if TLS is off.
     pub files: Option<NodeFiles>,
     pub audit_file: PathBuf,
@@ -48,7 +50,8 @@ pub struct Oidc {
 impl Reader<'_> {
     pub fn security(&mut self, name: Option<&NodeName>) -> SecurityConfig {
         let has_files = FILE_KEYS.iter().any(|key| self.path(key).is_some());
-        let mode = match self.one_of("tls", &["auto", "off", "prefer", "require"]) {
+        let chosen = self.one_of("tls", &["auto", "off", "prefer", "require"]);
+        let mode = match chosen {
             Some(0) if has_files => TlsMode::Require,
             Some(2) => TlsMode::Prefer,
             Some(3) => TlsMode::Require,
@@ -57,6 +60,7 @@ impl Reader<'_> {
         let data_dir = self.path("data_dir").unwrap_or_default();
         SecurityConfig {
             mode,
+            is_automatic: chosen == Some(0),
             files: name.filter(|_| mode != TlsMode::Off).and_then(|name| self.tls_files(name)),
             audit_file: self.path("audit_file").unwrap_or_else(|| data_dir.join("audit.log")),
             unsigned_contexts_for: self.any_duration("unsigned_contexts_for"),

@@ -138,6 +138,9 @@ async fn answer(
     mut request: Request<Incoming>,
 ) -> Result<Response<AnswerBody>, Infallible> {
     let checked = browsers::check(&api.node.cluster.config, &peer.channel, &request);
+    if let Err(refusal) = &checked {
+        api.node.security.refuse_connection(peer.from, refusal.message());
+    }
     request.extensions_mut().insert(peer);
     let response = match checked {
         Ok(()) => match AssertUnwindSafe(router.call(request)).catch_unwind().await {

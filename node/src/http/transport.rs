@@ -9,7 +9,7 @@ use starling_security::{Certified, NodeTls, Port, SecurityError, sniff};
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::TlsMode;
-use crate::connection_limit::{ConnectionLimit, ConnectionSlot};
+use crate::connection_limit::ConnectionLimit;
 
 /// From accepting a connection to the end of its handshake. Then it is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,7 +17,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HANDSHAKES: usize = 256;
 /// A handshake that has taken this long gives way to a waiting one, so stalled ones cannot keep clients out.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(2);
-const WAIT_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Transport {
     tls: Option<Arc<NodeTls>>,
@@ -76,22 +75,13 @@ impl Transport {
     }
 
     async fn handshake(&self, tls: &NodeTls, stream: BoxedStream) -> Result<(BoxedStream, Channel), Unopened> {
-        let turn = self.turn().await;
+        let turn = self.handshakes.acquire_in_turn().await;
         let accepted = turn.evicted.run_until_cancelled(tls.accept(stream, Port::Http)).await.ok_or_else(too_slow)?;
         let (stream, handshake) = accepted.map_err(|error| match error {
             SecurityError::Broken(_) => Unopened::Gone,
             refusal => Unopened::Handshake(refusal.to_string()),
         })?;
         Ok((stream, Channel::Tls(handshake.certified)))
-    }
-
-    async fn turn(&self) -> ConnectionSlot {
-        loop {
-            match self.handshakes.acquire() {
-                Some(slot) => return slot,
-                None => tokio::time::sleep(WAIT_INTERVAL).await,
-            }
-        }
     }
 }
 

@@ -97,7 +97,7 @@ pub async fn delete(
     let mut asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
     (asked.parameters.ttl, asked.parameters.returns_body) = (Ttl::BucketDefault, false);
     let may_read = asked.check_reading(&api, &who)?;
-    match asked.carry_out(&api, Value::Tombstone).await {
+    match asked.carry_out(&api, &who, Value::Tombstone).await {
         Ok(_) if !may_read => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(error) if !may_read && error.outcome() == Outcome::NotFound => Ok(StatusCode::NO_CONTENT.into_response()),
         answer => answer,
@@ -126,9 +126,11 @@ impl<'a> Asked<'a> {
     async fn store(&self, api: &Api, who: &Admitted, body: Body) -> Answer {
         let may_read = self.check_reading(api, who)?;
         let (value, _share) = self.receive_value(api, body).await?;
-        let mut response = self.carry_out(api, value).await?;
+        let mut response = self.carry_out(api, who, value).await?;
         if !may_read {
             response.headers_mut().remove(SIBLINGS);
+            // A context has the hashes of the key's latest values.
+            response.headers_mut().remove(VCLOCK);
             if self.parameters.ttl == Ttl::Keep {
                 response.headers_mut().remove(EXPIRES_AT);
             }
@@ -141,11 +143,10 @@ impl<'a> Asked<'a> {
     /// # Errors
     /// 403 if not, and the write would tell what the key holds.
     fn check_reading(&self, api: &Api, who: &Admitted) -> Result<bool, HttpError> {
-        let need = Need::Read(self.key.bucket().clone());
         if self.is_if_not_modified || self.preconditions.restrict_a_write() || self.parameters.returns_body {
-            return api.authorize(who, &need).map(|()| true);
+            return api.authorize(who, &Need::Read(self.key.bucket().clone())).map(|()| true);
         }
-        Ok(api.node.security.rights(&who.caller).allows(&need))
+        Ok(api.node.security.may_read(&who.caller, self.key.bucket()))
     }
 
     async fn receive_value(&self, api: &Api, body: Body) -> Result<(Value, Share), HttpError> {
@@ -168,11 +169,13 @@ impl<'a> Asked<'a> {
         Ok((value, share))
     }
 
-    async fn carry_out(&self, api: &Api, value: Value) -> Answer {
+    async fn carry_out(&self, api: &Api, who: &Admitted, value: Value) -> Answer {
         let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
         let call = Call { verb, level, key: Some(&self.key), trace: headers::trace(self.headers), timeout };
-        api.call(call, |request| self.write(api, request, value)).await.map_err(|error| match error.outcome() {
+        let written = api.call(call, |request| self.write(api, request, value)).await;
+        let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
+        written.inspect_err(audit).map_err(|error| match error.outcome() {
             Outcome::Unknown => {
                 let advice =
                     format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {}", self.id);

@@ -95,8 +95,15 @@ impl AuditLog {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(error),
             Ok(_) | Err(_) => {}
         }
-        let waiting = Waiting { lines: Vec::new(), suppressed: Counts::new(), rates: Throttle::new(BURST, LINE_INTERVAL) };
-        Ok(Arc::new(AuditLog { path: path.to_owned(), node, environment, waiting: Mutex::new(waiting), has_lines: Notify::new() }))
+        let waiting =
+            Waiting { lines: Vec::new(), suppressed: Counts::new(), rates: Throttle::new(BURST, LINE_INTERVAL) };
+        Ok(Arc::new(AuditLog {
+            path: path.to_owned(),
+            node,
+            environment,
+            waiting: Mutex::new(waiting),
+            has_lines: Notify::new(),
+        }))
     }
 
     pub fn record(&self, record: &Record<'_>) {
@@ -116,7 +123,8 @@ impl AuditLog {
 
     /// Writes what is recorded, up to the end of the node.
     pub async fn write_until(self: Arc<Self>, stopping: CancellationToken) {
-        let (mut counts_due, warnings) = (tokio::time::interval(COUNT_INTERVAL), LogThrottle::new(Duration::from_secs(60)));
+        let (mut counts_due, warnings) =
+            (tokio::time::interval(COUNT_INTERVAL), LogThrottle::new(Duration::from_secs(60)));
         loop {
             let (with_counts, is_last) = tokio::select! {
                 () = self.has_lines.notified() => (false, false),
@@ -137,10 +145,14 @@ impl AuditLog {
     async fn write_waiting(&self, with_counts: bool) -> io::Result<()> {
         let (lines, mut counts) = {
             let mut waiting = self.waiting();
-            (std::mem::take(&mut waiting.lines), if with_counts { std::mem::take(&mut waiting.suppressed) } else { Counts::new() })
+            (
+                std::mem::take(&mut waiting.lines),
+                if with_counts { std::mem::take(&mut waiting.suppressed) } else { Counts::new() },
+            )
         };
-        let summary = (!counts.is_empty())
-            .then(|| json!({ "time": self.time(), "node": self.node.as_str(), "action": "suppressed", "counts": counts }));
+        let summary = (!counts.is_empty()).then(
+            || json!({ "time": self.time(), "node": self.node.as_str(), "action": "suppressed", "counts": counts }),
+        );
         let text: String = lines.iter().map(|(_, line)| line).chain(&summary).map(|line| format!("{line}\n")).collect();
         if text.is_empty() {
             return Ok(());
@@ -182,7 +194,8 @@ fn open_to_append(path: &Path) -> io::Result<File> {
 }
 
 fn rotate(path: &Path) -> io::Result<()> {
-    let numbered = |number: usize| if number == 0 { path.to_owned() } else { path.with_added_extension(number.to_string()) };
+    let numbered =
+        |number: usize| if number == 0 { path.to_owned() } else { path.with_added_extension(number.to_string()) };
     let mut existing = (0..OLDER_FILES).rev().filter(|number| numbered(*number).exists());
     existing.try_for_each(|number| std::fs::rename(numbered(number), numbered(number + 1)))
 }

@@ -10,7 +10,7 @@ use starling_security::{Certified, Subject};
 
 use crate::security::audit::{Outcome, Record};
 use crate::security::authorize::{not_ready, unauthenticated};
-use crate::security::caller::{Caller, Identity, Proof};
+use crate::security::caller::{Caller, Credential, Identity};
 use crate::security::{Active, Security, tokens};
 
 impl Security {
@@ -72,11 +72,16 @@ impl Active {
         }
     }
 
-    async fn by_password(&self, user: &UserName, password: &Secret, from: Option<SocketAddr>) -> Result<Identity, Denied> {
+    async fn by_password(
+        &self,
+        user: &UserName,
+        password: &Secret,
+        from: Option<SocketAddr>,
+    ) -> Result<Identity, Denied> {
         let hash = self.parts.store.current().state.access.password_hash(user).cloned();
         let is_right = self.parts.passwords.verify(user, password, hash.as_ref(), from).await?;
         let hash = hash.filter(|_| is_right).ok_or_else(|| unauthenticated("wrong user name or password"))?;
-        Ok(Identity::User { name: user.clone(), proof: Proof::Password(hash), expires: None })
+        Ok(Identity::User { name: user.clone(), credential: Credential::Password(hash), expires: None })
     }
 
     fn by_token(&self, token: &Secret) -> Result<Identity, Denied> {
@@ -86,7 +91,11 @@ impl Active {
         if record.expires <= self.parts.store.now() {
             return Err(unauthenticated("the token has expired"));
         }
-        Ok(Identity::User { name: record.user.clone(), proof: Proof::Token(id), expires: Some(record.expires) })
+        Ok(Identity::User {
+            name: record.user.clone(),
+            credential: Credential::Token(id),
+            expires: Some(record.expires),
+        })
     }
 
     #[cfg_attr(not(feature = "http"), expect(unused_variables))]
@@ -94,9 +103,13 @@ impl Active {
         #[cfg(feature = "http")]
         if let Some(verifier) = &self.parts.oidc {
             let user = verifier.verify(token.expose(), self.parts.store.now()).await?;
-            return Ok(Identity::User { name: user.name, proof: Proof::Oidc(user.roles), expires: Some(user.expires) });
+            return Ok(Identity::User {
+                name: user.name,
+                credential: Credential::Oidc(user.roles),
+                expires: Some(user.expires),
+            });
         }
-        Err(unauthenticated("the token is none of Starling's, and OpenID Connect is not set up"))
+        Err(unauthenticated("this is not a Starling token, and OpenID Connect is not set up"))
     }
 
     /// Who a failed login has claimed to be. An unknown user name is left out, because it may be a password in the wrong field.
@@ -120,6 +133,6 @@ fn by_certificate(certified: Option<&Certified>) -> Result<Identity, Denied> {
     let Certified { subject, expires } = certified.ok_or_else(missing)?.clone();
     Ok(match subject {
         Subject::Node(name) => Identity::Node(name),
-        Subject::User(name) => Identity::User { name, proof: Proof::Certificate, expires: Some(expires) },
+        Subject::User(name) => Identity::User { name, credential: Credential::Certificate, expires: Some(expires) },
     })
 }

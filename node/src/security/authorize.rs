@@ -1,12 +1,15 @@
-//! Checks each call against the present rights of its caller, and accounts for refusals.
+//! Checks each call against the present rights of its caller, and records refusals.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use bytes::Bytes;
 use starling_core::access::{Need, Rights};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::access::LoginMethod;
 use starling_proto::login::{Denied, DeniedKind};
 
@@ -14,6 +17,9 @@ use crate::config::TlsMode;
 use crate::security::Security;
 use crate::security::audit::{Outcome, Record};
 use crate::security::caller::{Caller, Identity};
+
+/// A connection outlasts the right for which it was opened by once to twice this time.
+const CONNECTION_GRACE: Duration = Duration::from_secs(30);
 
 impl Security {
     /// `call` names the call in the audit log.
@@ -30,7 +36,7 @@ impl Security {
             _ if rights.allows(need) => Ok(()),
             (name, _) => Err(forbidden(name, need)),
         });
-        self.account(caller, call, verdict)
+        self.audit_denial(caller, call, verdict)
     }
 
     /// Lets only nodes pass. While the cluster is open, anybody who uses plain text may be one.
@@ -40,7 +46,9 @@ impl Security {
     pub fn authorize_peer(&self, caller: &Caller, call: &str) -> Result<(), Denied> {
         match caller.identity() {
             Identity::Anonymous if self.mode() != TlsMode::Require => Ok(()),
-            Identity::Anonymous | Identity::Node(_) | Identity::User { .. } => self.authorize_certified_node(caller, call),
+            Identity::Anonymous | Identity::Node(_) | Identity::User { .. } => {
+                self.authorize_certified_node(caller, call)
+            }
         }
     }
 
@@ -52,7 +60,7 @@ impl Security {
         match caller.identity() {
             Identity::Node(_) => Ok(()),
             Identity::Anonymous | Identity::User { .. } => {
-                self.account(caller, call, Err(forbidden(caller.name(), "act as a node")))
+                self.audit_denial(caller, call, Err(forbidden(caller.name(), "act as a node")))
             }
         }
     }
@@ -62,13 +70,47 @@ impl Security {
         self.present_rights(caller).unwrap_or_default()
     }
 
-    /// Accounts for a connection that ended before its login.
-    pub fn refuse_connection(&self, from: Option<SocketAddr>, reason: &str) {
-        let outcome = Outcome::Refused(reason);
-        self.refuse(Reason::Connection, &Record { user: None, method: LoginMethod::None, from, action: "connect", outcome });
+    /// Whether an answer may tell what a key of the bucket holds. No refusal is recorded.
+    pub fn may_read(&self, caller: &Caller, bucket: &BucketName) -> bool {
+        self.active.is_none() || self.rights(caller).allows(&Need::Read(bucket.clone()))
     }
 
-    /// Accounts for a call that was refused for what it carries.
+    /// Returns when a user has lacked the right for a while. Until then each call tells why it is refused; after that the
+    /// connection is closed, so that removed users cannot fill the node's limits of connections.
+    pub async fn right_has_ended(&self, caller: &Caller, need: &Need) {
+        if !matches!(caller.identity(), Identity::User { .. }) {
+            return std::future::pending().await;
+        }
+        let lacks = || match self.present_rights(caller) {
+            Ok(rights) => !rights.allows(need),
+            Err(denied) => !denied.kind.is_temporary(),
+        };
+        loop {
+            let has_lacked = lacks();
+            tokio::time::sleep(CONNECTION_GRACE).await;
+            if has_lacked && lacks() {
+                return;
+            }
+        }
+    }
+
+    /// After a write has failed: records a refusal if its context was the reason.
+    pub fn audit_context(&self, caller: &Caller, key: &ObjectKey, context: Option<&Bytes>) {
+        if let Some(Err(untrusted)) = context.map(|context| self.signer().check(key, context)) {
+            self.refuse_call(caller, &format!("write `{}`", key.bucket()), &untrusted.to_string());
+        }
+    }
+
+    /// Records a connection that ended before its login.
+    pub fn refuse_connection(&self, from: Option<SocketAddr>, reason: &str) {
+        let outcome = Outcome::Refused(reason);
+        self.refuse(
+            Reason::Connection,
+            &Record { user: None, method: LoginMethod::None, from, action: "connect", outcome },
+        );
+    }
+
+    /// Records a call that was refused for what it carries.
     pub fn refuse_call(&self, caller: &Caller, call: &str, reason: &str) {
         self.refuse(Reason::Forbidden, &Record::of(caller, call, Outcome::Refused(reason)));
     }
@@ -88,7 +130,9 @@ impl Security {
             }
             (None, _) | (_, Identity::Anonymous | Identity::Node(_)) => Ok(Arc::clone(&self.all_rights)),
             // Nothing can change the rights of root, so it can repair a cluster that has no majority.
-            (Some(active), Identity::User { name, .. }) if !name.is_root() && !active.sync.is_caught_up() => Err(not_ready()),
+            (Some(active), Identity::User { name, .. }) if !name.is_root() && !active.sync.is_caught_up() => {
+                Err(not_ready())
+            }
             (Some(active), Identity::User { name, .. }) => {
                 let store = &active.parts.store;
                 let ended = || unauthenticated(format!("the login of {name} has expired or was revoked"));
@@ -97,7 +141,7 @@ impl Security {
         }
     }
 
-    fn account(&self, caller: &Caller, call: &str, verdict: Result<(), Denied>) -> Result<(), Denied> {
+    fn audit_denial(&self, caller: &Caller, call: &str, verdict: Result<(), Denied>) -> Result<(), Denied> {
         verdict.inspect_err(|denied| {
             self.refuse(denied.kind.into(), &Record::of(caller, call, Outcome::Refused(&denied.message)));
         })
@@ -116,7 +160,8 @@ pub(super) fn unauthenticated(reason: impl Display) -> Denied {
 }
 
 pub(super) fn not_ready() -> Denied {
-    let message = "this node serves only root until enough members have told it the present users and roles";
+    let message = "this node serves only root until it has synced users and roles with enough members: start those that are down, or \
+                   make a cluster with `starling cluster init`";
     Denied { kind: DeniedKind::NotReady, message: message.to_owned() }
 }
 

@@ -20,7 +20,7 @@ pub struct Caller(Arc<Inner>);
 struct Inner {
     identity: Identity,
     from: Option<SocketAddr>,
-    /// The rights by one version of the users and roles; none within if the login has ended.
+    /// The rights by one version of the users and roles; the inner `None` means that the login has ended.
     rights: ArcSwapOption<(u64, Option<Arc<Rights>>)>,
 }
 
@@ -28,11 +28,15 @@ pub(super) enum Identity {
     /// It uses plain text.
     Anonymous,
     Node(NodeName),
-    User { name: UserName, proof: Proof, expires: Option<WallTime> },
+    User {
+        name: UserName,
+        credential: Credential,
+        expires: Option<WallTime>,
+    },
 }
 
 /// What a user has logged in with. The login ends when this no longer holds.
-pub(super) enum Proof {
+pub(super) enum Credential {
     Certificate,
     /// The hash that the password has matched.
     Password(Secret),
@@ -64,27 +68,35 @@ impl Caller {
         }
     }
 
+    /// The name in its certificate, if that is a node's.
+    pub fn node_name(&self) -> Option<&NodeName> {
+        match self.identity() {
+            Identity::Node(name) => Some(name),
+            Identity::Anonymous | Identity::User { .. } => None,
+        }
+    }
+
     pub fn method(&self) -> LoginMethod {
         match self.identity() {
             Identity::Anonymous => LoginMethod::None,
             Identity::Node(_) => LoginMethod::Node,
-            Identity::User { proof: Proof::Certificate, .. } => LoginMethod::Certificate,
-            Identity::User { proof: Proof::Password(_), .. } => LoginMethod::Password,
-            Identity::User { proof: Proof::Token(_), .. } => LoginMethod::Token,
-            Identity::User { proof: Proof::Oidc(_), .. } => LoginMethod::Oidc,
+            Identity::User { credential: Credential::Certificate, .. } => LoginMethod::Certificate,
+            Identity::User { credential: Credential::Password(_), .. } => LoginMethod::Password,
+            Identity::User { credential: Credential::Token(_), .. } => LoginMethod::Token,
+            Identity::User { credential: Credential::Oidc(_), .. } => LoginMethod::Oidc,
         }
     }
 
     /// The rights of a user; none if the login has ended. They are worked out once after each change of users or roles.
     pub(super) fn user_rights(&self, current: &Current, now: WallTime) -> Option<Arc<Rights>> {
-        let Identity::User { name, proof, expires } = self.identity() else { return None };
+        let Identity::User { name, credential, expires } = self.identity() else { return None };
         if expires.is_some_and(|expires| expires <= now) {
             return None;
         }
         if let Some((_, rights)) = self.0.rights.load().as_deref().filter(|(version, _)| *version == current.version) {
             return rights.clone();
         }
-        let rights = proof.rights(name, &current.state.access).map(Arc::new);
+        let rights = credential.rights(name, &current.state.access).map(Arc::new);
         self.0.rights.store(Some(Arc::new((current.version, rights.clone()))));
         rights
     }
@@ -92,19 +104,19 @@ impl Caller {
     pub(super) fn roles(&self, access: &Access) -> BTreeSet<RoleName> {
         match self.identity() {
             Identity::Anonymous | Identity::Node(_) => BTreeSet::new(),
-            Identity::User { proof: Proof::Oidc(Some(roles)), .. } => roles.clone(),
+            Identity::User { credential: Credential::Oidc(Some(roles)), .. } => roles.clone(),
             Identity::User { name, .. } => access.roles_of(name),
         }
     }
 }
 
-impl Proof {
+impl Credential {
     fn rights(&self, user: &UserName, access: &Access) -> Option<Rights> {
         let holds = match self {
-            Proof::Certificate | Proof::Oidc(None) => true,
-            Proof::Password(hash) => access.password_hash(user) == Some(hash),
-            Proof::Token(id) => access.token(*id).is_some(),
-            Proof::Oidc(Some(roles)) => return (!access.was_removed(user)).then(|| access.rights_of_roles(roles)),
+            Credential::Certificate | Credential::Oidc(None) => true,
+            Credential::Password(hash) => access.password_hash(user) == Some(hash),
+            Credential::Token(id) => access.token(*id).is_some(),
+            Credential::Oidc(Some(roles)) => return (!access.was_removed(user)).then(|| access.rights_of_roles(roles)),
         };
         access.rights_of(user).filter(|_| holds)
     }

@@ -37,7 +37,7 @@ pub struct Period(u64);
 enum Progress {
     Behind,
     /// The node belongs to no cluster, and has the state of a member. It holds no data yet.
-    Informed,
+    SyncedBeforeJoin,
     Done,
 }
 
@@ -80,7 +80,7 @@ impl CatchUp {
         self.progress = match voters {
             _ if self.is_done() => Progress::Done,
             Some(voters) if self.has_heard_enough(voters) => Progress::Done,
-            None if !self.heard.is_empty() => Progress::Informed,
+            None if !self.heard.is_empty() => Progress::SyncedBeforeJoin,
             Some(_) | None => Progress::Behind,
         };
     }

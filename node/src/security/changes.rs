@@ -40,8 +40,10 @@ impl Security {
         let active = self.active()?;
         let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
-        if !active.sync.catches_up().await {
-            return Err(not_serving("too few members have told it the present users and roles".to_owned()));
+        if !active.sync.wait_until_caught_up().await {
+            return Err(not_serving(
+                "it has synced users and roles with too few members; start those that are down".to_owned(),
+            ));
         }
         Ok((ring, active.apply(request).await?))
     }
@@ -62,7 +64,9 @@ impl Active {
             AccessRequest::RevokeRoles { user, roles } => self.change(AccessChange::RevokeRoles { user, roles })?,
             AccessRequest::SetRole { role, grants } => self.change(AccessChange::SetRole { role, grants })?,
             AccessRequest::RemoveRole(role) => self.change(AccessChange::RemoveRole(role))?,
-            AccessRequest::CreateToken { user, lifetime, label } => reply.token = Some(self.create_token(user, lifetime, label)?),
+            AccessRequest::CreateToken { user, lifetime, label } => {
+                reply.token = Some(self.create_token(user, lifetime, label)?)
+            }
             AccessRequest::RevokeToken(id) => self.change(AccessChange::RevokeToken(id))?,
             AccessRequest::AddKey(purpose) => {
                 reply.generation = Some(self.change_keys(purpose, |keys| keys.add(SecretKey(rand::random()), now)));
@@ -88,7 +92,10 @@ impl Active {
             return Err(AccessError::Invalid("a token lasts from 1 second to 10 years".to_owned()));
         }
         let ((id, token), expires) = (tokens::generate(), self.parts.store.now().after(lifetime));
-        self.change(AccessChange::AddToken { id, token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label } })?;
+        self.change(AccessChange::AddToken {
+            id,
+            token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label },
+        })?;
         Ok(NewToken { id, token, expires })
     }
 

@@ -65,8 +65,9 @@ impl ContextSigner {
     pub fn check(&self, key: &ObjectKey, context: &Bytes) -> Result<Bytes, UntrustedContext> {
         if let Some(Signing { store, unsigned_for }) = self.0.as_deref() {
             let current = store.current();
-            let takes_unsigned =
-                || current.was_open && current.required_since.is_some_and(|since| store.now() < since.after(*unsigned_for));
+            let takes_unsigned = || {
+                current.was_open && current.required_since.is_some_and(|since| store.now() < since.after(*unsigned_for))
+            };
             match current.context_keys.verify(key, context) {
                 Err(UntrustedContext::Unsigned) if takes_unsigned() => {}
                 verified => verified?,
@@ -92,7 +93,11 @@ impl Signed<'_> {
         let (generation, rest) = bytes.strip_prefix(&[MARK])?.split_first_chunk()?;
         let (tag, context) = rest.split_first_chunk()?;
         // `check` removes one signature, so there must be no second one.
-        (context.first() != Some(&MARK)).then_some(Signed { generation: Generation(u32::from_be_bytes(*generation)), tag, context })
+        (context.first() != Some(&MARK)).then_some(Signed {
+            generation: Generation(u32::from_be_bytes(*generation)),
+            tag,
+            context,
+        })
     }
 }
 

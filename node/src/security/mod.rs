@@ -20,8 +20,8 @@ mod changes;
 mod contexts;
 #[cfg(feature = "http")]
 mod oidc;
+mod parts;
 mod passwords;
-mod secured;
 mod store;
 mod sync;
 mod throttle;
@@ -40,7 +40,7 @@ use starling_security::NodeTls;
 use self::authorize::RefusalCounts;
 pub use self::caller::Caller;
 pub use self::contexts::{ContextSigner, without_signature};
-pub use self::secured::Secured;
+pub use self::parts::SecurityParts;
 use self::sync::SecuritySync;
 use crate::cluster::Cluster;
 use crate::config::TlsMode;
@@ -55,13 +55,13 @@ pub struct Security {
 
 /// What a node with TLS has.
 struct Active {
-    parts: Secured,
+    parts: SecurityParts,
     sync: Arc<SecuritySync>,
 }
 
 impl Security {
     /// `network` is the one below TLS.
-    pub fn new(cluster: Arc<Cluster>, secured: Option<Secured>, network: Arc<dyn Network>) -> Arc<Security> {
+    pub fn new(cluster: Arc<Cluster>, secured: Option<SecurityParts>, network: Arc<dyn Network>) -> Arc<Security> {
         let active = secured.map(|parts| Active { sync: SecuritySync::new(cluster.clone(), &parts, network), parts });
         Arc::new(Security { cluster, active, all_rights: Arc::new(Rights::all()), refusals: RefusalCounts::default() })
     }
@@ -132,7 +132,8 @@ impl Security {
     }
 
     fn active(&self) -> Result<&Active, AccessError> {
-        let open = "this node runs without TLS, so it has no users, roles or keys: docs/security.md says how to turn it on";
+        let open =
+            "this node runs without TLS, so it has no users, roles or keys: docs/security.md says how to turn it on";
         self.active.as_ref().ok_or_else(|| AccessError::Invalid(open.to_owned()))
     }
 }

@@ -100,15 +100,19 @@ impl Passwords {
         password: &Secret,
         hash: Option<&Secret>,
     ) -> Option<Verification> {
-        let fingerprint = hmac::sign(&self.fingerprint_key, &codec::encode(&(&guesser.1, password, hash))).as_ref().to_vec();
+        let fingerprint =
+            hmac::sign(&self.fingerprint_key, &codec::encode(&(&guesser.1, password, hash))).as_ref().to_vec();
         let (mut attempts, now) = (self.attempts(), Instant::now());
-        if attempts.of_user.is_exhausted(&guesser, now) {
+        // One address can fill the table with made-up users. Then the limit for each address applies alone.
+        let is_full = attempts.of_user.is_full();
+        if attempts.of_user.is_exhausted(&guesser, now) || (is_full && attempts.of_source.is_exhausted(&guesser.0, now))
+        {
             return None;
         }
         if let Some(known) = attempts.verifications.get(&fingerprint) {
             return Some(known.clone());
         }
-        if !(attempts.of_user.take(guesser.clone(), now) && attempts.of_source.take(guesser.0, now)) {
+        if !((attempts.of_user.take(guesser.clone(), now) || is_full) && attempts.of_source.take(guesser.0, now)) {
             return None;
         }
         let waiting = Arc::clone(&self.waiting).try_acquire_owned().ok()?;
@@ -199,7 +203,8 @@ mod tests {
         let (passwords, alice, password, hash) = with_password().await;
         let (guesser, other) = (from("[2001:db8::1]:1"), from("10.0.0.2:1"));
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), guesser).await, Ok(true));
-        let attempt = |password: &Secret, from| passwords.verification((source_of(from), alice.clone()), password, Some(&hash));
+        let attempt =
+            |password: &Secret, from| passwords.verification((source_of(from), alice.clone()), password, Some(&hash));
         let guesses: Vec<_> = (0..).map_while(|guess| attempt(&Secret::new(format!("{guess}")), guesser)).collect();
         assert!(attempt(&password, from("[2001:db8::2]:2")).is_none());
         assert!(attempt(&password, other).unwrap().await);

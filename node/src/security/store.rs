@@ -26,7 +26,7 @@ use crate::security::contexts::ContextKeys;
 
 const FORMAT: u32 = 1;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SecurityFile {
     format: u32,
     #[serde(flatten)]
@@ -35,7 +35,7 @@ pub struct SecurityFile {
     pub learned_from: Option<ClusterId>,
     /// The node has caught up once, so the file holds every change that it has confirmed.
     pub is_complete: bool,
-    /// The node has served without requiring TLS, so clients may hold contexts without a signature.
+    /// The node has run under `tls = "prefer"`, so clients may hold contexts without a signature.
     pub was_open: bool,
     pub required_since: Option<WallTime>,
 }
@@ -44,10 +44,17 @@ impl SecurityFile {
     pub const NAME: &str = "security.json";
 
     /// With keys of its own, which those of its cluster will replace.
-    pub fn new(was_open: bool, now: WallTime) -> SecurityFile {
+    pub fn new(now: WallTime) -> SecurityFile {
         let keys = || Keyring::new(SecretKey(rand::random()), now);
         let state = SecurityState { access: Access::default(), gossip_keys: keys(), context_keys: keys() };
-        SecurityFile { format: FORMAT, state, learned_from: None, is_complete: false, was_open, required_since: None }
+        SecurityFile {
+            format: FORMAT,
+            state,
+            learned_from: None,
+            is_complete: false,
+            was_open: false,
+            required_since: None,
+        }
     }
 
     /// None if there is no file.
@@ -66,11 +73,23 @@ impl SecurityFile {
         struct Header {
             format: u32,
         }
-        let damaged = |error: serde_json::Error| format!("is damaged in line {}", error.line());
-        match serde_json::from_slice::<Header>(bytes).map_err(damaged)?.format {
-            FORMAT => serde_json::from_slice(bytes).map_err(damaged),
-            other => Err(format!("has format {other}, which this build does not know")),
+        // serde cannot read maps with numbers as keys in a flattened field, so the state is read by itself.
+        #[derive(Deserialize)]
+        struct Notes {
+            learned_from: Option<ClusterId>,
+            is_complete: bool,
+            was_open: bool,
+            required_since: Option<WallTime>,
         }
+        let damaged = |error: serde_json::Error| format!("is damaged in line {}", error.line());
+        let Header { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(format!("has format {format}, which this build does not know"));
+        }
+        let state = serde_json::from_slice(bytes).map_err(damaged)?;
+        let Notes { learned_from, is_complete, was_open, required_since } =
+            serde_json::from_slice(bytes).map_err(damaged)?;
+        Ok(SecurityFile { format, state, learned_from, is_complete, was_open, required_since })
     }
 
     pub fn started_in(self, mode: TlsMode, now: WallTime) -> SecurityFile {
@@ -189,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_prolong_the_time_for_unsigned_contexts() {
-        let file = SecurityFile::new(false, WallTime(1)).started_in(TlsMode::Prefer, WallTime(1));
+        let file = SecurityFile::new(WallTime(1)).started_in(TlsMode::Prefer, WallTime(1));
         let file = file.started_in(TlsMode::Require, WallTime(2)).started_in(TlsMode::Require, WallTime(3));
         assert_eq!((file.was_open, file.required_since), (true, Some(WallTime(2))));
     }

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::log_throttle::LogThrottle;
-use crate::security::Secured;
+use crate::security::SecurityParts;
 use crate::security::catch_up::{CatchUp, Voters};
 use crate::security::store::{SecurityFile, SecurityStore};
 
@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node asks all its peers while it has not caught up, and notes that its process runs.
 const TICK: Duration = Duration::from_millis(250);
 /// For one peer: connecting, both calls, and storing.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_EXCHANGES: usize = 32;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -57,7 +57,7 @@ pub struct SecuritySync {
 }
 
 impl SecuritySync {
-    pub fn new(cluster: Arc<Cluster>, parts: &Secured, below: Arc<dyn Network>) -> Arc<SecuritySync> {
+    pub fn new(cluster: Arc<Cluster>, parts: &SecurityParts, below: Arc<dyn Network>) -> Arc<SecuritySync> {
         Arc::new(SecuritySync {
             cluster,
             store: Arc::clone(&parts.store),
@@ -72,7 +72,7 @@ impl SecuritySync {
     }
 
     /// Waits a moment for [`SecuritySync::is_caught_up`]: an operator's first change follows closely on the start of the cluster.
-    pub async fn catches_up(&self) -> bool {
+    pub async fn wait_until_caught_up(&self) -> bool {
         let caught_up = async {
             while !self.is_caught_up() {
                 sleep(TICK).await;
@@ -83,7 +83,7 @@ impl SecuritySync {
 
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            self.keep_time(),
+            self.detect_pauses(),
             self.keep_stored(),
             self.catch_up_when_behind(),
             self.ask_in_turn(SecuritySync::live_peers),
@@ -109,7 +109,7 @@ impl SecuritySync {
         Ok(self.offer(if differs { Opening::State } else { Opening::Checksum }))
     }
 
-    async fn keep_time(&self) {
+    async fn detect_pauses(&self) {
         loop {
             self.judge();
             sleep(TICK).await;
@@ -206,7 +206,9 @@ impl SecuritySync {
 
     async fn connect(&self, target: &Target) -> anyhow::Result<(ControlServiceClient, NodeId)> {
         let (control, hello) = match target {
-            Target::Node(node) => self.cluster.control_over(&*self.network, *node).await.context("it cannot be reached")?,
+            Target::Node(node) => {
+                self.cluster.control_over(&*self.network, *node).await.context("it cannot be reached")?
+            }
             Target::Seed(address) => self.cluster.dial_control(&*self.network, address).await?,
         };
         Ok((control, hello.node.node))
@@ -251,7 +253,7 @@ impl SecuritySync {
         stored.map_err(|error| AccessError::Unavailable(format!("cannot write {}: {error}", SecurityFile::NAME)))
     }
 
-    /// The first id of the cluster. It outlasts forced removals and restorations.
+    /// The first id of the cluster. It outlasts forced removals.
     fn origin(&self) -> Option<ClusterId> {
         self.cluster.store.ring().map(|ring| ring.origin())
     }
@@ -284,17 +286,17 @@ mod tests {
 
     #[test]
     fn a_newcomer_takes_the_keys_of_the_cluster_even_if_its_own_are_older() {
-        let (mut member, mut newcomer) = (SecurityFile::new(false, WallTime(9)), SecurityFile::new(false, WallTime(1)));
+        let (mut member, mut newcomer) = (SecurityFile::new(WallTime(9)), SecurityFile::new(WallTime(1)));
         let keys = member.state.clone();
         merge(&mut member, CLUSTER, &newcomer.state, None);
         merge(&mut newcomer, None, &member.state, CLUSTER);
-        merge(&mut newcomer, None, &SecurityFile::new(false, WallTime(0)).state, None);
+        merge(&mut newcomer, None, &SecurityFile::new(WallTime(0)).state, None);
         assert_eq!((&member.state, &newcomer.state), (&keys, &keys));
     }
 
     #[test]
     fn nodes_without_a_cluster_agree_on_the_older_keys() {
-        let (mut first, mut second) = (SecurityFile::new(false, WallTime(1)), SecurityFile::new(false, WallTime(2)));
+        let (mut first, mut second) = (SecurityFile::new(WallTime(1)), SecurityFile::new(WallTime(2)));
         let keys = first.state.clone();
         merge(&mut first, None, &second.state, None);
         merge(&mut second, None, &first.state, None);

@@ -26,10 +26,14 @@ impl<K: Hash + Eq> Throttle<K> {
         self.clear_at.get(key).is_some_and(|clear_at| *clear_at + self.interval > now + self.interval * self.burst)
     }
 
+    pub fn is_full(&self) -> bool {
+        self.clear_at.len() >= MAX_KEYS
+    }
+
     /// Counts an attempt, if it is allowed.
     pub fn take(&mut self, key: K, now: Instant) -> bool {
         self.sweep(now);
-        if self.is_exhausted(&key, now) || (self.clear_at.len() >= MAX_KEYS && !self.clear_at.contains_key(&key)) {
+        if self.is_exhausted(&key, now) || (self.is_full() && !self.clear_at.contains_key(&key)) {
             return false;
         }
         let clear_at = self.clear_at.entry(key).or_insert(now);

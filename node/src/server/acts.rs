@@ -19,7 +19,9 @@ pub fn describe(request: &Request) -> Option<String> {
         Request::Register { request } | Request::RegisterConfirmed { request } => {
             format!("register directory {} for {}", request.directory, request.name)
         }
-        Request::Set { request } => format!("change {} of bucket {}", list(request.changes.keys()), request.bucket.as_str()),
+        Request::Set { request } => {
+            format!("change {} of bucket {}", list(request.changes.keys()), request.bucket.as_str())
+        }
         Request::Force { request } => format!("remove {} by force", list(&request.dead)),
         Request::Drain { wanted: true } => "drain the node".to_owned(),
         Request::Drain { wanted: false } => "end the drain of the node".to_owned(),

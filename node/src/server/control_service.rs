@@ -17,11 +17,12 @@ use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::CallContext;
 use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
-use starling_proto::control::{ControlServiceRequest as Request, ControlServiceResponse as Response, 
-    BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
-    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
-    RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies,
-    SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
+use starling_proto::control::{
+    BusiestKeys, ClusterView, Committed, ControlError, ControlService, ControlServiceRequest as Request,
+    ControlServiceResponse as Response, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics,
+    NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
+    RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
+    Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::trace::Span;
 use tarpc::ServerError;
@@ -47,7 +48,8 @@ impl Control {
 
     /// Answers a call if the caller has the right, and records an administrative act.
     pub async fn answer(self, context: CallContext, request: Request) -> Result<Response, ServerError> {
-        let (security, caller, tasks) = (Arc::clone(&self.node.security), self.caller.clone(), self.node.cluster.tasks.clone());
+        let (security, caller, tasks) =
+            (Arc::clone(&self.node.security), self.caller.clone(), self.node.cluster.tasks.clone());
         authorize_control(&security, &caller, &request)?;
         let act = security.tls().and_then(|_| acts::describe(&request));
         let answering = self.serve().serve(context, request).boxed();

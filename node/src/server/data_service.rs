@@ -15,7 +15,7 @@ use starling_core::report::{Refusal, ReplicaReport};
 use starling_proto::CallContext;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{
-    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Get, GetReply,
+    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, Get, GetReply,
     GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
     PutReplyWithExpiry, PutWithTtl, RequestError, Ttl,
 };
@@ -64,10 +64,15 @@ impl Data {
         let observation = self.observe(&context, verb, *w, Some(key));
         let trace = observation.trace();
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %request_id, %trace);
-        let coordinator = Arc::clone(&self.node.coordinator);
+        let (coordinator, security) = (Arc::clone(&self.node.coordinator), &self.node.security);
+        let (key, given, ttl) = (key.clone(), write.put.context.clone(), write.ttl);
         let written = match coordinator.request(trace, context.deadline) {
             Ok(request) => coordinator.put_lasting(request, write).instrument(span).await,
             Err(not_serving) => Err(not_serving.into()),
+        };
+        let written = match written {
+            Ok(reply) if !security.may_read(&self.caller, key.bucket()) => Ok(without_former_content(reply, ttl)),
+            written => written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref())),
         };
         self.end(observation, written, |reply| (Outcome::Ok, &reply.written.replicas))
             .map_err(|error| self.with_retry_time(error))
@@ -137,6 +142,12 @@ impl Data {
     fn span(&self, call: &'static str, context: &CallContext) -> Span {
         self.node.cluster.tasks.call_span(call, context)
     }
+}
+
+/// The reply for a caller who may write a key but not read it. A context has the hashes of the key's latest values.
+fn without_former_content(PutReplyWithExpiry { written, expiry }: PutReplyWithExpiry, ttl: Ttl) -> PutReplyWithExpiry {
+    let expiry = if ttl == Ttl::Keep { Expiry::Unknown } else { expiry };
+    PutReplyWithExpiry { written: PutReply { context: None, siblings: 1, ..written }, expiry }
 }
 
 impl DataService for Data {

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use starling_proto::access::LoginMethod;
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused};
 use starling_proto::login;
 use starling_proto::network::BoxedStream;
 use starling_security::{Port, SecurityError, sniff};
 
 use crate::config::TlsMode;
+use crate::node::Node;
 use crate::security::{Caller, Security};
 use crate::server::plain_text;
 
@@ -41,16 +41,19 @@ pub async fn log_in(
     Ok(caller.ok().map(|caller| (stream, caller)))
 }
 
-/// Only a node may introduce itself as one, and only under the name in its certificate.
-pub fn refusal_of_claim(security: &Security, caller: &Caller, hello: &Hello) -> Option<HelloRefused> {
+/// Only a node may introduce itself as one, and only as the one that its certificate names.
+pub fn refusal_of_claim(node: &Node, caller: &Caller, hello: &Hello) -> Option<HelloRefused> {
     let claims_to_be_a_node = hello.from.is_some() || matches!(hello.class, Class::Peer | Class::Bulk);
-    if claims_to_be_a_node && security.authorize_peer(caller, "connect").is_err() {
+    if claims_to_be_a_node && node.security.authorize_peer(caller, "connect").is_err() {
         return Some(HelloRefused::NotAMember);
     }
-    let (claimed, certified) = (&hello.from.as_ref()?.name, caller.name().filter(|_| caller.method() == LoginMethod::Node)?);
-    if claimed.as_str() == certified {
+    let (claimed, certified) = (hello.from.as_ref()?, caller.node_name()?);
+    if claimed.name == *certified && !node.cluster.is_impostor(claimed) {
         return None;
     }
-    security.refuse_call(caller, "connect", &format!("it says that it is {claimed}, but its certificate names {certified}"));
-    Some(certified.parse().map_or(HelloRefused::NotAMember, |certified| HelloRefused::WrongName { certified }))
+    let claimed =
+        if claimed.name == *certified { node.cluster.name_of(claimed.node) } else { claimed.name.to_string() };
+    let reason = format!("it says that it is {claimed}, but its certificate names {certified}");
+    node.security.refuse_call(caller, "connect", &reason);
+    Some(HelloRefused::WrongName { certified: certified.clone() })
 }

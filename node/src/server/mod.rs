@@ -18,7 +18,6 @@ use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
 use starling_core::ring::Membership;
-use starling_proto::access::LoginMethod;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::NodeStanding;
 use starling_proto::hello::{
@@ -44,6 +43,8 @@ use crate::server::peer_service::Peer;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that have not sent a hello yet. At the limit, the oldest one is closed.
 pub const MAX_HANDSHAKES: usize = 256;
+/// With TLS and a login, a handshake is closed only after this time, or clients that connect at once would end each other's.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
 /// For each other member one of class peer, one of class bulk, and a short one of class control. Clients cannot keep a peer out.
 const MAX_PEER_CONNECTIONS: usize = 3 * MAX_MEMBERS;
 /// Clients cannot keep an operator out either. A user who may not operate counts as a client.
@@ -99,19 +100,22 @@ pub(crate) async fn accept_connections(node: Arc<Node>, mut listener: Box<dyn Li
                 continue;
             }
         };
+        // Meanwhile further connections wait in the kernel's backlog.
+        let handshake = server.handshakes.acquire_in_turn().await;
         let server = Arc::clone(&server);
-        tasks.spawn_until_stopped(async move { server.serve(stream, from).await });
+        tasks.spawn_until_stopped(async move { server.serve(stream, from, handshake).await });
     }
 }
 
 impl Server {
     fn new(node: Arc<Node>) -> Server {
         let Config { accepted_connections, request_timeout, .. } = node.cluster.config;
+        let patience = if node.security.tls().is_some() { HANDSHAKE_PATIENCE } else { Duration::ZERO };
         Server {
             node,
             client_budget: ReceiveBudget::new(CLIENT_RECEIVE_BUDGET),
             peer_budget: ReceiveBudget::new(PEER_RECEIVE_BUDGET),
-            handshakes: ConnectionLimit::new(MAX_HANDSHAKES, Duration::ZERO),
+            handshakes: ConnectionLimit::new(MAX_HANDSHAKES, patience),
             clients: ConnectionLimit::of_clients(accepted_connections, request_timeout),
             peers: Arc::new(Semaphore::new(MAX_PEER_CONNECTIONS)),
             control: Arc::new(Semaphore::new(MAX_CONTROL_CONNECTIONS)),
@@ -120,8 +124,7 @@ impl Server {
     }
 
     /// Serves one connection until it ends.
-    async fn serve(&self, stream: BoxedStream, from: Option<SocketAddr>) {
-        let Some(handshake) = self.handshakes.acquire() else { return self.log_refused(&HelloRefused::Busy) };
+    async fn serve(&self, stream: BoxedStream, from: Option<SocketAddr>, handshake: ConnectionSlot) {
         let evicted = handshake.evicted.clone();
         let accepted = tokio::select! {
             accepted = tokio::time::timeout(HELLO_TIMEOUT, self.shake_hands(stream, from, handshake)) => accepted,
@@ -136,6 +139,16 @@ impl Server {
     }
 
     async fn serve_accepted(&self, accepted: Accepted) {
+        let is_operator = accepted.class == Class::Control && matches!(accepted.slot, Slot::Other { .. });
+        let (caller, need) = (accepted.caller.clone(), if is_operator { Need::Operate } else { Need::Login });
+        tokio::select! {
+            biased;
+            () = self.serve_calls(accepted) => {}
+            () = self.node.security.right_has_ended(&caller, &need) => {}
+        }
+    }
+
+    async fn serve_calls(&self, accepted: Accepted) {
         let Accepted { stream, caller, class, slot, node, cluster, features } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
@@ -178,12 +191,14 @@ impl Server {
         from: Option<SocketAddr>,
         handshake: ConnectionSlot,
     ) -> Result<Option<Accepted>, HelloError> {
-        let Some((mut stream, caller)) = login::log_in(&self.node.security, stream, from).await? else { return Ok(None) };
+        let Some((mut stream, caller)) = login::log_in(&self.node.security, stream, from).await? else {
+            return Ok(None);
+        };
         let hello = hello::accept(&mut stream).await?;
         // From here on, delays are caused by this node.
         drop(handshake);
         // The claim comes first: `refusal` records the run of a peer.
-        let refused = match login::refusal_of_claim(&self.node.security, &caller, &hello) {
+        let refused = match login::refusal_of_claim(&self.node, &caller, &hello) {
             None => refusal(&self.node.cluster, &hello).await,
             refused => refused,
         };
@@ -220,7 +235,7 @@ impl Server {
         match class {
             Class::Data => self.clients.acquire().map(Slot::Client),
             Class::Peer | Class::Bulk => other(&self.peers),
-            Class::Control if caller.method() == LoginMethod::Node => other(&self.peers),
+            Class::Control if caller.node_name().is_some() => other(&self.peers),
             Class::Control if self.node.security.rights(caller).allows(&Need::Operate) => other(&self.control),
             Class::Control => self.clients.acquire().map(Slot::Client),
         }

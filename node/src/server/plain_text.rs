@@ -44,7 +44,9 @@ fn blank_hello(cluster: Option<ClusterId>) -> ServerHello {
 
 fn refusal_of(request: &DataServiceRequest) -> Result<DataServiceResponse, ServerError> {
     match request {
-        DataServiceRequest::Layout {} => Ok(DataServiceResponse::Layout(Err(RequestError::Invalid(NEEDS_TLS.to_owned())))),
+        DataServiceRequest::Layout {} => {
+            Ok(DataServiceResponse::Layout(Err(RequestError::Invalid(NEEDS_TLS.to_owned()))))
+        }
         _ => Err(ServerError::new(ErrorKind::PermissionDenied, NEEDS_TLS.to_owned())),
     }
 }

@@ -63,7 +63,8 @@ impl Folder {
         }
         if !outdated.is_empty() {
             return Err(SecurityError::Invalid(format!(
-                "an old key of {stem} has signed certificates that would be refused: first run `starling certs renew {}`",
+                "an old key of {stem} has signed certificates that would be refused: first run `starling certs renew {}`, \
+                 or delete the files of those that are to be shut out",
                 outdated.join(" ")
             )));
         }

@@ -61,6 +61,7 @@ async fn a_user_who_may_only_write_cannot_read_by_writing() {
 
     let written = writer.put(&format!("{ALICE}?ttl=keep"), "tea").await.expect(204);
     assert!(["X-Starling-Siblings", "X-Starling-Expires-At"].iter().all(|name| !written.headers.contains_key(*name)));
+    assert!(!writer.put("/buckets/carts/keys/new", "tea").await.expect(204).headers.contains_key("X-Riak-Vclock"));
     root.get(ALICE).await.expect(300);
     let deleted = writer.send("DELETE", ALICE, &[], "").await.expect(204);
     assert_eq!(content(deleted), content(writer.send("DELETE", ABSENT, &[], "").await));

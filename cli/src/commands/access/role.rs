@@ -40,7 +40,7 @@ enum RoleCommand {
         /// The name of the role
         role: RoleName,
         /// Rights such as read:carts or metrics, as described below
-        #[arg(required = true, value_name = "GRANT")]
+        #[arg(required = true, value_name = "GRANT", value_delimiter = ',')]
         grants: Vec<Grant>,
     },
     /// List the roles with their grants

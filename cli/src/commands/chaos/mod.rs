@@ -4,11 +4,10 @@ mod progress;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::{Args, Subcommand};
 use starling_admin::names::natural;

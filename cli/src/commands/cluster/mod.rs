@@ -10,11 +10,14 @@ mod wait;
 
 use std::process::ExitCode;
 
+pub use changes::run_stage;
 use clap::{Args, Subcommand};
+pub use init::{Rules, init, parse_replicas};
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::ring::RingReport;
 use starling_admin::status::StatusReport;
+pub use wait::wait_settled;
 
 use crate::admin::{AdminSession, connect};
 use crate::args::{Global, Timeout};
@@ -23,10 +26,6 @@ use crate::failure::{Failure, Intent};
 use crate::output::Out;
 use crate::report::history::HistoryReport;
 use crate::session::Session;
-
-pub use changes::run_stage;
-pub use init::{Rules, init, parse_replicas};
-pub use wait::wait_settled;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -21,10 +21,9 @@ use starling_proto::control::{Committed, Init, NodeStanding, NodeStatus, Transfe
 
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{Rules, init, wait_settled};
-use crate::commands::local::local_nodes;
 use crate::commands::local::nodes::{address_of, control_of, joined, newest_layout, one_cluster, running};
-use crate::commands::local::secure;
 use crate::commands::local::wait::{wait_connected, wait_until, wait_visible};
+use crate::commands::local::{local_nodes, secure};
 use crate::failure::{Failure, Intent};
 use crate::login::log_in_locally;
 use crate::output::Out;

@@ -20,13 +20,12 @@ use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::plural;
 
 use crate::args::{Cli, Command, Global};
-use crate::commands;
 use crate::commands::shell::completion::Completer;
 use crate::commands::shell::settings::Settings;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, Out};
-use crate::refuse;
 use crate::session::Session;
+use crate::{commands, refuse};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -12,6 +12,7 @@ use hyper::header::HeaderValue;
 use hyper::{StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use starling_core::access::Need;
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, LayoutVersion};
 use starling_core::name::BucketName;
@@ -131,6 +132,8 @@ async fn apply(api: &Api, who: &Admitted, bucket: BucketName, Update { rules, se
 }
 
 async fn commit(api: &Api, who: &Admitted, bucket: BucketName, rules: BucketRules) -> Result<LayoutVersion, HttpError> {
+    // They are part of the ring, and can move data.
+    api.authorize(who, &Need::Operate)?;
     let busy =
         || HttpError::unavailable("the ring is changing, and n_val, allow_mult and last_write_wins are part of it");
     if !settles(api, LayoutVersion(0)).await {

@@ -21,12 +21,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::rng::SimRng;
-use super::time::SimTime;
-
 pub use datagrams::GossipTransport;
 use state::{Power, State};
 pub use stream::NetworkHandle;
+
+use super::rng::SimRng;
+use super::time::SimTime;
 
 #[cfg(test)]
 mod tests;

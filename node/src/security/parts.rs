@@ -1,12 +1,12 @@
 //! What a node with TLS loads before it starts.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use starling_gossip::seal::{Seal, SealMode};
 use starling_proto::network::Network;
 use starling_security::{NodeTls, PlainText};
-use starling_storage::Store;
 
 use crate::config::{Config, TlsMode};
 use crate::environment::Environment;
@@ -16,7 +16,7 @@ use crate::security::oidc::Verifier;
 use crate::security::passwords::Passwords;
 use crate::security::store::{SecurityFile, SecurityStore};
 
-pub struct Secured {
+pub struct SecurityParts {
     pub(super) tls: Arc<NodeTls>,
     pub(super) seal: Arc<Seal>,
     pub(super) store: Arc<SecurityStore>,
@@ -28,27 +28,24 @@ pub struct Secured {
     plain_text: PlainText,
 }
 
-impl Secured {
-    /// Blocks on the disk. The open `store` keeps other processes out of the data directory.
+impl SecurityParts {
+    /// Blocks on the disk. The store has to be open, because its lock keeps other processes out of the data directory.
     ///
     /// # Errors
     /// A file cannot be read or is damaged, or the settings of OpenID Connect are wrong.
-    pub fn load(config: &Config, environment: Environment, store: &Store, tls: Arc<NodeTls>) -> anyhow::Result<Secured> {
+    pub fn load(config: &Config, environment: Environment, tls: Arc<NodeTls>) -> anyhow::Result<SecurityParts> {
         let (seal_mode, plain_text) = match config.security.mode {
             TlsMode::Off | TlsMode::Prefer => (SealMode::Prefer, PlainText::Allowed),
             TlsMode::Require => (SealMode::Require, PlainText::Refused),
         };
         let (path, wall) = (config.data_dir.join(SecurityFile::NAME), Arc::clone(&environment.wall));
-        let file = match SecurityFile::read(&path)? {
-            Some(file) => file,
-            None => SecurityFile::new(store.cluster().is_some(), wall.now()),
-        };
+        let file = SecurityFile::read(&path)?.unwrap_or_else(|| SecurityFile::new(wall.now()));
         let file = file.started_in(config.security.mode, wall.now());
         let keys = file.state.gossip_keys.clone();
         let seal = Seal::new(config.name.clone(), &config.cluster_name, seal_mode, keys, Arc::new(move || wall.now()));
         let audit_file = &config.security.audit_file;
         let audit = AuditLog::open(audit_file, config.name.clone(), environment.clone());
-        Ok(Secured {
+        Ok(SecurityParts {
             store: SecurityStore::new(path, file, Arc::clone(&seal), environment.clone()),
             audit: audit.with_context(|| format!("cannot open the audit log {} (audit_file)", audit_file.display()))?,
             passwords: Passwords::new(environment.clone()),
@@ -59,6 +56,11 @@ impl Secured {
             environment,
             plain_text,
         })
+    }
+
+    /// Whether a node has run with TLS on this data directory.
+    pub fn exist_in(data_dir: &Path) -> bool {
+        data_dir.join(SecurityFile::NAME).exists()
     }
 
     pub fn seal(&self) -> &Arc<Seal> {

@@ -1,0 +1,227 @@
+//! A node's certificates: those of other tools, their renewal while it serves, their end, and their files.
+
+#[path = "../../security/tests/tls/openssl.rs"]
+mod openssl;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
+use starling_client::{ClientFiles, ClientTls, ControlClient, Login};
+use starling_core::wall::WallTime;
+use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, Folder};
+use starling_tests::{Cluster, Load, Recorder, Starling, blocking, eventually, level, program, texts};
+
+use self::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const WITHIN: Duration = Duration::from_secs(30);
+const EXPIRY: &str = "starling_certificate_expiry_timestamp_seconds";
+const RELOADED: &str = "reloaded the certificates";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_runs_on_certificates_of_openssl() {
+    let mut cluster = Cluster::builder(3).create();
+    let openssl = Openssl(cluster.certs().path().to_owned());
+    fs::remove_dir_all(&openssl.0).and_then(|()| fs::create_dir(&openssl.0)).unwrap();
+    blocking(|| {
+        openssl.root("nodes-authority", RSA_PKCS8);
+        openssl.root("clients-authority", EC_SEC1);
+        openssl.issue("middle", EC_SEC1, "/CN=middle", "nodes-authority", AUTHORITY);
+        openssl.issue("node-n1", RSA_PKCS1, "/CN=n1", "nodes-authority", LEAF);
+        openssl.issue("node-n2", EC_SEC1, "/CN=n2.example.com", "middle", "extendedKeyUsage=serverAuth,clientAuth");
+        openssl.cat(&["node-n2.crt", "middle.crt"], "node-n2.crt");
+        openssl.issue("node-n3", RSA_PKCS8, "/O=Example", "nodes-authority", "subjectAltName=DNS:n3.example.com");
+        openssl.issue("client-root", RSA_PKCS1, "/CN=root", "clients-authority", "extendedKeyUsage=clientAuth");
+    });
+    cluster.set_tls("require");
+    cluster.use_tls();
+    cluster.start_all().await;
+    cluster.init(Default::default()).await;
+
+    assert_all_replicas_serve(&cluster, "a").await;
+    for index in 1..=3 {
+        assert!(cluster.http(index).metric(EXPIRY).await > 0.0);
+    }
+    assert_eq!(Starling::of(&cluster).json(0, &["whoami"])["user"], "root");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_certificate_is_taken_while_connections_go_on_and_a_broken_one_is_not() {
+    let cluster = Cluster::start_secure(1).await;
+    let (native, mut http) = (cluster.control(1).await.unwrap(), cluster.http(1).connect().await.unwrap());
+    let (file, pid) = (cluster.certs().node_files(&Cluster::name(1)).certificate, cluster.pid(1));
+    let old = fs::read_to_string(&file).unwrap();
+    assert!(shown_certificate(&cluster).contains(&old));
+
+    let renewed = cluster.certs().renew("node-n1", 100 * DAY).unwrap();
+    wait_expiry(&cluster, 1, renewed.expires).await;
+    let new = fs::read_to_string(&file).unwrap();
+    assert!(new != old && shown_certificate(&cluster).contains(&new));
+    native.whoami(WITHIN).await.unwrap();
+    assert_eq!(http.send("GET", "/metrics", &[], "").await.unwrap().status, 200);
+
+    fs::write(&file, &new[..200]).unwrap();
+    wait_logged(&cluster, 1, "node-n1.crt is damaged or cut off").await;
+    assert!(shown_certificate(&cluster).contains(&new));
+    cluster.control(1).await.unwrap().whoami(WITHIN).await.unwrap();
+    native.whoami(WITHIN).await.unwrap();
+    assert_eq!(cluster.pid(1), pid);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_authority_of_nodes_is_rotated_while_the_cluster_serves() {
+    let mut cluster = Cluster::start_secure(3).await;
+    let (certs, recorder) = (cluster.certs().clone(), Recorder::default());
+    let load = Load::on(&cluster, &recorder).await;
+    let copies = tempfile::tempdir().unwrap();
+    for file in ["node-n3.crt", "node-n3.key"] {
+        fs::copy(certs.path().join(file), copies.path().join(file)).unwrap();
+    }
+    let old = Folder::new(copies.path()).node_files(&Cluster::name(3));
+    let files = ClientFiles { identity: Some((old.certificate, old.key)), ..certs.client_files(None) };
+    let old_n3 = ClientTls::new(files, Login::Certificate).unwrap();
+
+    certs.rotate_authority("nodes-authority", AUTHORITY_LIFETIME).unwrap();
+    for index in 1..=3 {
+        wait_logged(&cluster, index, RELOADED).await;
+    }
+    for index in 1..=3 {
+        let renewed = certs.renew(&format!("node-n{index}"), CERTIFICATE_LIFETIME - DAY).unwrap();
+        wait_expiry(&cluster, index, renewed.expires).await;
+        load.wait_for_rounds(10).await;
+        if index == 1 {
+            // Standing connections prove nothing: new ones have to work between old and new certificates.
+            cluster.stop(2);
+            cluster.restart(2).await;
+            assert_all_replicas_serve(&cluster, "mixed").await;
+        }
+    }
+    ControlClient::connect_over(&old_n3, cluster.address(1)).await.unwrap();
+
+    certs.retire_old_authorities("nodes-authority").unwrap();
+    for index in 1..=3 {
+        eventually("the node refuses a certificate of the old authority", || async {
+            match ControlClient::connect_over(&old_n3, cluster.address(index)).await {
+                Err(error) if error.is_denied() => Ok(()),
+                other => Err(format!("{:?}", other.err())),
+            }
+        })
+        .await;
+    }
+    cluster.stop(3);
+    cluster.restart(3).await;
+    assert_all_replicas_serve(&cluster, "rotated").await;
+    load.wait_for_rounds(10).await;
+    load.end().await;
+    recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiring_certificate_is_warned_of_until_it_is_renewed() {
+    let cluster = Cluster::start_secure(3).await;
+    let starling = Starling::of(&cluster);
+    let reports = || [&["doctor"][..], &["cluster", "status"]].map(|command| words(&starling.run(command).text()));
+    let warning = "the certificate of n2, or of one of its authorities, expires in 9d";
+
+    let expires = cluster.certs().renew("node-n2", 10 * DAY - DAY / 2).unwrap().expires;
+    wait_expiry(&cluster, 2, expires).await;
+    wait_logged(&cluster, 2, "expires within 30 days").await;
+    assert!(!cluster.log_of(1).contains("expires within"));
+    assert_eq!(cluster.http(2).metric(EXPIRY).await, (expires.0 / 1000) as f64);
+    for report in reports() {
+        assert!(report.contains(warning) && !report.contains("the certificate of n1"), "{report}");
+    }
+
+    wait_expiry(&cluster, 2, cluster.certs().renew("node-n2", 31 * DAY).unwrap().expires).await;
+    for report in reports() {
+        assert!(!report.is_empty() && !report.contains("the certificate of n2"), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_others_can_read_is_refused_with_the_command_to_run() {
+    let mut cluster = Cluster::builder(1).secure().create();
+    let node_key = cluster.certs().node_files(&Cluster::name(1)).key;
+    let client_key = cluster.certs().path().join("client-root.key");
+    for key in [&node_key, &client_key] {
+        fs::set_permissions(key, fs::Permissions::from_mode(0o644)).unwrap();
+    }
+    let refusals = [refused_start(&cluster, &[]), Starling::of(&cluster).run(&["whoami"]).stderr];
+    for (refusal, key) in refusals.iter().zip([node_key, client_key]) {
+        let chmod = format!("chmod 600 {}", key.display());
+        assert!(words(refusal).contains(&format!("`{chmod}`")), "{refusal}");
+        assert!(Command::new("sh").args(["-c", &chmod]).status().unwrap().success());
+    }
+    cluster.start_all().await;
+    assert_eq!(Starling::of(&cluster).json(0, &["whoami"])["user"], "root");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_tls_does_not_start_with_chaos() {
+    let cluster = Cluster::builder(1).secure().create();
+    for mode in ["prefer", "require"] {
+        let refusal = refused_start(&cluster, &["--tls", mode, "--chaos"]);
+        assert!(refusal.contains("chaos") && refusal.contains("TLS"), "{refusal}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secure_node_cannot_dump_core() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let cluster = Cluster::start_secure(1).await;
+    let file = format!("/proc/{}/limits", cluster.pid(1));
+    // The hard limit too, which the process cannot raise again.
+    let limits = words(&fs::read_to_string(&file).unwrap());
+    assert!(limits.contains("Max core file size 0 0 bytes"), "{limits}");
+    // Linux gives the files of a process that it will not dump to root.
+    assert_eq!(fs::metadata(&file).unwrap().uid(), 0);
+}
+
+async fn assert_all_replicas_serve(cluster: &Cluster, key: &'static str) {
+    let carts = cluster.client().await.bucket("carts").unwrap();
+    carts.put(key, "milk").w(level("all")).timeout(WITHIN).await.unwrap();
+    assert_eq!(texts(&carts.get(key).r(level("all")).timeout(WITHIN).await.unwrap()), ["milk"]);
+}
+
+/// What `openssl` prints about a handshake with n1. It contains the certificate.
+fn shown_certificate(cluster: &Cluster) -> String {
+    let mut openssl = Command::new("openssl");
+    openssl.args(["s_client", "-connect", cluster.address(1)]);
+    String::from_utf8_lossy(&blocking(|| openssl.output().unwrap()).stdout).into_owned()
+}
+
+async fn wait_expiry(cluster: &Cluster, index: usize, expected: WallTime) {
+    eventually("the node has loaded its new certificate", || async {
+        let expires = cluster.status(index).await?.security().and_then(|security| security.certificate_expires);
+        (expires == Some(expected)).then_some(()).ok_or_else(|| format!("{expires:?}"))
+    })
+    .await;
+}
+
+async fn wait_logged(cluster: &Cluster, index: usize, part: &str) {
+    eventually(&format!("n{index} logs `{part}`"), || async {
+        let log = cluster.log_of(index);
+        if log.contains(part) { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
+/// What n1 prints when it refuses to start.
+fn refused_start(cluster: &Cluster, flags: &[&str]) -> String {
+    let (mut node, data) = (Command::new(program("starling-node")), tempfile::tempdir().unwrap());
+    node.args(["--name", "n1", "--listen", cluster.address(1), "--data-dir"]).arg(data.path());
+    node.arg("--certs-dir").arg(cluster.certs().path()).args(flags);
+    let output = blocking(|| node.output().unwrap());
+    assert!(!output.status.success());
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// The text on one line, however it was wrapped.
+fn words(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,19 @@
+//! Secure clusters: who gets in, who does not, and how an open cluster becomes a secure one.
+
+mod audit;
+mod certificates;
+mod command_line;
+mod contexts;
+mod gossip;
+mod http;
+mod logins;
+mod migration;
+mod native_rights;
+mod oidc;
+mod replication;
+mod transport;
+
+use std::time::Duration;
+
+/// Long enough for any call that can succeed.
+const WAIT: Duration = Duration::from_secs(30);
