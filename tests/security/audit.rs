@@ -7,7 +7,7 @@ use starling_client::ControlClient;
 use starling_core::change::Change;
 use starling_tests::{Cluster, Starling, eventually, text};
 
-use super::WAIT;
+use crate::security::WITHIN;
 
 /// Waits for the first line whose action begins so.
 async fn line_of(cluster: &Cluster, action: &str) -> Value {
@@ -28,7 +28,7 @@ async fn acts_and_refusals_are_recorded_with_who_and_from_where_and_without_data
     cluster.add_user("alice", &["read:carts"], Some("correct horse")).await;
     Starling::of(&cluster).json(0, &["bucket", "set", "carts", "--ttl", "1h"]);
     let root = cluster.control(1).await.unwrap();
-    root.stage(vec![Change::Leave(Cluster::name(9))], WAIT).await.unwrap_err();
+    root.stage(vec![Change::Leave(Cluster::name(9))], WITHIN).await.unwrap_err();
     let carts = cluster.client_of("alice").await.bucket("carts").unwrap();
     assert!(carts.put("hidden-key", "hidden-value").await.unwrap_err().is_denied());
 
@@ -54,7 +54,7 @@ async fn each_of_three_thousand_refusals_has_a_line_or_is_counted() {
     cluster.add_user("alice", &[], None).await;
     let alice = ControlClient::connect_over(&cluster.tls_of("alice"), cluster.address(1)).await.unwrap();
     for _ in 0..REFUSALS {
-        assert!(alice.status(WAIT).await.unwrap_err().is_denied());
+        assert!(alice.status(WITHIN).await.unwrap_err().is_denied());
     }
     cluster.stop(1);
     let lines = cluster.audit_lines(1);

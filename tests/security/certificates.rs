@@ -15,9 +15,9 @@ use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, Folder};
 use starling_tests::{Cluster, Load, Recorder, Starling, blocking, eventually, level, program, texts};
 
 use self::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
+use crate::security::WITHIN;
 
 const DAY: Duration = Duration::from_secs(86_400);
-const WITHIN: Duration = Duration::from_secs(30);
 const EXPIRY: &str = "starling_certificate_expiry_timestamp_seconds";
 const RELOADED: &str = "reloaded the certificates";
 

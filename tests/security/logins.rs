@@ -12,7 +12,8 @@ use starling_proto::login::{Denied, DeniedKind};
 use starling_security::CERTIFICATE_LIFETIME;
 use starling_tests::{Admission, Cluster, UserConnection, eventually, password_login};
 
-const WITHIN: Duration = Duration::from_secs(30);
+use crate::security::WITHIN;
+
 const HOUR: Duration = Duration::from_secs(3600);
 /// Of a login that ends during its test. If the machine is too slow to use it in time, the test takes a new one.
 const MOMENT: Duration = Duration::from_secs(3);

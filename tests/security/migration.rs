@@ -14,7 +14,7 @@ use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
 use starling_tests::{Cluster, Load, Recorder, Starling, eventually, first_release, program, texts};
 
-use super::WAIT;
+use crate::security::WITHIN;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_cluster_becomes_secure_by_rolling_restarts_and_fails_no_request() {
@@ -74,9 +74,9 @@ async fn while_plain_text_is_taken_it_cannot_add_a_user() {
     cluster.restart(1).await;
     let plain = cluster.control(1).await.unwrap();
     let intruder = AccessRequest::AddUser { user: "mallory".parse().unwrap(), roles: [].into(), password: None };
-    assert!(plain.change_access(intruder, WAIT).await.unwrap_err().is_denied());
-    assert!(plain.accounts(WAIT).await.unwrap_err().is_denied());
-    plain.status(WAIT).await.unwrap();
+    assert!(plain.change_access(intruder, WITHIN).await.unwrap_err().is_denied());
+    assert!(plain.accounts(WITHIN).await.unwrap_err().is_denied());
+    plain.status(WITHIN).await.unwrap();
 }
 
 /// A client of the first release begins with `layout`, and prints its error.
@@ -84,12 +84,12 @@ async fn while_plain_text_is_taken_it_cannot_add_a_user() {
 async fn a_client_from_before_tls_is_told_what_it_needs_and_nothing_else() {
     let cluster = Cluster::start_secure(1).await;
     let hello = Hello { features: Features((Features::CHAOS.0 << 1) - 1), ..Hello::of_client(Class::Data, None) };
-    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, WAIT).await.unwrap();
+    let (stream, answer) = dial(&Tcp, cluster.address(1), &hello, WITHIN).await.unwrap();
     assert_eq!((answer.cluster, answer.node.name.as_str(), answer.build.as_str()), (None, "requires-tls", ""));
     let old = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
-    let refusal = old.layout(call_within(WAIT)).await.unwrap().unwrap_err().to_string();
+    let refusal = old.layout(call_within(WITHIN)).await.unwrap().unwrap_err().to_string();
     assert!(refusal.starts_with("the cluster requires TLS and a login"), "{refusal}");
-    assert!(old.buckets(call_within(WAIT)).await.is_err());
+    assert!(old.buckets(call_within(WITHIN)).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

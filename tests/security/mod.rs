@@ -16,4 +16,4 @@ mod transport;
 use std::time::Duration;
 
 /// Long enough for any call that can succeed.
-const WAIT: Duration = Duration::from_secs(30);
+const WITHIN: Duration = Duration::from_secs(30);

@@ -3,7 +3,6 @@
 mod every_method;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use starling_client::{Client, ClientError, ControlClient};
 use starling_core::layout::BucketRules;
@@ -12,7 +11,8 @@ use starling_core::object::SiblingMode;
 use starling_proto::control::SettingsChange;
 use starling_tests::{Cluster, eventually, texts};
 
-const WITHIN: Duration = Duration::from_secs(30);
+use crate::security::WITHIN;
+
 const BUCKETS: [&str; 2] = ["carts", "salaries"];
 
 #[track_caller]

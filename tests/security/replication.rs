@@ -10,7 +10,8 @@ use starling_proto::access::{AccessRequest, KeySummaries};
 use starling_proto::login::DeniedKind;
 use starling_tests::{Admission, Cluster, eventually, password_login};
 
-const WITHIN: Duration = Duration::from_secs(30);
+use crate::security::WITHIN;
+
 const HOUR: Duration = Duration::from_secs(3600);
 /// A node takes 5 s without a tick for a pause.
 const LONG_PAUSE: Duration = Duration::from_secs(6);

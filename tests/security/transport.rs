@@ -13,7 +13,7 @@ use starling_tests::{Cluster, Starling, blocking, eventually};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 
-const WITHIN: Duration = Duration::from_secs(30);
+use crate::security::WITHIN;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_without_a_certificate_or_another_login_is_refused() {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,8 +23,9 @@ use starling_tests::{Admission, Cluster, eventually};
 use tarpc::RequestName;
 use tarpc::client::stub::Stub as _;
 
+use crate::security::WITHIN;
+
 const GOLDEN: &str = include_str!("../../../proto/tests/wire.golden");
-const WITHIN: Duration = Duration::from_secs(30);
 
 /// The bucket of all examples is `carts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
