@@ -61,7 +61,7 @@ impl ContextSigner {
     /// The context of a client's write, without its signature.
     ///
     /// # Errors
-    /// [`UntrustedContext`]
+    /// The signature is missing, does not match, or is by an unknown key.
     pub fn check(&self, key: &ObjectKey, context: &Bytes) -> Result<Bytes, UntrustedContext> {
         if let Some(Signing { store, unsigned_for }) = self.0.as_deref() {
             let current = store.current();
