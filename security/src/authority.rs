@@ -65,13 +65,13 @@ impl Authority {
         if !self.certificates.iter().any(|certificate| certificate.has_expired(now)) {
             return Ok(());
         }
-        // rustls ignores the end of a trusted certificate. HTTPS clients do not, and both ports should agree.
+        // rustls ignores the expiry of a trusted certificate. HTTPS clients do not, and both ports should agree.
         let both = self.certificates.iter().zip(&self.anchors.roots);
         let valid = both.filter(|(certificate, _)| !certificate.has_expired(now)).map(|(_, anchor)| anchor.clone());
         verify(&Arc::new(valid.collect()), chain, usage, now).map_err(|_| CertificateError::Expired.into())
     }
 
-    /// The earliest end. Bundles often keep certificates that have expired; those count only if there are no others.
+    /// The earliest expiry. Bundles often keep certificates that have expired; those count only if there are no others.
     pub fn expires(&self, now: UnixTime) -> WallTime {
         let first =
             self.certificates.iter().min_by_key(|certificate| (certificate.has_expired(now), certificate.expires));

@@ -1,4 +1,4 @@
-//! What a certificate says: its name, its hosts, its end.
+//! What a certificate says: its name, its hosts, its expiry.
 
 use std::net::IpAddr;
 

@@ -11,6 +11,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustls::ClientConfig;
 use starling_core::name::UserName;
+use starling_core::wall::WallTime;
 use starling_proto::hello::{Hello, HelloError, ServerHello};
 use starling_proto::login::Login;
 use starling_proto::network::{BoxedStream, Network, Tcp};
@@ -47,6 +48,7 @@ struct Shared {
 struct Loaded {
     contents: Contents,
     config: Arc<ClientConfig>,
+    expires: Option<WallTime>,
 }
 
 #[derive(PartialEq)]
@@ -82,6 +84,11 @@ impl ClientTls {
 
     pub fn login(&self) -> &Login {
         &self.0.login
+    }
+
+    /// The earliest expiry of the client's certificate and its intermediates. None without a certificate.
+    pub fn expires(&self) -> Option<WallTime> {
+        self.0.loaded.load().expires
     }
 
     /// Connects to a node's HTTP port, and offers the protocol `alpn`. It sends no login, and a refusal of the client's
@@ -164,6 +171,7 @@ impl Contents {
         let trust = Trust::new(Authority::parse(&self.authority)?, None);
         let identity =
             self.identity.as_ref().map(|(certificate, key)| Identity::parse(certificate, key)).transpose()?;
-        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), contents: self })
+        let expires = identity.iter().flat_map(|identity| &identity.chain).map(|link| link.expires).min();
+        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), expires, contents: self })
     }
 }

@@ -90,7 +90,7 @@ impl NodeTls {
         Ok(has_changed)
     }
 
-    /// The earliest end of the certificate, its intermediates and the authorities.
+    /// The earliest expiry of the certificate, its intermediates and the authorities.
     pub fn expires(&self) -> WallTime {
         self.loaded.load().expires
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-use crate::verifiers::Unfit;
+use crate::verifiers::IdentityError;
 
 pub(crate) const NO_TLS: &str = "the other side does not speak TLS";
 const OLD_TLS: &str = "the other side does not speak TLS 1.3; older versions are refused";
@@ -68,7 +68,7 @@ pub(crate) fn of_certificate(error: &Error) -> String {
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
             "is signed with an algorithm that is not accepted: use SHA-256 or stronger".to_owned()
         }
-        CertificateError::Other(other) if other.0.is::<Unfit>() => other.0.to_string(),
+        CertificateError::Other(other) if other.0.is::<IdentityError>() => other.0.to_string(),
         CertificateError::Other(other) => format!("cannot be used: {}", other.0),
         error => format!("cannot be used: {error}"),
     }

@@ -1,8 +1,8 @@
 //! Files that hold secrets: only their owner may read them.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, geteuid, setrlimit};
@@ -80,10 +80,38 @@ pub(crate) fn create_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-/// As [`write_secret`]. The new file gets the owner of `owned_like`.
-pub(crate) fn replace(path: &Path, bytes: &[u8], owned_like: Option<&Metadata>) -> io::Result<()> {
+/// The owner and the mode of a file that replaces another.
+#[derive(Clone, Copy)]
+pub(crate) struct Ownership {
+    user: u32,
+    group: u32,
+    mode: u32,
+}
+
+impl Ownership {
+    pub fn of_certificate(old: &Metadata) -> Ownership {
+        Ownership { user: old.uid(), group: old.gid(), mode: 0o600 | (old.mode() & 0o044) }
+    }
+
+    /// Only the group of root's file may go on reading a key.
+    pub fn of_key(old: &Metadata) -> Ownership {
+        let readers = if old.uid() == 0 && geteuid().is_root() { old.mode() & 0o040 } else { 0 };
+        Ownership { mode: 0o600 | readers, ..Ownership::of_certificate(old) }
+    }
+
+    fn apply_to(self, file: &File) -> io::Result<()> {
+        // Only root can give a file away.
+        if geteuid().is_root() {
+            fchown(file, Some(self.user), Some(self.group))?;
+        }
+        file.set_permissions(Permissions::from_mode(self.mode))
+    }
+}
+
+/// As [`write_secret`], but with this owner and mode.
+pub(crate) fn replace(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
     let temporary = path.with_file_name(format!(".{:016x}.tmp", u64::from_be_bytes(random())));
-    create(&temporary, bytes, owned_like)?;
+    create(&temporary, bytes, ownership)?;
     fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     sync_directory_of(path)
 }
@@ -121,13 +149,9 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> SecurityError {
     |source| SecurityError::Read { path: path.to_owned(), source }
 }
 
-fn create(path: &Path, bytes: &[u8], owned_like: Option<&Metadata>) -> io::Result<()> {
+fn create(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let owned = match owned_like {
-        // Only root can give a file away.
-        Some(old) if geteuid().is_root() => fchown(&file, Some(old.uid()), Some(old.gid())),
-        Some(_) | None => Ok(()),
-    };
+    let owned = ownership.map_or(Ok(()), |ownership| ownership.apply_to(&file));
     let written = owned.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
     written.inspect_err(|_| drop(fs::remove_file(path)))
 }
@@ -139,8 +163,6 @@ fn sync_directory_of(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     fn read(bytes: &[u8]) -> Result<String, String> {

@@ -16,7 +16,7 @@ use crate::configs::PROVIDER;
 
 /// A node names up to this many authorities of clients in the handshake, so that a browser offers the right certificate.
 /// Beyond that it names none.
-const MAX_HINTS: usize = 16;
+const MAX_CLIENT_ISSUERS: usize = 16;
 
 /// What a verified certificate proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Subject {
 
 /// Why a certificate with good signatures is refused.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unfit {
+pub(crate) enum IdentityError {
     #[error("is verified by the authorities of both nodes and clients: give each an authority of its own")]
     BothAuthorities,
     #[error("is a client's, not a node's")]
@@ -45,8 +45,8 @@ pub(crate) enum Unfit {
     NoUserName,
 }
 
-impl From<Unfit> for Error {
-    fn from(unfit: Unfit) -> Error {
+impl From<IdentityError> for Error {
+    fn from(unfit: IdentityError) -> Error {
         CertificateError::Other(OtherError(Arc::new(unfit))).into()
     }
 }
@@ -56,13 +56,14 @@ impl From<Unfit> for Error {
 pub(crate) struct Trust {
     nodes: Authority,
     clients: Option<Authority>,
-    hints: Vec<DistinguishedName>,
+    client_issuers: Vec<DistinguishedName>,
 }
 
 impl Trust {
     pub fn new(nodes: Authority, clients: Option<Authority>) -> Arc<Trust> {
-        let hints = clients.as_ref().map(Authority::subjects).filter(|hints| hints.len() <= MAX_HINTS);
-        Arc::new(Trust { nodes, clients, hints: hints.unwrap_or_default() })
+        let client_issuers =
+            clients.as_ref().map(Authority::subjects).filter(|issuers| issuers.len() <= MAX_CLIENT_ISSUERS);
+        Arc::new(Trust { nodes, clients, client_issuers: client_issuers.unwrap_or_default() })
     }
 
     pub fn has_clients(&self) -> bool {
@@ -73,9 +74,9 @@ impl Trust {
         let leaf = Certificate::parse(chain.leaf.clone().into_owned()).ok_or(CertificateError::BadEncoding)?;
         let as_client = self.clients.as_ref().map(|clients| clients.verify(chain, usage, now));
         let subject = match (self.nodes.verify(chain, usage, now), as_client) {
-            (Ok(()), Some(Ok(()))) => return Err(Unfit::BothAuthorities.into()),
-            (Ok(()), _) => Subject::Node(leaf.node_name().ok_or(Unfit::NoNodeName)?),
-            (Err(_), Some(Ok(()))) => Subject::User(leaf.user_name().ok_or(Unfit::NoUserName)?),
+            (Ok(()), Some(Ok(()))) => return Err(IdentityError::BothAuthorities.into()),
+            (Ok(()), _) => Subject::Node(leaf.node_name().ok_or(IdentityError::NoNodeName)?),
+            (Err(_), Some(Ok(()))) => Subject::User(leaf.user_name().ok_or(IdentityError::NoUserName)?),
             // The authority that knows the issuer has the better reason.
             (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(Err(error))) | (Err(error), _) => {
                 return Err(error);
@@ -125,7 +126,7 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         match self.identify(Chain { leaf, intermediates }, Usage::Server, now)?.subject {
             Subject::Node(_) => Ok(ServerCertVerified::assertion()),
-            Subject::User(_) => Err(Unfit::NotANode.into()),
+            Subject::User(_) => Err(IdentityError::NotANode.into()),
         }
     }
 
@@ -139,7 +140,7 @@ impl ClientCertVerifier for Trust {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
+        &self.client_issuers
     }
 
     fn verify_client_cert(

@@ -75,7 +75,7 @@ impl Signer {
         self.sign(params)
     }
 
-    /// The authority's own certificate with a new end.
+    /// The authority's own certificate with a new expiry.
     pub fn renewed(&self, lifetime: Duration) -> Result<Certificate, SecurityError> {
         let renewed = authority(&self.stem, &self.key, lifetime)?;
         if renewed.subject() != self.certificate.subject() {

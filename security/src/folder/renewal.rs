@@ -3,12 +3,14 @@
 //! An authority is rotated in three steps, and each must have reached every machine before the next: `rotate_authority`
 //! makes all trust a new key too, `renew` moves each certificate to it, and `retire_old_authorities` ends the old trust.
 
+use std::fs::Metadata;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::certificate::Certificate;
 use crate::folder::stem::Stem;
 use crate::folder::{CertificateInfo, Folder, issue, unwritable};
+use crate::secret_file::Ownership;
 use crate::{SecurityError, secret_file};
 
 impl Folder {
@@ -29,20 +31,24 @@ impl Folder {
                 return self.write_bundle(&stem, [&renewed].into_iter().chain(&signer.others));
             }
         };
-        replace(&self.key_path(&stem), issued.key.expose())?;
+        replace(&self.key_path(&stem), issued.key.expose(), Ownership::of_key)?;
         self.write_bundle(&stem, [&issued.certificate])
     }
 
     /// Gives an authority a new key, which signs from now on. Its file keeps the old certificates, so they stay trusted.
     ///
     /// # Errors
-    /// `stem` is not an authority of this folder, or the folder cannot be written.
+    /// `stem` is not an authority of this folder, another tool has made it, or the folder cannot be written.
     pub fn rotate_authority(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
         let stem = authority(stem)?;
+        // The key of another tool's authority must not be overwritten. A lost key may be replaced.
+        if self.key_path(&stem).exists() {
+            self.signer(&stem)?.renewed(lifetime)?;
+        }
         let (old, new) = (self.certificates(&stem)?, issue::new_authority(&stem, lifetime)?);
         // The certificates come first: after a crash in between, the old key still has its own and goes on signing.
         self.write_bundle(&stem, [&new.certificate].into_iter().chain(&old))?;
-        replace(&self.key_path(&stem), new.key.expose())?;
+        replace(&self.key_path(&stem), new.key.expose(), Ownership::of_key)?;
         self.info(&stem)
     }
 
@@ -76,7 +82,7 @@ impl Folder {
         stem: &Stem,
         certificates: impl IntoIterator<Item = &'a Certificate>,
     ) -> Result<CertificateInfo, SecurityError> {
-        replace(&self.certificate_path(stem), &issue::to_pem(certificates))?;
+        replace(&self.certificate_path(stem), &issue::to_pem(certificates), Ownership::of_certificate)?;
         self.info(stem)
     }
 }
@@ -87,7 +93,7 @@ fn authority(text: &str) -> Result<Stem, SecurityError> {
     })
 }
 
-/// Keeps the owner, so that a node can still read what root has renewed.
-fn replace(path: &Path, text: &str) -> Result<(), SecurityError> {
-    secret_file::replace(path, text.as_bytes(), path.metadata().ok().as_ref()).map_err(unwritable(path))
+/// Keeps the owner and the readers, so that a node can still read what root has renewed.
+fn replace(path: &Path, text: &str, ownership: fn(&Metadata) -> Ownership) -> Result<(), SecurityError> {
+    secret_file::replace(path, text.as_bytes(), path.metadata().ok().as_ref().map(ownership)).map_err(unwritable(path))
 }

@@ -47,7 +47,8 @@ impl Contents {
         let now = UnixTime::now();
         let identity = Identity::parse(&self.certificate, &self.key)?;
         let nodes = Authority::parse(&self.authority)?;
-        let clients = self.client_authority.as_ref().map(|file| self.clients_beside(&nodes, file)).transpose()?;
+        let clients =
+            self.client_authority.as_ref().map(|file| self.parse_client_authority(&nodes, file)).transpose()?;
         let ends =
             identity.chain.iter().map(|link| link.expires).chain(clients.iter().map(|clients| clients.expires(now)));
         let expires = ends.fold(nodes.expires(now), WallTime::min);
@@ -67,7 +68,7 @@ impl Contents {
         })
     }
 
-    fn clients_beside(&self, nodes: &Authority, file: &PemFile) -> Result<Authority, SecurityError> {
+    fn parse_client_authority(&self, nodes: &Authority, file: &PemFile) -> Result<Authority, SecurityError> {
         let clients = Authority::parse(file)?;
         if clients.overlaps(nodes) {
             return Err(file.unusable(format!(

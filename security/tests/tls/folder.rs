@@ -1,13 +1,13 @@
 //! Making, listing and renewing certificates.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::time::Duration;
 
 use starling_security::CertificateKind::{Client, ClientsAuthority, Node, NodesAuthority};
 use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, ClientTls, Folder};
 
-use crate::openssl::Openssl;
+use crate::openssl::{Openssl, RSA_PKCS8};
 use crate::support::{Certs, assert_says, name, now};
 
 fn contents(folder: &Folder) -> Vec<(std::path::PathBuf, Vec<u8>)> {
@@ -75,6 +75,31 @@ fn mistakes_are_refused_with_advice_and_leave_no_file() {
 
     fs::remove_file(folder.path().join("nodes-authority.key")).unwrap();
     assert_says(folder.renew("node-n1", CERTIFICATE_LIFETIME).unwrap_err(), "where the authority was made");
+}
+
+#[test]
+fn a_renewal_keeps_who_may_read_a_file() {
+    let certs = Certs::new();
+    let files = certs.files("n1");
+    for file in [&files.certificate, &files.key] {
+        fs::set_permissions(file, fs::Permissions::from_mode(0o644)).unwrap();
+    }
+    certs.folder.renew("node-n1", CERTIFICATE_LIFETIME).unwrap();
+    let (certificate, key) = (files.certificate.metadata().unwrap(), files.key.metadata().unwrap());
+    assert_eq!(certificate.mode() & 0o777, 0o644);
+    assert_eq!(key.mode() & 0o777, if key.uid() == 0 { 0o640 } else { 0o600 });
+}
+
+#[test]
+fn a_rotation_replaces_a_lost_key_but_not_that_of_another_tool() {
+    let Certs { folder, .. } = &Certs::new();
+    fs::remove_file(folder.path().join("clients-authority.key")).unwrap();
+    assert!(folder.rotate_authority("clients-authority", AUTHORITY_LIFETIME).unwrap().has_key);
+
+    Openssl(folder.path().to_owned()).root("nodes-authority", RSA_PKCS8);
+    let before = contents(folder);
+    assert_says(folder.rotate_authority("nodes-authority", AUTHORITY_LIFETIME).unwrap_err(), "made by another tool");
+    assert!(before == contents(folder));
 }
 
 #[test]
