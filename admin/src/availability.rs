@@ -28,15 +28,17 @@ pub enum Writes {
 impl Writes {
     pub fn new(layout: &Layout, answers: &[(PeerView, Answer)]) -> Writes {
         let needed = majority(layout);
-        let (serving, denying) = (serving_members(layout, answers), denying_members(layout, answers).count());
+        let (serving, denying) =
+            (serving_members(layout, answers), denying_members(layout, answers).collect::<Vec<_>>());
         let available_to = |coordinator: &NodeStatus| {
             let unreached = unconnected(coordinator, answers, Some(layout));
             let takes_writes = |node: &NodeStatus| {
                 !node.conditions().is_disk_full && unreached.iter().all(|missed| missed.node != node.node)
             };
-            serving.iter().filter(|node| takes_writes(node)).count() + denying
+            let is_reached = |node: &&NodeId| coordinator.uptime <= NOTICED || coordinator.connected.contains(node);
+            serving.iter().filter(|node| takes_writes(node)).count() + denying.iter().filter(is_reached).count()
         };
-        let most = serving.iter().map(|coordinator| available_to(coordinator)).max().unwrap_or(denying);
+        let most = serving.iter().map(|coordinator| available_to(coordinator)).max().unwrap_or(denying.len());
         if most < needed {
             return Writes::Fail { needed, available: most };
         }
@@ -98,10 +100,14 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
     statuses.filter(serves).filter(|status| layout.member(status.node).is_some()).collect()
 }
 
-/// Members that refuse to tell their state. They run, so no outage is reported because of them.
+/// Members that refuse to tell their state, but seem to serve. A node whose certificate has expired refuses its peers too, so
+/// such a member counts only if a serving peer is connected to it.
 fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iterator<Item = NodeId> {
     let denying = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(|reason| is_denial(reason)));
-    denying.map(|(peer, _)| peer.node).filter(|node| layout.member(*node).is_some())
+    let serving = serving_members(layout, answers);
+    let is_reached =
+        move |node: &NodeId| serving.is_empty() || serving.iter().any(|peer| peer.connected.contains(node));
+    denying.map(|(peer, _)| peer.node).filter(|node| layout.member(*node).is_some()).filter(is_reached)
 }
 
 #[cfg(test)]
@@ -134,6 +140,16 @@ mod tests {
         assert_eq!(writes(&pair), Writes::Succeed);
         assert!(unreadable(&layout(), &pair) > 0.0);
         assert_eq!(writes(&[serving(1, &[4]), full(4, &[1])]), Writes::Fail { needed: 2, available: 1 });
+    }
+
+    #[test]
+    fn a_node_that_refuses_the_handshake_counts_only_if_a_peer_is_connected_to_it() {
+        let expired = "no secure connection to n2: the node's certificate has expired";
+        let writes = |of_n1| Writes::new(&layout(), &[serving(1, of_n1), (peer(2, true), Err(expired.to_owned()))]);
+        assert_eq!(writes(&[2]), Writes::Succeed);
+        assert_eq!(writes(&[]), Writes::Fail { needed: 2, available: 1 });
+        let n1_is_cut_off = [serving(1, &[]), (peer(2, true), Err(expired.to_owned())), serving(3, &[2])];
+        assert_eq!(Writes::new(&layout(), &n1_is_cut_off), Writes::FailThrough(vec!["n1".to_owned()]));
     }
 
     #[test]

@@ -62,7 +62,8 @@ where
 {
     let stopped = format!("the new {purpose} is not in use yet, and the old one still is");
     let added = everywhere(&change, AccessRequest::AddKey(purpose), deadline, &stopped).await?;
-    let generation = added.ok_or_else(|| ClientError::Incomplete(format!("{stopped}: the node has not named it")))?;
+    let generation =
+        added.ok_or_else(|| ClientError::Incomplete(format!("{stopped}: the node returned no generation")))?;
     let stopped = format!("{purpose} {generation} is not in use everywhere yet, and older ones are still accepted");
     everywhere(&change, AccessRequest::SwitchKey(purpose, generation), deadline, &stopped).await?;
     if retire {

@@ -33,3 +33,9 @@ pub async fn connect_any<S: Into<String>>(
 ) -> Result<(ControlClient, ClusterView), ClientError> {
     ControlClient::connect_any_over(&*current(), addresses, within).await
 }
+
+/// # Errors
+/// Like [`ControlClient::connect_first_over`].
+pub async fn connect_first(addresses: &[String]) -> Result<ControlClient, ClientError> {
+    ControlClient::connect_first_over(&*current(), addresses).await
+}

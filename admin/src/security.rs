@@ -1,4 +1,4 @@
-//! Warnings about nodes that anybody can use, and about certificates that expire.
+//! Warnings about nodes that anybody can use, and about certificates that expire or cannot be loaded.
 
 use std::time::Duration;
 
@@ -27,7 +27,18 @@ pub fn warnings(statuses: &[&NodeStatus], now: WallTime) -> Vec<String> {
              restart them with `tls = \"require\"`"
         )
     });
-    exposed.into_iter().chain(prefer).chain(statuses.iter().filter_map(|status| expiry(status, now))).collect()
+    let of_certificates = statuses.iter().flat_map(|status| [failed_reload(status), expiry(status, now)]);
+    [exposed, prefer].into_iter().chain(of_certificates).flatten().collect()
+}
+
+fn failed_reload(status: &NodeStatus) -> Option<String> {
+    status.security()?.has_failed_reload.then(|| {
+        format!(
+            "{} cannot load its changed certificate files, and would not start with them. It still uses the previous \
+             ones; its log says what is wrong",
+            status.name
+        )
+    })
 }
 
 fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
@@ -57,7 +68,8 @@ mod tests {
 
     fn node(number: u64, protection: Protection, expires_on_day: Option<u64>) -> NodeStatus {
         let certificate_expires = expires_on_day.map(|day| WallTime(day * DAY));
-        let counters = SecurityConditions { protection, certificate_expires }.counters();
+        let counters =
+            SecurityConditions { protection, certificate_expires, ..SecurityConditions::default() }.counters();
         NodeStatus { counters, ..status(number, NodeStanding::Serving) }
     }
 

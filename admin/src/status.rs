@@ -346,7 +346,9 @@ mod tests {
     #[test]
     fn a_node_that_denies_an_answer_is_not_reported_as_down() {
         let denial = "permission denied: alice may not see metrics";
-        let mut answers = vec![(peer(1, true), answer(1, NodeMetrics::default()))];
+        let mut of_n1 = answer(1, NodeMetrics::default());
+        of_n1.as_mut().unwrap().status.connected = (2..=5).map(NodeId).collect();
+        let mut answers = vec![(peer(1, true), of_n1)];
         answers.extend((2..=5).map(|number| (peer(number, true), Err(denial.to_owned()))));
         let report = report(&answers);
         assert_eq!(report.nodes[1].state, State::Denied);
@@ -355,8 +357,11 @@ mod tests {
 
     #[test]
     fn the_status_shows_the_protection_of_a_node_and_warns_of_it() {
-        let conditions =
-            SecurityConditions { protection: Protection::Prefer, certificate_expires: Some(WallTime(1_000)) };
+        let conditions = SecurityConditions {
+            protection: Protection::Prefer,
+            certificate_expires: Some(WallTime(1_000)),
+            ..SecurityConditions::default()
+        };
         let mut stats = answer(1, NodeMetrics::default()).unwrap();
         stats.status.counters.extend(conditions.counters());
         let report = report(&[(peer(1, true), Ok(stats))]);

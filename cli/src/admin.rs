@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
-use starling_admin::probe::{STATUS_LIMIT, is_denial, reason};
+use starling_admin::probe::{STATUS_LIMIT, is_denial};
 use starling_admin::survey::{NodeAddress, Survey, present_nodes};
 use starling_admin::{SilentNode, network};
-use starling_client::{Attempt, ClientError, ControlClient};
+use starling_client::{ClientError, ControlClient};
 use starling_core::access::Grant;
 use starling_core::layout::Layout;
 use starling_proto::control::{ClusterView, PeerView};
@@ -17,10 +16,7 @@ use crate::analysis::identity::node_named;
 use crate::args::Global;
 use crate::failure::{Failure, Intent, Kind};
 use crate::login::log_in;
-use crate::session::{Session, unreachable};
-
-/// After this time without a connection, the next node is tried too.
-const HEDGE_DELAY: Duration = Duration::from_millis(250);
+use crate::session::unreachable;
 
 /// A [`Survey`] that fails as commands do.
 pub struct AdminSession(pub Survey);
@@ -100,7 +96,7 @@ pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient
     let (control, view) = match network::connect_any(seeds.addresses.clone(), within).await {
         Ok(found) => found,
         // The login works, and only the right is missing.
-        Err(error) if error.is_denied() && first_connection(&seeds.addresses).await.is_ok() => {
+        Err(error) if error.is_denied() && network::connect_first(&seeds.addresses).await.is_ok() => {
             return Err(Failure::denied(error.to_string()));
         }
         Err(error) => return Err(unreachable(&error, &seeds)),
@@ -117,31 +113,10 @@ pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient
     Ok((control, view))
 }
 
-/// Like [`connect`], for users who may not see the state of the nodes. Prefers the seeds among the members.
-pub async fn connect_to_member(global: &Global, within: Duration) -> Result<(ControlClient, Session), Failure> {
-    let (seeds, session) = (log_in(global)?, Session::open(global, within).await?);
-    let members: Vec<String> = session.layout().members().iter().map(|member| member.address.clone()).collect();
-    let (mut addresses, others): (Vec<String>, Vec<String>) =
-        seeds.addresses.iter().cloned().partition(|seed| members.contains(seed));
-    // A member may have several addresses, and only that of the seed may be reachable.
-    addresses.extend(others);
-    let control = first_connection(&addresses).await.map_err(|error| unreachable(&error, &seeds))?;
-    Ok((control, session))
-}
-
-/// Connects to the first of these nodes that answers. A refused login is not tried on the others.
-pub async fn first_connection(addresses: &[String]) -> Result<ControlClient, ClientError> {
-    let (mut addresses, mut pending, mut tried) = (addresses.iter(), FuturesUnordered::new(), Vec::new());
-    loop {
-        pending.extend(addresses.next().map(|address| async move { (address, network::connect(address).await) }));
-        match tokio::time::timeout(HEDGE_DELAY, pending.next()).await {
-            Ok(Some((_, Ok(control)))) => return Ok(control),
-            Ok(Some((_, Err(error)))) if error.is_denied() => return Err(error),
-            Ok(Some((address, Err(error)))) => tried.push(Attempt { address: address.clone(), reason: reason(error) }),
-            Ok(None) => return Err(ClientError::Unavailable { tried }),
-            Err(_elapsed) => {}
-        }
-    }
+/// Connects to the first seed that takes the login.
+pub async fn connect_to_seed(global: &Global) -> Result<ControlClient, Failure> {
+    let seeds = log_in(global)?;
+    network::connect_first(&seeds.addresses).await.map_err(|error| unreachable(&error, &seeds))
 }
 
 /// For calls that a command can do without: each refused one is a line in the audit log. Earlier builds allow everything.

@@ -16,6 +16,7 @@ mod commands;
 mod export_file;
 mod failure;
 mod login;
+mod member;
 mod mistakes;
 mod output;
 mod report;

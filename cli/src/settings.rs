@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fmt, fs, io};
 
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use starling_local::{ClusterView, DEFAULT_BASE_PORT, LocalCluster};
 
 use crate::failure::Failure;
@@ -43,10 +44,11 @@ impl fmt::Display for Source {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct File {
+struct File {
     nodes: Option<Vec<String>>,
-    #[serde(default)]
-    pub login: LoginOptions,
+    /// See [`read_login`].
+    #[serde(rename = "login")]
+    _login: Option<IgnoredAny>,
 }
 
 impl Seeds {
@@ -68,9 +70,10 @@ impl Seeds {
             let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
             return Seeds::checked(parts.map(str::to_owned), Source::Environment);
         }
-        match read_file(config, variable)? {
-            Some((path, File { nodes: Some(nodes), .. })) => Seeds::checked(nodes.into_iter(), Source::File(path)),
-            Some((_, File { nodes: None, .. })) | None => Ok(Seeds::on_this_machine()),
+        let Some(file) = ConfigText::read(config, variable)? else { return Ok(Seeds::on_this_machine()) };
+        match file.parse::<File>()?.nodes {
+            Some(nodes) => Seeds::checked(nodes.into_iter(), Source::File(file.path)),
+            None => Ok(Seeds::on_this_machine()),
         }
     }
 
@@ -99,6 +102,9 @@ impl Seeds {
 /// # Errors
 /// The text is not of the form host:port.
 pub fn parse_address(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        return Err(format!("`{text}` is a URL: give the host:port of the node's `listen`, not of its HTTP port"));
+    }
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     let usable = !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0);
     if usable { Ok(text.to_owned()) } else { Err(format!("`{text}` is not an address of the form host:port")) }
@@ -109,35 +115,71 @@ pub fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The configuration file and its path, if there is one.
-pub fn read_file(
+/// The table `[login]` of the configuration file, and the file's path.
+///
+/// The rest of the file is checked only when the addresses come from it. `starling-node` reads the same variable, and a command
+/// with --node has to work where that names a node's file.
+pub fn read_login(
     config: Option<&Path>,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<Option<(PathBuf, File)>, Failure> {
-    let named = config.map(Path::to_owned).or_else(|| variable(CONFIG).map(PathBuf::from));
-    let default = || {
-        let home = || variable("HOME").map(|home| PathBuf::from(home).join(".config"));
-        let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute()).or_else(home);
-        folder.map(|folder| folder.join("starling/config.toml"))
+) -> Result<Option<(PathBuf, LoginOptions)>, Failure> {
+    #[derive(Deserialize)]
+    struct OnlyLogin {
+        #[serde(default)]
+        login: LoginOptions,
+    }
+    let text = match ConfigText::read(config, variable) {
+        // Under `sudo`, the default file may be in the home of another user.
+        Err(_) if config.is_none() => None,
+        read => read?,
     };
-    let must_exist = named.is_some();
-    let place = if config.is_none() && must_exist { format!(", named by {CONFIG}") } else { String::new() };
-    let Some(path) = named.or_else(default) else { return Ok(None) };
-    let text = match fs::read_to_string(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => return Ok(None),
-        Err(error) => return Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
-        Ok(text) => text,
-    };
-    let file = toml::from_str(&text).map_err(|error| {
-        // The text of the error quotes the line, which may hold a password by mistake.
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
-        Failure::usage(format!("{}{place}{line}: {}", path.display(), error.message())).hint(
-            "the file of this program has nodes = [\"host:port\", …] and a table [login]; the settings of a node are for \
-             `starling-node`: use --config to name another file",
-        )
-    })?;
-    Ok(Some((path, file)))
+    let Some(text) = text.filter(|file| file.text.contains("login")) else { return Ok(None) };
+    if text.parse::<toml::Table>()?.get("login").is_some_and(|login| !login.is_table()) {
+        // serde's error would quote the value.
+        return Err(Failure::usage(format!("{}: `login` has to be a table, [login]", text.path.display())));
+    }
+    let OnlyLogin { login } = text.parse()?;
+    Ok(Some((text.path, login)))
+}
+
+struct ConfigText {
+    path: PathBuf,
+    /// For errors: says where the path comes from, if that is not obvious.
+    origin: String,
+    text: String,
+}
+
+impl ConfigText {
+    /// None if no file is named, and the default one does not exist.
+    fn read(config: Option<&Path>, variable: impl Fn(&str) -> Option<String>) -> Result<Option<ConfigText>, Failure> {
+        let named = config.map(Path::to_owned).or_else(|| variable(CONFIG).map(PathBuf::from));
+        let default = || {
+            let home = || variable("HOME").map(|home| PathBuf::from(home).join(".config"));
+            let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute()).or_else(home);
+            folder.map(|folder| folder.join("starling/config.toml"))
+        };
+        let must_exist = named.is_some();
+        let origin = if config.is_none() && must_exist { format!(", named by {CONFIG}") } else { String::new() };
+        let Some(path) = named.or_else(default) else { return Ok(None) };
+        match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => Ok(None),
+            Err(error) => Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
+            Ok(text) => Ok(Some(ConfigText { path, origin, text })),
+        }
+    }
+
+    fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        let ConfigText { path, origin, text } = self;
+        toml::from_str(text).map_err(|error| {
+            // The text of the error quotes the line, which may hold a password by mistake.
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
+            Failure::usage(format!("{}{origin}{line}: {}", path.display(), error.message())).hint(
+                "the file of this program has nodes = [\"host:port\", …] and a table [login]; the settings of a node are for \
+                 `starling-node`: use --config to name another file",
+            )
+        })
+    }
 }
 
 #[cfg(test)]

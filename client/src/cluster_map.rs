@@ -13,7 +13,7 @@ use starling_core::name::ObjectKey;
 use starling_proto::control::PeerView;
 
 /// What one node says about the cluster.
-pub(crate) struct Sighting {
+pub(crate) struct ReportedView {
     pub layout: Option<Layout>,
     /// Empty if the user may not see them.
     pub peers: Vec<PeerView>,
@@ -70,7 +70,7 @@ impl ClusterMap {
 
     /// The map with what a node sees. None if the node has no layout, an older one, or that of another cluster.
     /// `is_same_cluster` says that it belongs to this cluster although the cluster's id has changed.
-    pub fn with_view(&self, view: &Sighting, is_same_cluster: bool) -> Option<ClusterMap> {
+    pub fn with_view(&self, view: &ReportedView, is_same_cluster: bool) -> Option<ClusterMap> {
         let seen = view.layout.as_ref()?;
         if !is_same_cluster && seen.cluster() != self.layout.cluster() {
             return None;
@@ -136,8 +136,8 @@ mod tests {
         }
     }
 
-    fn view(layout: Option<Layout>, peers: Vec<PeerView>) -> Sighting {
-        Sighting { layout, peers }
+    fn view(layout: Option<Layout>, peers: Vec<PeerView>) -> ReportedView {
+        ReportedView { layout, peers }
     }
 
     #[test]

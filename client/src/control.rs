@@ -97,6 +97,15 @@ impl ControlClient {
         first_answer(addresses.into_iter().map(Into::into), deadline_in(within), ask).await
     }
 
+    /// Like [`ControlClient::connect_any_over`], but it makes no call, and so needs no right.
+    ///
+    /// # Errors
+    /// Like [`ControlClient::connect_any_over`].
+    pub async fn connect_first_over(network: &dyn Network, addresses: &[String]) -> Result<ControlClient, ClientError> {
+        let dial = |address: String| async move { ControlClient::dial(network, &address).await };
+        first_answer(addresses.iter().cloned(), deadline_in(DIAL_TIMEOUT + network.extra_time()), dial).await
+    }
+
     /// The address of the node.
     pub fn address(&self) -> &str {
         &self.address

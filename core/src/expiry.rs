@@ -82,6 +82,11 @@ impl ExpiryTime {
         ExpiryTime { now, own_error: Duration::ZERO, doubted_before: WallTime(0) }
     }
 
+    /// Whether the node has compared its clock with that of a peer, or has no peers.
+    pub fn is_confirmed(&self) -> bool {
+        self.doubted_before == WallTime(0)
+    }
+
     /// Whether the sibling has expired by this node's clock only, which may be wrong.
     pub fn doubts(&self, sibling: &Sibling) -> bool {
         let has_expired = !sibling.is_tombstone() && !sibling.is_live(self.now);

@@ -102,7 +102,7 @@ impl TryFrom<UncheckedKeyring> for Keyring {
         }
         let are_consecutive = keys.keys().zip(keys.keys().skip(1)).all(|(one, next)| next.0 - one.0 == 1);
         if !are_consecutive || keys.len() > MAX_KEYS || keys.range(in_use..).count() > 2 {
-            return Err("the keyring has generations that no rotation makes");
+            return Err("the keyring has invalid generations");
         }
         Ok(Keyring { in_use, keys })
     }

@@ -36,17 +36,22 @@ pub enum ChaosMode {
 /// A certificate is warned of for this long before it expires.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SecurityConditions {
     pub protection: Protection,
     /// The earliest expiry among the node's certificate and its authorities; none without TLS.
     pub certificate_expires: Option<WallTime>,
+    /// Its certificate files have changed and cannot be used. It runs on the previous ones, and would not start again.
+    pub has_failed_reload: bool,
+    /// It has never caught up on users and roles, or has lost them. So it may lack changes that it has confirmed.
+    pub has_incomplete_accounts: bool,
 }
 
 /// Who can use a node. The numbers travel in the counters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protection {
     /// Anybody on its machine: it has no TLS, and listens on loopback only.
+    #[default]
     Loopback = 0,
     /// Anybody who reaches it: it has no TLS, and listens beyond loopback.
     Exposed = 1,
@@ -68,6 +73,9 @@ const TIME: &str = "time_ms";
 const PROTECTION: &str = "protection";
 /// In milliseconds since the Unix epoch.
 const CERTIFICATE_EXPIRES: &str = "certificate_expires_ms";
+/// These two exist only while they hold.
+const FAILED_RELOAD: &str = "certificate_reload_failed";
+const INCOMPLETE_ACCOUNTS: &str = "accounts_incomplete";
 
 impl NodeConditions {
     pub fn counters(self) -> BTreeMap<String, u64> {
@@ -90,8 +98,13 @@ impl NodeConditions {
 
 impl SecurityConditions {
     pub fn counters(self) -> BTreeMap<String, u64> {
-        let expires = self.certificate_expires.map(|time| (CERTIFICATE_EXPIRES.to_owned(), time.0));
-        [(PROTECTION.to_owned(), self.protection as u64)].into_iter().chain(expires).collect()
+        let counters = [
+            Some((PROTECTION, self.protection as u64)),
+            self.certificate_expires.map(|time| (CERTIFICATE_EXPIRES, time.0)),
+            self.has_failed_reload.then_some((FAILED_RELOAD, 1)),
+            self.has_incomplete_accounts.then_some((INCOMPLETE_ACCOUNTS, 1)),
+        ];
+        counters.into_iter().flatten().map(|(name, number)| (name.to_owned(), number)).collect()
     }
 }
 
@@ -116,6 +129,8 @@ impl NodeStatus {
         Some(SecurityConditions {
             protection: Protection::ALL.into_iter().find(|protection| *protection as u64 == number)?,
             certificate_expires: self.counters.get(CERTIFICATE_EXPIRES).copied().map(WallTime),
+            has_failed_reload: self.counters.contains_key(FAILED_RELOAD),
+            has_incomplete_accounts: self.counters.contains_key(INCOMPLETE_ACCOUNTS),
         })
     }
 

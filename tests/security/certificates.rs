@@ -69,6 +69,12 @@ async fn a_new_certificate_is_taken_while_connections_go_on_and_a_broken_one_is_
     cluster.control(1).await.unwrap().whoami(WITHIN).await.unwrap();
     native.whoami(WITHIN).await.unwrap();
     assert_eq!(cluster.pid(1), pid);
+
+    let doctor_warns = || words(&Starling::of(&cluster).run(&["doctor"]).text()).contains("n1 cannot load its changed");
+    assert!(doctor_warns());
+    fs::write(&file, &new).unwrap();
+    eventually("the warning has gone", || async { if doctor_warns() { Err("it warns".to_owned()) } else { Ok(()) } })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,6 +144,13 @@ async fn an_expiring_certificate_is_warned_of_until_it_is_renewed() {
     wait_expiry(&cluster, 2, cluster.certs().renew("node-n2", 31 * DAY).unwrap().expires).await;
     for report in reports() {
         assert!(!report.is_empty() && !report.contains("the certificate of n2"), "{report}");
+    }
+
+    assert_eq!(starling.run(&["whoami"]).stderr, "");
+    cluster.certs().renew("client-root", 10 * DAY - DAY / 2).unwrap();
+    for command in [&["doctor"][..], &["cluster", "status"], &["whoami"]] {
+        let note = words(&starling.run(command).stderr);
+        assert!(note.contains("the certificate of this login expires in 9d"), "{note}");
     }
 }
 

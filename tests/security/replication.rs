@@ -105,6 +105,33 @@ async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_peer_that_has_lost_its_users_does_not_vouch_for_a_node_that_was_away() {
+    let mut cluster = Cluster::start_secure(3).await;
+    let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
+    cluster.kill(3);
+    cluster.change_access(remove("alice")).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    std::fs::remove_file(cluster.data_dir(2).join("security.json")).unwrap();
+
+    cluster.launch(2);
+    cluster.launch(3);
+    eventually("the two have synced", || async {
+        let (of_n2, of_n3) = (keys_of(&cluster, 2).await?, keys_of(&cluster, 3).await?);
+        let view = cluster.view(3).await.map_err(|error| error.to_string())?;
+        let sees_n2 = view.peers.iter().any(|peer| peer.name == Cluster::name(2) && peer.alive);
+        if of_n2 == of_n3 && sees_n2 { Ok(()) } else { Err(format!("{view:?}")) }
+    })
+    .await;
+    assert_never_served(&cluster, 3, &alice, DeniedKind::NotReady).await;
+    cluster.launch(1);
+    for index in [3, 2] {
+        assert_never_served(&cluster, index, &alice, DeniedKind::Unauthenticated).await;
+        assert_served(&cluster, index, &bob).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_paused_never_serves_a_user_who_was_removed_meanwhile() {
     let mut cluster = Cluster::start_secure(3).await;
     let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);

@@ -15,7 +15,8 @@ pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
         let reason = probe.answer.as_ref().err().filter(|reason| is_denial(reason))?;
         Some(Problem::failed(
             format!("{} runs, but cannot be checked: {reason}", probe.peer.name),
-            "use a login that all nodes accept, and compare its settings `tls` and `certs_dir` with those of the others",
+            "renew its certificate if that has expired (`starling certs renew`). Otherwise use a login that all nodes accept, and \
+             compare its settings `tls` and `certs_dir` with those of the others",
         ))
     });
     denied.chain(warnings(&statuses(probes), now).into_iter().map(warning)).collect()

@@ -8,7 +8,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
-use starling_client::ControlClient;
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
@@ -18,12 +17,13 @@ use starling_core::settings::{Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::control::SettingsChange;
 
-use crate::admin::{connect_to_member, may_read_metrics};
+use crate::admin::may_read_metrics;
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
 use crate::failure::{Failure, Intent};
+use crate::member::MemberConnection;
 use crate::output::Out;
-use crate::session::{Session, impossible};
+use crate::session::impossible;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -137,8 +137,8 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
         }
         BucketCommand::Set(SetArgs { bucket, rules, settings }) => match (settings.levels(), settings.changes()) {
             (_, changes) if changes.is_empty() => {
-                let session = Session::open(global, STATUS_LIMIT).await?;
-                let rules = rules.applied_to(session.layout().rules(&bucket));
+                let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+                let rules = rules.applied_to(member.layout.rules(&bucket));
                 run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
             }
             (levels, changes) => {
@@ -151,11 +151,11 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
 }
 
 async fn current_settings(global: &Global) -> Result<(Arc<Layout>, Settings, Names), Failure> {
-    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
-    let layout = session.layout();
-    let settings = control.settings(STATUS_LIMIT).await;
-    let settings = settings.map_err(|error| session.failure(error, Intent::Read))?;
-    Ok((layout, settings, names_of(&control, session).await))
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let layout = Arc::clone(&member.layout);
+    let settings = member.control.settings(STATUS_LIMIT).await;
+    let settings = settings.map_err(|error| member.failure(error, Intent::Read))?;
+    Ok((layout, settings, names_of(member).await))
 }
 
 async fn set(
@@ -164,22 +164,23 @@ async fn set(
     (r, w): (Level, Level),
     changes: Changes,
 ) -> Result<(Arc<Layout>, Registers, Names), Failure> {
-    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
-    let layout = session.layout();
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let layout = Arc::clone(&member.layout);
     let copies = layout.replicas_of(bucket);
     let possible = Quorum::of_read(r, Level::Default, copies).and(Quorum::of_write(w, Level::Default, copies));
     possible.map_err(impossible)?;
-    let registers = control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
-    let registers = registers.map_err(|error| session.failure(error, Intent::Write(None)))?;
-    Ok((layout, registers, names_of(&control, session).await))
+    let registers =
+        member.control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, STATUS_LIMIT).await;
+    let registers = registers.map_err(|error| member.failure(error, Intent::Write(None)))?;
+    Ok((layout, registers, names_of(member).await))
 }
 
 /// From the layout log if possible: it also names nodes that have left and disks that were lost.
-async fn names_of(control: &ControlClient, session: Session) -> Names {
-    if !may_read_metrics(control).await {
-        return session.names;
+async fn names_of(MemberConnection { control, names, .. }: MemberConnection) -> Names {
+    if !may_read_metrics(&control).await {
+        return names;
     }
-    control.log(STATUS_LIMIT).await.map_or(session.names, |log| Names::of_log(&log))
+    control.log(STATUS_LIMIT).await.map_or(names, |log| Names::of_log(&log))
 }
 
 impl RulesArgs {

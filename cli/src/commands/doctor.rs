@@ -17,6 +17,7 @@ use crate::admin::AdminSession;
 use crate::analysis::diagnosis::{NodeProbe, diagnose};
 use crate::args::Global;
 use crate::failure::{FAILED, Failure};
+use crate::login::warn_of_expiry;
 use crate::output::Out;
 use crate::report::doctor::DoctorReport;
 use crate::report::wall_time;
@@ -56,6 +57,7 @@ pub async fn run(DoctorArgs {}: DoctorArgs, global: &Global, out: &Out) -> Resul
     );
     let report = DoctorReport::new(findings);
     out.print(&report)?;
+    warn_of_expiry(out);
     Ok(if report.healthy { ExitCode::SUCCESS } else { FAILED.into() })
 }
 

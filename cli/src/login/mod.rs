@@ -8,19 +8,23 @@ mod options;
 mod plan;
 
 use std::io::{self, IsTerminal as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use starling_admin::network;
+use starling_admin::units::age;
 use starling_client::{ClientFiles, ClientTls, Login, Secret, read_secret};
 use starling_local::{ClusterView, LocalCluster};
+use starling_proto::conditions::EXPIRY_WARNING;
 use starling_proto::names::NamedNetwork;
-use starling_security::forbid_core_dumps;
+use starling_security::{SecurityError, forbid_core_dumps};
 
 pub use self::options::LoginOptions;
 use self::plan::{Plan, Proof};
 use crate::args::Global;
 use crate::failure::{Failure, Kind};
+use crate::output::Out;
+use crate::report::wall_time;
 use crate::settings::Seeds;
 
 /// The login in use. The shell and `--watch` connect many times, but a password is typed once, and a pipe can be read once.
@@ -55,6 +59,14 @@ pub fn tls() -> Option<ClientTls> {
     current().as_ref().map(|(_, tls)| tls.clone())
 }
 
+/// No node can warn of a user's certificate before it is too late.
+pub fn warn_of_expiry(out: &Out) {
+    let left = tls().and_then(|tls| tls.expires()).map(|expires| wall_time().until(expires));
+    if let Some(left) = left.filter(|left| *left <= EXPIRY_WARNING) {
+        out.warn(format!("the certificate of this login expires in {}: `starling certs renew` renews it", age(left)));
+    }
+}
+
 /// A node has refused a connection. The next command of a shell reads or asks for the secrets again.
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {
@@ -77,6 +89,15 @@ pub fn ask_password(prompt: &str, otherwise: &str) -> Result<Secret, Failure> {
     forbid_core_dumps();
     let typed = rpassword::prompt_password(format!("{prompt}: "));
     typed.map(Secret::new).map_err(|error| Failure::io("read the password", &error).hint(otherwise))
+}
+
+/// If the file cannot be read, the error names the option: the path may be the secret itself, given by mistake.
+pub fn read_secret_file(option: &str, file: &Path) -> Result<Secret, Failure> {
+    read_secret(file).map_err(|error| match error {
+        SecurityError::Read { source, .. } => Failure::usage(format!("cannot read the file of {option}: {source}"))
+            .hint("give the path of a file that holds the secret, not the secret itself"),
+        other => Failure::wrong_file(other),
+    })
 }
 
 fn no_terminal(otherwise: &str) -> Failure {
@@ -111,9 +132,9 @@ fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Fa
     forbid_core_dumps();
     let (identity, login) = match proof.clone() {
         Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate),
-        Proof::TokenFile(file) => (None, Login::Token(read_secret(&file).map_err(Failure::wrong_file)?)),
+        Proof::TokenFile(file) => (None, Login::Token(read_secret_file("--token-file", &file)?)),
         Proof::PasswordFile { user, file } => {
-            (None, Login::Password { user, password: read_secret(&file).map_err(Failure::wrong_file)? })
+            (None, Login::Password { user, password: read_secret_file("--password-file", &file)? })
         }
         Proof::TypedPassword(user) => {
             let otherwise = format!("{user} has no certificate here: use --password-file or --token-file");

@@ -8,7 +8,7 @@ use starling_core::name::UserName;
 
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::settings::{read_file, variable};
+use crate::settings::{read_login, variable};
 
 const USER: &str = "STARLING_USER";
 const HEADING: &str = "Logging in";
@@ -51,7 +51,7 @@ impl LoginOptions {
         config: Option<&Path>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<LoginOptions, Failure> {
-        let in_file = read_file(config, &variable)?.map(|(path, file)| file.login.beside(&path));
+        let in_file = read_login(config, &variable)?.map(|(path, login)| login.beside(&path));
         Ok(flags.or(LoginOptions::of_environment(variable)?.or(in_file.unwrap_or_default())))
     }
 
@@ -154,11 +154,29 @@ pub mod tests {
     }
 
     #[test]
+    fn a_file_without_a_login_is_ignored_even_if_it_is_a_nodes_or_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("node.toml");
+        let find = || {
+            LoginOptions::find_from(options(""), None, |name| {
+                (name == "STARLING_CONFIG").then(|| config.display().to_string())
+            })
+        };
+        assert_eq!(find(), Ok(options("")));
+        assert!(LoginOptions::find_from(options(""), Some(&config), |_| None).is_err(), "--config has to exist");
+        fs::write(&config, "name = 'login-1'\ncerts_dir = 'certs'").unwrap();
+        assert_eq!(find(), Ok(options("")));
+    }
+
+    #[test]
     fn the_error_for_a_password_in_the_configuration_file_does_not_repeat_it() {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("config.toml");
         fs::write(&config, "[login]\npassword = 'hunter2'").unwrap();
         let message = LoginOptions::find_from(options(""), Some(&config), |_| None).unwrap_err().message;
         assert!(message.contains("line 2: unknown field `password`") && !message.contains("hunter2"), "{message}");
+        fs::write(&config, "login = 'alice:hunter2'").unwrap();
+        let message = LoginOptions::find_from(options(""), Some(&config), |_| None).unwrap_err().message;
+        assert!(message.contains("has to be a table") && !message.contains("hunter2"), "{message}");
     }
 }

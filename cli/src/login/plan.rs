@@ -33,10 +33,14 @@ impl Plan {
         if options == LoginOptions::default() {
             return Ok(None);
         }
+        if let Some(missing) = options.certs_dir.as_ref().filter(|dir| !dir.is_dir()) {
+            return Err(Failure::usage(format!("there is no folder {}", missing.display()))
+                .hint("check --certs-dir, STARLING_CERTS_DIR and the configuration file"));
+        }
         let folder = options.certs_dir.as_ref().map(Folder::new);
         let in_folder = || Some(folder.as_ref()?.client_files(None).authority);
         let authority = options.tls_authority_file.clone().or_else(in_folder).ok_or_else(|| {
-            Failure::usage("a login needs TLS, and no authority is named that has signed the certificates of the nodes")
+            Failure::usage("a login needs TLS, but the certificate of the nodes' authority is not set")
                 .hint("use --certs-dir DIR or --tls-authority-file FILE; an open cluster needs no login")
         })?;
         Ok(Some(Plan { authority, proof: Proof::of(options, folder.as_ref())? }))
@@ -65,10 +69,11 @@ impl Proof {
         match folder.and_then(|folder| folder.client_files(Some(&user)).identity) {
             Some((certificate, key)) if certificate.exists() => Ok(Proof::Certificate { certificate, key }),
             _ if !user.is_root() => Ok(Proof::TypedPassword(user)),
-            Some((certificate, _)) => {
-                Err(Failure::usage(format!("root logs in by certificate, and there is no {}", certificate.display()))
-                    .hint("`starling certs client root` makes it; or log in with --user or --token-file"))
-            }
+            Some((certificate, _)) => Err(Failure::usage(format!(
+                "root logs in by certificate, and there is no {}",
+                certificate.display()
+            ))
+            .hint("name your own user with --user, or use --token-file; `starling certs client root` makes root's")),
             None => Err(Failure::usage("root logs in by certificate, and none is named")
                 .hint("use --certs-dir or --tls-certificate-file; or log in with --user or --token-file")),
         }
@@ -100,7 +105,7 @@ mod tests {
         let plan = |more: &str| Plan::of(LoginOptions { certs_dir: Some(dir.path().to_owned()), ..options(more) });
         let text = |more: &str| plan(more).unwrap().unwrap().to_string();
         assert_eq!(text("user=alice"), "as alice, by password");
-        assert!(plan("").unwrap_err().hint.unwrap().starts_with("`starling certs client root` makes it"));
+        assert!(plan("").unwrap_err().hint.unwrap().starts_with("name your own user with --user"));
         for user in ["alice", "root"] {
             fs::write(dir.path().join(format!("client-{user}.crt")), "").unwrap();
         }
@@ -123,6 +128,7 @@ mod tests {
         assert_eq!(refused("password_file=p"), "--password-file needs --user");
         assert!(refused("tls_key_file=k").ends_with("work only together"));
         assert!(refused("user=alice token_file=t").contains("more than one way"));
+        assert_eq!(refused("certs_dir=misspelt"), "there is no folder misspelt");
         assert!(refused("").starts_with("root logs in by certificate"));
     }
 }

@@ -74,7 +74,7 @@ impl InfoReport {
             ("up for", age(status.uptime)),
             ("build", status.build.clone()),
         ];
-        if let Some(SecurityConditions { protection, certificate_expires }) = status.security() {
+        if let Some(SecurityConditions { protection, certificate_expires, .. }) = status.security() {
             facts.push(("protection", protection::described(protection.as_str())));
             facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
         }

@@ -51,7 +51,8 @@ pub mod tests {
     use super::*;
 
     pub fn status(number: u64, protection: Protection, certificate_expires: Option<WallTime>) -> NodeStatus {
-        let counters = SecurityConditions { protection, certificate_expires }.counters();
+        let counters =
+            SecurityConditions { protection, certificate_expires, ..SecurityConditions::default() }.counters();
         NodeStatus { counters, ..examples::status(number, NodeStanding::Serving) }
     }
 

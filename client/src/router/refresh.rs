@@ -17,7 +17,7 @@ use starling_proto::data::RequestError;
 
 use super::{Router, Target, fetch_layout};
 use crate::attempt::{PENALTY, replicas_of};
-use crate::cluster_map::{ClusterMap, Sighting};
+use crate::cluster_map::{ClusterMap, ReportedView};
 use crate::connection::{Connection, lock};
 use crate::control::ControlClient;
 use crate::denial::NoAnswer;
@@ -54,16 +54,16 @@ impl Router {
         }
     }
 
-    async fn ask_for_view(&self, address: &str, within: Duration) -> Result<Sighting, NoAnswer> {
+    async fn ask_for_view(&self, address: &str, within: Duration) -> Result<ReportedView, NoAnswer> {
         if lock(&self.view_denied).is_none_or(|denied| denied.elapsed() > VIEW_DENIED_FOR) {
             let control = ControlClient::dial(self.pool.network(), address).await?;
             match control.try_cluster(within).await {
                 Err(NoAnswer::Denied(_)) => *lock(&self.view_denied) = Some(Instant::now()),
-                view => return view.map(|view| Sighting { layout: view.layout, peers: view.peers }),
+                view => return view.map(|view| ReportedView { layout: view.layout, peers: view.peers }),
             }
         }
         let layout = fetch_layout(&self.pool, address.to_owned(), Some(self.layout().cluster()), within).await?;
-        Ok(Sighting { layout: Some(layout), peers: Vec::new() })
+        Ok(ReportedView { layout: Some(layout), peers: Vec::new() })
     }
 
     /// Refreshes the map if a missed quorum mentions a replica that the client does not know. The new replica may be

@@ -7,7 +7,8 @@
 //! 2. Concurrent changes are all kept, and the narrower one counts: a user has the roles, and a role the rights, that
 //!    all of them give. Of two different passwords neither works. The next change settles the conflict.
 //! 3. A removal beats every concurrent change. A name that is added again starts a new [`Incarnation`], so a new user
-//!    does not get the old one's tokens, and a new role does not get the old one's users.
+//!    does not get the old one's tokens, and a new role does not get the old one's users. A removal applies only to
+//!    the incarnation that its node has seen.
 //!
 //! `register.rs` has the first two rules, `roster.rs` the third. [`Rights`] answers whether a request is allowed.
 
@@ -133,7 +134,7 @@ impl Access {
     }
 
     fn drop_orphaned_tokens(&mut self) {
-        self.tokens.keep_of(|user| self.users.incarnation(user));
+        self.tokens.drop_orphans(|user| self.users.incarnation(user));
     }
 }
 

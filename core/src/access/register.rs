@@ -21,7 +21,7 @@ pub(super) struct Register<T: Ord> {
 /// Identifies a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Stamp {
-    /// One more than that of the deepest write that it has seen: a Lamport clock.
+    /// A Lamport clock: the greatest depth that the write has seen, plus one.
     depth: u64,
     change: ChangeId,
 }

@@ -81,7 +81,7 @@ impl Tokens {
     }
 
     /// Drops the tokens whose user was removed.
-    pub(super) fn keep_of(&mut self, incarnation_of: impl Fn(&UserName) -> Option<Incarnation>) {
+    pub(super) fn drop_orphans(&mut self, incarnation_of: impl Fn(&UserName) -> Option<Incarnation>) {
         self.issued.retain(|_, token| incarnation_of(&token.record.user) == Some(token.incarnation));
     }
 

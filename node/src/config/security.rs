@@ -50,17 +50,18 @@ pub struct Oidc {
 impl Reader<'_> {
     pub fn security(&mut self, name: Option<&NodeName>) -> SecurityConfig {
         let has_files = FILE_KEYS.iter().any(|key| self.path(key).is_some());
-        let chosen = self.one_of("tls", &["auto", "off", "prefer", "require"]);
+        let words = ["auto", "off", "prefer", "require"];
+        let chosen = self.one_of("tls", &words).map(|index| words[index]);
         let mode = match chosen {
-            Some(0) if has_files => TlsMode::Require,
-            Some(2) => TlsMode::Prefer,
-            Some(3) => TlsMode::Require,
+            Some("auto") if has_files => TlsMode::Require,
+            Some("prefer") => TlsMode::Prefer,
+            Some("require") => TlsMode::Require,
             _ => TlsMode::Off,
         };
         let data_dir = self.path("data_dir").unwrap_or_default();
         SecurityConfig {
             mode,
-            is_automatic: chosen == Some(0),
+            is_automatic: chosen == Some("auto"),
             files: name.filter(|_| mode != TlsMode::Off).and_then(|name| self.tls_files(name)),
             audit_file: self.path("audit_file").unwrap_or_else(|| data_dir.join("audit.log")),
             unsigned_contexts_for: self.any_duration("unsigned_contexts_for"),

@@ -235,6 +235,14 @@ pub fn replicas_of(error: &RequestError) -> &[ReplicaReport] {
     }
 }
 
+/// The error for a caller who may not read the key. The read before a write reports which replicas have it.
+pub fn without_read_results(mut error: RequestError) -> RequestError {
+    if let RequestError::ReadQuorumNotMet { replicas, .. } = &mut error {
+        replicas.retain(|replica| matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_)));
+    }
+    error
+}
+
 /// Whether this node or a replica refused the request, or its repair, for that reason.
 fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
     let refused = Failure::Refused(reason);

@@ -20,7 +20,7 @@ use starling_proto::access::{AccessError, AccessRequest};
 
 use crate::http::body::Limit;
 use crate::http::error::HttpError;
-use crate::http::guard::Admitted;
+use crate::http::guard::Authorized;
 use crate::http::parameters::parse_lifetime;
 use crate::http::target::segment;
 use crate::http::{Answer, Api, json};
@@ -31,7 +31,7 @@ const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for users, roles 
 const NAME: usize = 2;
 const ROLE: usize = 4;
 
-type Who = Extension<Admitted>;
+type Who = Extension<Authorized>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -64,19 +64,19 @@ struct NewToken {
 }
 
 pub async fn whoami(State(api): State<Arc<Api>>, Extension(who): Who) -> Response {
-    unstored(&WhoamiReport::from(api.node.security.whoami(&who.caller)))
+    no_store_json(&WhoamiReport::from(api.node.security.whoami(&who.caller)))
 }
 
 pub async fn users(State(api): State<Arc<Api>>) -> Answer {
-    Ok(unstored(&UsersReport::from(&accounts(&api)?)))
+    Ok(no_store_json(&UsersReport::from(&accounts(&api)?)))
 }
 
 pub async fn roles(State(api): State<Arc<Api>>) -> Answer {
-    Ok(unstored(&RolesReport::from(&accounts(&api)?)))
+    Ok(no_store_json(&RolesReport::from(&accounts(&api)?)))
 }
 
 pub async fn tokens(State(api): State<Arc<Api>>) -> Answer {
-    Ok(unstored(&TokensReport::from(&accounts(&api)?)))
+    Ok(no_store_json(&TokensReport::from(&accounts(&api)?)))
 }
 
 pub async fn add_user(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
@@ -138,11 +138,11 @@ fn accounts(api: &Api) -> Result<Accounts, HttpError> {
 }
 
 /// In a task of its own, so that the change is spread and audited also if the client leaves.
-async fn change(api: &Api, who: Admitted, request: AccessRequest) -> Answer {
+async fn change(api: &Api, who: Authorized, request: AccessRequest) -> Answer {
     let security = Arc::clone(&api.node.security);
     let changed = async move { security.change_access(&who.caller, request).await };
     let changed = api.node.cluster.tasks.spawn_for_request(changed).await.map_err(|_panic| HttpError::internal())?;
-    Ok(unstored(&ChangeReport::from(changed.map_err(access_error)?)))
+    Ok(no_store_json(&ChangeReport::from(changed.map_err(access_error)?)))
 }
 
 /// The parser's own message is left out, because it can quote a password.
@@ -166,7 +166,7 @@ fn parse_all<T: FromStr<Err: Display> + Ord>(texts: &[String]) -> Result<BTreeSe
     texts.iter().map(|text| parse(text)).collect()
 }
 
-fn unstored(report: &impl Serialize) -> Response {
+fn no_store_json(report: &impl Serialize) -> Response {
     let mut response = json(report);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

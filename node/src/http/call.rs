@@ -71,10 +71,16 @@ impl Api {
     }
 
     /// A read that is only a step of a client's request.
-    pub async fn read(&self, request: &Request, key: &ObjectKey, r: Level, pr: Level) -> Result<Snapshot, HttpError> {
+    pub async fn read(
+        &self,
+        request: &Request,
+        key: &ObjectKey,
+        r: Level,
+        pr: Level,
+    ) -> Result<Snapshot, RequestError> {
         let get = Get { key: key.clone(), r, pr, wait_for_repair: false };
-        let found = Box::pin(Arc::clone(&self.node.coordinator).read(request.clone(), get)).await;
-        Ok(Snapshot::new(key, found.map_err(|error| self.error(error))?, self.node.cluster.expiry_time()))
+        let found = Box::pin(Arc::clone(&self.node.coordinator).read(request.clone(), get)).await?;
+        Ok(Snapshot::new(key, found, self.node.cluster.expiry_time()))
     }
 }
 

@@ -23,7 +23,7 @@ use crate::security::Caller;
 /// What a route asks of its caller. Rights on a bucket are for the one that the URL names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
-    /// No login. The handler gets no [`Admitted`].
+    /// No login. The handler gets no [`Authorized`].
     Public,
     /// Any user. The handler filters what it shows.
     Login,
@@ -40,7 +40,7 @@ pub enum Right {
 
 /// A caller who has the right of the route. Handlers take it as an extension of the request.
 #[derive(Clone)]
-pub struct Admitted {
+pub struct Authorized {
     pub caller: Caller,
     peer: Arc<Peer>,
     /// Names the request in the audit log. Its path could contain a key.
@@ -96,9 +96,9 @@ impl Routes {
 
 impl Api {
     /// Checks a right against the caller's present roles. A refusal is counted and audited.
-    pub fn authorize(&self, admitted: &Admitted, need: &Need) -> Result<(), HttpError> {
-        let allowed = self.node.security.authorize(&admitted.caller, need, admitted.call);
-        allowed.map_err(|denied| HttpError::denied(denied, &admitted.peer.channel))
+    pub fn authorize(&self, authorized: &Authorized, need: &Need) -> Result<(), HttpError> {
+        let allowed = self.node.security.authorize(&authorized.caller, need, authorized.call);
+        allowed.map_err(|denied| HttpError::denied(denied, &authorized.peer.channel))
     }
 }
 
@@ -118,9 +118,9 @@ async fn guarded<H: Handler<T, Arc<Api>>, T>(
         let peer = Arc::clone(peer_of(&head));
         let caller =
             api.log_in(&peer, &head.headers).await.map_err(|denied| HttpError::denied(denied, &peer.channel))?;
-        let admitted = Admitted { caller, peer, call: call_of(&head.method) };
-        api.authorize(&admitted, &need_of(&api, &admitted.caller, right, &head.uri)?)?;
-        head.extensions.insert(admitted);
+        let authorized = Authorized { caller, peer, call: call_of(&head.method) };
+        api.authorize(&authorized, &need_of(&api, &authorized.caller, right, &head.uri)?)?;
+        head.extensions.insert(authorized);
     }
     Ok(handler.call(Request::from_parts(head, body), api).await)
 }

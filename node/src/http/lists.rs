@@ -21,7 +21,7 @@ use starling_proto::trace::Trace;
 
 use crate::http::call::Call;
 use crate::http::error::HttpError;
-use crate::http::guard::Admitted;
+use crate::http::guard::Authorized;
 use crate::http::parameters::timeout;
 use crate::http::target::{Query, bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, JSON, headers, json, json_line, response};
@@ -39,14 +39,14 @@ enum Form {
 /// The keys of a bucket with a prefix.
 struct Listing {
     api: Arc<Api>,
-    who: Admitted,
+    who: Authorized,
     bucket: BucketName,
     prefix: Bytes,
     trace: Trace,
     timeout: Option<Duration>,
 }
 
-pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
+pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     check_bucket_type(head.uri.path())?;
     let mut query = Query::of(&head.uri);
@@ -74,7 +74,7 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Admi
     Ok(response(JSON, Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()))))
 }
 
-pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
+pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
     let form = Form::of(&mut query, "keys")?;
@@ -95,7 +95,7 @@ pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Admitte
 }
 
 /// `/v1/keys`: one page, in the shape of `starling keys`.
-pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
+pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, headers::trace(&head.headers))?;
@@ -124,7 +124,7 @@ impl Form {
 impl Listing {
     fn of(
         api: Arc<Api>,
-        who: Admitted,
+        who: Authorized,
         bucket: BucketName,
         query: &mut Query<'_>,
         trace: Trace,

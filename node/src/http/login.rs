@@ -5,25 +5,20 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use starling_core::secret::Secret;
-use starling_proto::login::{Denied, DeniedKind, Login};
+use starling_proto::login::{Denied, Login};
 
 use crate::http::Api;
 use crate::http::transport::{Channel, Peer};
 use crate::security::Caller;
 
 impl Api {
-    /// The header `Authorization` counts before the certificate.
+    /// The header `Authorization` takes precedence over the certificate.
     pub async fn log_in(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Denied> {
         let security = &self.node.security;
         // Credentials in plain text are not looked at. If they worked, clients would keep sending them that way.
         let Channel::Tls(certified) = &peer.channel else { return Ok(security.anonymous(peer.from)) };
-        match login_of(headers) {
-            Ok(login) => security.authenticate(&login, certified.as_ref(), peer.from).await,
-            Err(reason) => {
-                security.refuse_call(&security.anonymous(peer.from), "log in", reason);
-                Err(Denied { kind: DeniedKind::Unauthenticated, message: reason.to_owned() })
-            }
-        }
+        let login = login_of(headers).map_err(|reason| security.refuse_malformed_login(peer.from, reason))?;
+        security.authenticate(&login, certified.as_ref(), peer.from).await
     }
 
     /// For a public resource, which tells more to some callers. None if the request has no valid login.

@@ -32,7 +32,7 @@ use starling_proto::control::BusiestKeys;
 use tokio::sync::Mutex;
 
 use crate::http::error::HttpError;
-use crate::http::guard::Admitted;
+use crate::http::guard::Authorized;
 use crate::http::target::bucket_of;
 use crate::http::{Answer, Api, JSON, json, json_line, response};
 
@@ -107,7 +107,7 @@ pub async fn tombstones(State(api): State<Arc<Api>>) -> Answer {
     api.surveys.tombstones.answer(async { Ok(survey(&api).await?.tombstones().await) }).await
 }
 
-pub async fn busiest_keys(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>) -> Answer {
+pub async fn busiest_keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>) -> Answer {
     let asked = async {
         let survey = survey(&api).await?;
         let (answers, silent) = survey.ask_each(nodes_of(&survey), ask_busiest_keys).await;
@@ -137,7 +137,7 @@ pub async fn top(State(api): State<Arc<Api>>) -> Answer {
     api.surveys.top.answer(report).await
 }
 
-pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>) -> Answer {
+pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>) -> Answer {
     let (ring, rights) = (known_ring(&api)?, api.node.security.rights(&who.caller));
     let layout = ring.read().with_rules_of(|bucket| rights.sees(bucket));
     let settings = api.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket));

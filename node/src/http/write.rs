@@ -28,12 +28,12 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::coordinator::put::Write;
 use crate::coordinator::response::seen_by_writer;
-use crate::coordinator::{Coordinator, Request};
+use crate::coordinator::{Coordinator, Request, without_read_results};
 use crate::http::body::{Limit, Share};
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
-use crate::http::guard::Admitted;
+use crate::http::guard::Authorized;
 use crate::http::headers::{
     self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
@@ -57,7 +57,7 @@ struct Asked<'a> {
 
 pub async fn put(
     State(api): State<Arc<Api>>,
-    Extension(who): Extension<Admitted>,
+    Extension(who): Extension<Authorized>,
     request: extract::Request,
 ) -> Answer {
     let (head, body) = request.into_parts();
@@ -70,7 +70,7 @@ pub async fn put(
 /// A POST without a key. The key follows from the id of the request, so a repeated request creates one object.
 pub async fn create(
     State(api): State<Arc<Api>>,
-    Extension(who): Extension<Admitted>,
+    Extension(who): Extension<Authorized>,
     request: extract::Request,
 ) -> Answer {
     let (head, body) = request.into_parts();
@@ -88,7 +88,7 @@ pub async fn create(
 
 pub async fn delete(
     State(api): State<Arc<Api>>,
-    Extension(who): Extension<Admitted>,
+    Extension(who): Extension<Authorized>,
     request: extract::Request,
 ) -> Answer {
     let (head, _body) = request.into_parts();
@@ -123,7 +123,7 @@ impl<'a> Asked<'a> {
         Ok(Asked { key, id, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
-    async fn store(&self, api: &Api, who: &Admitted, body: Body) -> Answer {
+    async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
         let may_read = self.check_reading(api, who)?;
         let (value, _share) = self.receive_value(api, body).await?;
         let mut response = self.carry_out(api, who, value).await?;
@@ -142,7 +142,7 @@ impl<'a> Asked<'a> {
     ///
     /// # Errors
     /// 403 if not, and the write would tell what the key holds.
-    fn check_reading(&self, api: &Api, who: &Admitted) -> Result<bool, HttpError> {
+    fn check_reading(&self, api: &Api, who: &Authorized) -> Result<bool, HttpError> {
         if self.is_if_not_modified || self.preconditions.restrict_a_write() || self.parameters.returns_body {
             return api.authorize(who, &Need::Read(self.key.bucket().clone())).map(|()| true);
         }
@@ -169,11 +169,11 @@ impl<'a> Asked<'a> {
         Ok((value, share))
     }
 
-    async fn carry_out(&self, api: &Api, who: &Admitted, value: Value) -> Answer {
+    async fn carry_out(&self, api: &Api, who: &Authorized, value: Value) -> Answer {
         let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
         let call = Call { verb, level, key: Some(&self.key), trace: headers::trace(self.headers), timeout };
-        let written = api.call(call, |request| self.write(api, request, value)).await;
+        let written = api.call(call, |request| self.write(api, who, request, value)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
         written.inspect_err(audit).map_err(|error| match error.outcome() {
             Outcome::Unknown => {
@@ -185,23 +185,42 @@ impl<'a> Asked<'a> {
         })
     }
 
-    async fn write(&self, api: &Api, request: Request, value: Value) -> Result<Done<Response>, HttpError> {
+    async fn write(
+        &self,
+        api: &Api,
+        who: &Authorized,
+        request: Request,
+        value: Value,
+    ) -> Result<Done<Response>, HttpError> {
         let mut write = self.plain_write(api, &request, value)?;
         let (r, coordinator) = (write.put.r, Arc::clone(&api.node.coordinator));
         let written = if self.needs_a_read(&write) {
-            let snapshot = api.read(&request, &self.key, r, self.parameters.pr).await?;
+            // Before the read, so that the error for a bad context does not depend on what the key holds.
+            self.check_signature(api)?;
+            let snapshot = api.read(&request, &self.key, r, self.parameters.pr).await;
+            let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
             self.apply_read(api, &request, &snapshot, &mut write)?;
             Box::pin(write_over(coordinator, request.clone(), write, snapshot)).await
         } else {
             coordinator.put_lasting(request.clone(), write).await
         };
         let written = written.map_err(|error| {
-            let error = api.error(error);
+            let error = self.error_for(api, who, error);
             let is_conflict = self.is_if_not_modified && error.outcome() == Outcome::ConditionNotMet;
             if is_conflict { error.with_status(StatusCode::CONFLICT) } else { error }
         })?;
         let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
         Ok((body.unwrap_or_else(|| no_content(&written)), written.written.replicas))
+    }
+
+    fn check_signature(&self, api: &Api) -> Result<(), HttpError> {
+        let checked = self.context.as_ref().map(|context| api.node.security.signer().check(&self.key, context));
+        checked.transpose().map(drop).map_err(HttpError::invalid)
+    }
+
+    fn error_for(&self, api: &Api, who: &Authorized, error: RequestError) -> HttpError {
+        let may_read = api.node.security.may_read(&who.caller, self.key.bucket());
+        api.error(if may_read { error } else { without_read_results(error) })
     }
 
     /// The write, as far as it does not depend on what the key holds.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use starling_core::name::UserName;
 use starling_core::secret::Secret;
+use starling_core::wall::WallTime;
 use starling_proto::access::{LoginMethod, Whoami};
 use starling_proto::login::{Denied, DeniedKind, Login};
 use starling_security::{Certified, Subject};
@@ -11,7 +12,7 @@ use starling_security::{Certified, Subject};
 use crate::security::audit::{Outcome, Record};
 use crate::security::authorize::{not_ready, unauthenticated};
 use crate::security::caller::{Caller, Credential, Identity};
-use crate::security::{Active, Security, tokens};
+use crate::security::{Security, TlsState, tokens};
 
 impl Security {
     /// A caller that uses plain text.
@@ -29,8 +30,8 @@ impl Security {
         certified: Option<&Certified>,
         from: Option<SocketAddr>,
     ) -> Result<Caller, Denied> {
-        let Some(active) = &self.active else { return Ok(self.anonymous(from)) };
-        let caller = active.identify(login, certified, from).await.map(|identity| Caller::new(identity, from));
+        let Some(tls_state) = &self.tls_state else { return Ok(self.anonymous(from)) };
+        let caller = tls_state.identify(login, certified, from).await.map(|identity| Caller::new(identity, from));
         let caller = caller.and_then(|caller| match self.present_rights(&caller) {
             Err(Denied { kind: DeniedKind::Unauthenticated, .. }) => {
                 Err(unauthenticated(format!("there is no user {}", caller.name().unwrap_or_default())))
@@ -38,14 +39,23 @@ impl Security {
             rights => rights.map(|_| caller),
         });
         caller.inspect_err(|denied| {
-            let (user, method) = active.claim_of(login, certified);
+            let (user, method) = tls_state.claim_of(login, certified);
             let outcome = Outcome::Refused(&denied.message);
             self.refuse(denied.kind.into(), &Record { user: user.as_deref(), method, from, action: "log in", outcome });
         })
     }
 
+    /// Records a login that cannot be parsed, and returns its answer.
+    #[cfg(feature = "http")]
+    pub fn refuse_malformed_login(&self, from: Option<SocketAddr>, reason: &str) -> Denied {
+        let denied = Denied::new(DeniedKind::Unauthenticated, reason);
+        self.refuse(denied.kind.into(), &Record::of(&self.anonymous(from), "log in", Outcome::Refused(reason)));
+        denied
+    }
+
     pub fn whoami(&self, caller: &Caller) -> Whoami {
-        let roles = self.active.as_ref().map(|active| caller.roles(&active.parts.store.current().state.access));
+        let roles =
+            self.tls_state.as_ref().map(|tls_state| caller.roles(&tls_state.parts.store.current().state.access));
         Whoami {
             user: caller.name().map(str::to_owned),
             method: caller.method(),
@@ -55,7 +65,7 @@ impl Security {
     }
 }
 
-impl Active {
+impl TlsState {
     async fn identify(
         &self,
         login: &Login,
@@ -63,7 +73,7 @@ impl Active {
         from: Option<SocketAddr>,
     ) -> Result<Identity, Denied> {
         match login {
-            Login::Certificate => by_certificate(certified),
+            Login::Certificate => by_certificate(certified, self.parts.store.now()),
             // A node that is behind would refuse a new password or token.
             Login::Password { .. } | Login::Token(_) if !self.sync.is_caught_up() => Err(not_ready()),
             Login::Password { user, password } => self.by_password(user, password, from).await,
@@ -128,11 +138,26 @@ impl Active {
     }
 }
 
-fn by_certificate(certified: Option<&Certified>) -> Result<Identity, Denied> {
+fn by_certificate(certified: Option<&Certified>, now: WallTime) -> Result<Identity, Denied> {
     let missing = || unauthenticated("log in with a client certificate, a password or a token");
     let Certified { subject, expires } = certified.ok_or_else(missing)?.clone();
     Ok(match subject {
         Subject::Node(name) => Identity::Node(name),
+        // HTTP logs in for each request, long after the handshake.
+        Subject::User(_) if expires <= now => return Err(unauthenticated("the certificate has expired: renew it")),
         Subject::User(name) => Identity::User { name, credential: Credential::Certificate, expires: Some(expires) },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_that_expires_on_an_open_connection_is_named_as_the_reason() {
+        let alice = Certified { subject: Subject::User("alice".parse().unwrap()), expires: WallTime(5) };
+        assert!(by_certificate(Some(&alice), WallTime(4)).is_ok());
+        let refusal = by_certificate(Some(&alice), WallTime(5)).err().unwrap();
+        assert!(refusal.message.contains("the certificate has expired"), "{refusal}");
+    }
 }

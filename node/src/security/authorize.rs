@@ -18,7 +18,7 @@ use crate::security::Security;
 use crate::security::audit::{Outcome, Record};
 use crate::security::caller::{Caller, Identity};
 
-/// A connection outlasts the right for which it was opened by once to twice this time.
+/// A connection is closed 30 to 60 s after its user has lost the right to it.
 const CONNECTION_GRACE: Duration = Duration::from_secs(30);
 
 impl Security {
@@ -27,11 +27,11 @@ impl Security {
     /// # Errors
     /// [`Denied`]. It depends on nothing but the caller and the need.
     pub fn authorize(&self, caller: &Caller, need: &Need, call: &str) -> Result<(), Denied> {
-        if self.active.is_none() {
+        if self.tls_state.is_none() {
             return Ok(());
         }
         let verdict = self.present_rights(caller).and_then(|rights| match (caller.name(), need) {
-            // Or an intruder could leave a user behind before the cluster requires TLS.
+            // Otherwise an intruder could create a user under `prefer`.
             (None, Need::Admin) => Err(unauthenticated("users, roles and keys need a login over TLS")),
             _ if rights.allows(need) => Ok(()),
             (name, _) => Err(forbidden(name, need)),
@@ -72,12 +72,12 @@ impl Security {
 
     /// Whether an answer may tell what a key of the bucket holds. No refusal is recorded.
     pub fn may_read(&self, caller: &Caller, bucket: &BucketName) -> bool {
-        self.active.is_none() || self.rights(caller).allows(&Need::Read(bucket.clone()))
+        self.tls_state.is_none() || self.rights(caller).allows(&Need::Read(bucket.clone()))
     }
 
     /// Returns when a user has lacked the right for a while. Until then each call tells why it is refused; after that the
     /// connection is closed, so that removed users cannot fill the node's limits of connections.
-    pub async fn right_has_ended(&self, caller: &Caller, need: &Need) {
+    pub async fn wait_until_revoked(&self, caller: &Caller, need: &Need) {
         if !matches!(caller.identity(), Identity::User { .. }) {
             return std::future::pending().await;
         }
@@ -110,31 +110,31 @@ impl Security {
         );
     }
 
-    /// Records a call that was refused for what it carries.
+    /// Records a call that was refused because of its arguments.
     pub fn refuse_call(&self, caller: &Caller, call: &str, reason: &str) {
         self.refuse(Reason::Forbidden, &Record::of(caller, call, Outcome::Refused(reason)));
     }
 
     /// Records an administrative act.
     pub fn audit(&self, caller: &Caller, act: &str, outcome: Result<(), String>) {
-        if let Some(active) = &self.active {
+        if let Some(tls_state) = &self.tls_state {
             let outcome = outcome.as_ref().map_or_else(|reason| Outcome::Failed(reason), |()| Outcome::Ok);
-            active.parts.audit.record(&Record::of(caller, act, outcome));
+            tls_state.parts.audit.record(&Record::of(caller, act, outcome));
         }
     }
 
     pub(super) fn present_rights(&self, caller: &Caller) -> Result<Arc<Rights>, Denied> {
-        match (&self.active, caller.identity()) {
+        match (&self.tls_state, caller.identity()) {
             (Some(_), Identity::Anonymous) if self.mode() == TlsMode::Require => {
                 Err(unauthenticated("this node requires TLS and a login"))
             }
             (None, _) | (_, Identity::Anonymous | Identity::Node(_)) => Ok(Arc::clone(&self.all_rights)),
             // Nothing can change the rights of root, so it can repair a cluster that has no majority.
-            (Some(active), Identity::User { name, .. }) if !name.is_root() && !active.sync.is_caught_up() => {
+            (Some(tls_state), Identity::User { name, .. }) if !name.is_root() && !tls_state.sync.is_caught_up() => {
                 Err(not_ready())
             }
-            (Some(active), Identity::User { name, .. }) => {
-                let store = &active.parts.store;
+            (Some(tls_state), Identity::User { name, .. }) => {
+                let store = &tls_state.parts.store;
                 let ended = || unauthenticated(format!("the login of {name} has expired or was revoked"));
                 caller.user_rights(&store.current(), store.now()).ok_or_else(ended)
             }
@@ -148,9 +148,9 @@ impl Security {
     }
 
     pub(super) fn refuse(&self, reason: Reason, record: &Record<'_>) {
-        if let Some(active) = &self.active {
+        if let Some(tls_state) = &self.tls_state {
             self.refusals.0[reason as usize].fetch_add(1, Ordering::Relaxed);
-            active.parts.audit.record(record);
+            tls_state.parts.audit.record(record);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who is calling, and what their login is still worth.
+//! Who is calling, and their current rights.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,9 +1,11 @@
 //! Decides whether a node can have missed a change of users or roles.
 //!
 //! A change is acknowledged once a majority of the members has stored it. So a node has met every such change once it has merged the
-//! states of so many members that the others are no majority. It has to do that after each start, and after each pause of its process.
+//! states of at least half of the members. It has to do that after each start, and after each pause of its process.
+//!
+//! A member that has lost its state may have confirmed a change that it no longer has. It does not count, unless all have been heard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
@@ -16,8 +18,15 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub struct Voters {
     pub all: BTreeSet<NodeId>,
     pub own: NodeId,
-    /// This node holds every change that it has confirmed. It does not if it has lost its disk.
-    pub is_own_complete: bool,
+    pub own_state: Completeness,
+}
+
+/// Whether a member holds every change that it has confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Completeness {
+    Complete,
+    /// It has lost its disk or its file, or is new, and has not caught up since.
+    Incomplete,
 }
 
 #[derive(Debug)]
@@ -26,7 +35,7 @@ pub struct CatchUp {
     period: Period,
     last_tick: WallTime,
     /// The peers whose states were merged in this period.
-    heard: BTreeSet<NodeId>,
+    heard: BTreeMap<NodeId, Completeness>,
     progress: Progress,
 }
 
@@ -43,7 +52,7 @@ enum Progress {
 
 impl CatchUp {
     pub fn new(now: WallTime) -> CatchUp {
-        CatchUp { period: Period(0), last_tick: now, heard: BTreeSet::new(), progress: Progress::Behind }
+        CatchUp { period: Period(0), last_tick: now, heard: BTreeMap::new(), progress: Progress::Behind }
     }
 
     pub fn is_caught_up(&self, now: WallTime) -> bool {
@@ -55,8 +64,9 @@ impl CatchUp {
         self.progress == Progress::Done
     }
 
+    /// Whether the peer's complete state was merged, so that it need not be asked again.
     pub fn has_heard(&self, node: NodeId) -> bool {
-        self.heard.contains(&node)
+        self.heard.get(&node) == Some(&Completeness::Complete)
     }
 
     /// Notes that the process runs, and returns the present period.
@@ -69,9 +79,9 @@ impl CatchUp {
     }
 
     /// Notes that the state of a member was merged, which was asked for in that period.
-    pub fn hear(&mut self, member: NodeId, asked: Period) {
-        if asked == self.period {
-            self.heard.insert(member);
+    pub fn hear(&mut self, member: NodeId, state: Completeness, asked: Period) {
+        if asked == self.period && !self.has_heard(member) {
+            self.heard.insert(member, state);
         }
     }
 
@@ -80,15 +90,15 @@ impl CatchUp {
         self.progress = match voters {
             _ if self.is_done() => Progress::Done,
             Some(voters) if self.has_heard_enough(voters) => Progress::Done,
-            None if !self.heard.is_empty() => Progress::SyncedBeforeJoin,
+            None if self.heard.keys().any(|member| self.has_heard(*member)) => Progress::SyncedBeforeJoin,
             Some(_) | None => Progress::Behind,
         };
     }
 
-    fn has_heard_enough(&self, Voters { all, own, is_own_complete }: &Voters) -> bool {
-        let unheard_peers = all.iter().filter(|node| *node != own && !self.heard.contains(node)).count();
-        let unheard = unheard_peers + usize::from(all.contains(own) && !is_own_complete);
-        unheard_peers == 0 || unheard <= all.len() / 2
+    fn has_heard_enough(&self, Voters { all, own, own_state }: &Voters) -> bool {
+        let state_of = |node| if node == own { Some(own_state) } else { self.heard.get(node) };
+        let unknown = all.iter().filter(|node| state_of(node) != Some(&Completeness::Complete)).count();
+        unknown <= all.len() / 2 || all.iter().all(|node| state_of(node).is_some())
     }
 
     fn was_paused(&self, now: WallTime) -> bool {
@@ -98,19 +108,20 @@ impl CatchUp {
 
 #[cfg(test)]
 mod tests {
+    use super::Completeness::{Complete, Incomplete};
     use super::*;
 
     const START: WallTime = WallTime(1000);
 
-    fn voters(members: u64, is_own_complete: bool) -> Voters {
-        Voters { all: (0..members).map(NodeId).collect(), own: NodeId(0), is_own_complete }
+    fn voters(members: u64, own_state: Completeness) -> Voters {
+        Voters { all: (0..members).map(NodeId).collect(), own: NodeId(0), own_state }
     }
 
     /// The peers that node 0 has to hear.
-    fn needed(voters: &Voters) -> u64 {
+    fn needed(voters: &Voters, peers: Completeness) -> u64 {
         let mut catch_up = CatchUp::new(START);
         let is_enough = |peer: &u64| {
-            catch_up.hear(NodeId(*peer), Period(0));
+            catch_up.hear(NodeId(*peer), peers, Period(0));
             catch_up.judge(Some(voters));
             catch_up.is_caught_up(START)
         };
@@ -119,24 +130,39 @@ mod tests {
 
     #[test]
     fn the_members_that_were_not_heard_are_no_majority() {
-        assert_eq!([1, 2, 3, 4, 5].map(|members| needed(&voters(members, true))), [0, 0, 1, 1, 2]);
+        assert_eq!([1, 2, 3, 4, 5].map(|members| needed(&voters(members, Complete), Complete)), [0, 0, 1, 1, 2]);
     }
 
     #[test]
     fn a_node_that_has_lost_its_disk_does_not_count_itself() {
-        assert_eq!([1, 2, 3, 4, 5].map(|members| needed(&voters(members, false))), [0, 1, 2, 2, 3]);
+        assert_eq!([1, 2, 3, 4, 5].map(|members| needed(&voters(members, Incomplete), Complete)), [0, 1, 2, 2, 3]);
+    }
+
+    #[test]
+    fn peers_that_have_lost_their_state_count_only_when_all_have_been_heard() {
+        assert_eq!([1, 2, 3, 4, 5].map(|members| needed(&voters(members, Complete), Incomplete)), [0, 0, 2, 3, 4]);
+    }
+
+    #[test]
+    fn a_node_outside_of_the_cluster_needs_one_complete_member() {
+        let mut catch_up = CatchUp::new(START);
+        for (state, is_caught_up) in [(Incomplete, false), (Complete, true)] {
+            catch_up.hear(NodeId(1), state, Period(0));
+            catch_up.judge(None);
+            assert_eq!((catch_up.is_caught_up(START), catch_up.is_done()), (is_caught_up, false));
+        }
     }
 
     #[test]
     fn after_a_pause_only_new_answers_count() {
-        let (mut catch_up, voters, later) = (CatchUp::new(START), voters(3, true), START.after(PAUSE));
+        let (mut catch_up, voters, later) = (CatchUp::new(START), voters(3, Complete), START.after(PAUSE));
         let before = catch_up.tick(START);
-        catch_up.hear(NodeId(1), before);
+        catch_up.hear(NodeId(1), Complete, before);
         catch_up.judge(Some(&voters));
         assert!(catch_up.is_caught_up(START) && !catch_up.is_caught_up(later));
         let after = catch_up.tick(later);
         for (period, is_caught_up) in [(before, false), (after, true)] {
-            catch_up.hear(NodeId(1), period);
+            catch_up.hear(NodeId(1), Complete, period);
             catch_up.judge(Some(&voters));
             assert_eq!(catch_up.is_caught_up(later), is_caught_up);
         }

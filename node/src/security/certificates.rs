@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use arc_swap::ArcSwapOption;
 use starling_core::wall::WallTime;
 use starling_proto::conditions::EXPIRY_WARNING;
 use starling_security::NodeTls;
@@ -11,32 +12,53 @@ use crate::environment::Environment;
 use crate::log_throttle::LogThrottle;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the same trouble is logged.
+/// How often an approaching expiry is logged.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-pub async fn follow(tls: Arc<NodeTls>, environment: Environment) {
-    let (mut expiry_warnings, mut last_error) = (LogThrottle::new(WARNING_INTERVAL), None);
-    loop {
-        let is_expiring = environment.wall.now().until(tls.expires()) < EXPIRY_WARNING;
-        if is_expiring && expiry_warnings.admit(Instant::now()).is_some() {
-            let expires = rfc3339(tls.expires());
-            tracing::warn!(%expires, "a certificate of this node expires within 30 days: renew it (`starling certs renew`)");
-        }
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let reloading = Arc::clone(&tls);
-        let reloaded = environment.block(move || reloading.reload().map_err(|error| error.to_string())).await;
-        match reloaded.unwrap_or_else(|panic| Err(panic.to_string())) {
-            Ok(false) => {}
-            Ok(true) => {
-                tracing::info!(expires = %rfc3339(tls.expires()), "reloaded the certificates");
-                (expiry_warnings, last_error) = (LogThrottle::new(WARNING_INTERVAL), None);
+pub struct CertificateReloader {
+    tls: Arc<NodeTls>,
+    environment: Environment,
+    /// Why the files, as they are now, cannot be used.
+    error: ArcSwapOption<String>,
+}
+
+impl CertificateReloader {
+    pub fn new(tls: Arc<NodeTls>, environment: Environment) -> Arc<CertificateReloader> {
+        Arc::new(CertificateReloader { tls, environment, error: ArcSwapOption::empty() })
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.error.load().is_some()
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        let mut expiry_warnings = LogThrottle::new(WARNING_INTERVAL);
+        loop {
+            let is_expiring = self.environment.wall.now().until(self.tls.expires()) < EXPIRY_WARNING;
+            if is_expiring && expiry_warnings.admit(Instant::now()).is_some() {
+                let expires = rfc3339(self.tls.expires());
+                tracing::warn!(%expires, "a certificate of this node expires within 30 days: renew it (`starling certs renew`)");
             }
-            Err(error) if last_error.as_ref() == Some(&error) => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot reload the certificates; the previous ones stay in use");
-                last_error = Some(error);
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            if self.reload().await {
+                tracing::info!(expires = %rfc3339(self.tls.expires()), "reloaded the certificates");
+                expiry_warnings = LogThrottle::new(WARNING_INTERVAL);
             }
         }
+    }
+
+    /// Returns whether new files are in use. An error is logged once, not at each attempt.
+    async fn reload(&self) -> bool {
+        let tls = Arc::clone(&self.tls);
+        let reloaded = self.environment.block(move || tls.reload().map_err(|error| error.to_string())).await;
+        let reloaded = reloaded.unwrap_or_else(|panic| Err(panic.to_string()));
+        let previous = self.error.swap(reloaded.clone().err().map(Arc::new));
+        if let Err(error) = &reloaded
+            && previous.as_deref() != Some(error)
+        {
+            tracing::warn!(%error, "cannot reload the certificates; the previous ones stay in use");
+        }
+        reloaded == Ok(true)
     }
 }
 

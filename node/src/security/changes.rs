@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use starling_core::access::{AccessChange, ChangeId, TokenRecord};
-use starling_core::keyring::{KeyPurpose, Keyring, SecretKey};
+use starling_core::expiry::ExpiryTime;
+use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
 use starling_core::name::{NodeName, UserName};
 use starling_core::ring::Ring;
 use starling_core::secret::Secret;
+use starling_core::wall::WallTime;
 use starling_proto::access::{AccessError, AccessReply, AccessRequest, NewToken, SecurityOffer};
 
-use crate::security::{Active, Caller, Security, tokens};
+use crate::security::{Caller, Security, TlsState, tokens};
 
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
@@ -25,7 +27,7 @@ impl Security {
         // Before the wait for the peers, during which the caller may go.
         self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
         let (ring, reply) = applied?;
-        Ok(AccessReply { missing: self.active()?.spread(&ring).await?, ..reply })
+        Ok(AccessReply { missing: self.tls_state()?.spread(&ring).await?, ..reply })
     }
 
     /// The answer to a peer's offer.
@@ -33,43 +35,44 @@ impl Security {
     /// # Errors
     /// The peer belongs to another cluster, or its state cannot be stored.
     pub async fn exchange(&self, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
-        self.active()?.sync.answer(offer).await
+        self.tls_state()?.sync.answer(offer).await
     }
 
     async fn apply(&self, request: AccessRequest) -> Result<(Arc<Ring>, AccessReply), AccessError> {
-        let active = self.active()?;
+        let tls_state = self.tls_state()?;
         let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
-        if !active.sync.wait_until_caught_up().await {
+        if !tls_state.sync.wait_until_caught_up().await {
             return Err(not_serving(
                 "it has synced users and roles with too few members; start those that are down".to_owned(),
             ));
         }
-        Ok((ring, active.apply(request).await?))
+        Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))
     }
 }
 
-impl Active {
-    async fn apply(&self, request: AccessRequest) -> Result<AccessReply, AccessError> {
-        let (mut reply, now) = (AccessReply::default(), self.parts.store.now());
+impl TlsState {
+    async fn apply(&self, request: AccessRequest, time: ExpiryTime) -> Result<AccessReply, AccessError> {
+        let mut reply = AccessReply::default();
+        let change = |change| self.change(change, time);
         match request {
             AccessRequest::AddUser { user, roles, password } => {
-                self.change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
+                change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
             }
             AccessRequest::SetPassword { user, password } => {
-                self.change(AccessChange::SetPassword { user, password_hash: self.hash(password).await? })?;
+                change(AccessChange::SetPassword { user, password_hash: self.hash(password).await? })?;
             }
-            AccessRequest::RemoveUser(user) => self.change(AccessChange::RemoveUser(user))?,
-            AccessRequest::GrantRoles { user, roles } => self.change(AccessChange::GrantRoles { user, roles })?,
-            AccessRequest::RevokeRoles { user, roles } => self.change(AccessChange::RevokeRoles { user, roles })?,
-            AccessRequest::SetRole { role, grants } => self.change(AccessChange::SetRole { role, grants })?,
-            AccessRequest::RemoveRole(role) => self.change(AccessChange::RemoveRole(role))?,
+            AccessRequest::RemoveUser(user) => change(AccessChange::RemoveUser(user))?,
+            AccessRequest::GrantRoles { user, roles } => change(AccessChange::GrantRoles { user, roles })?,
+            AccessRequest::RevokeRoles { user, roles } => change(AccessChange::RevokeRoles { user, roles })?,
+            AccessRequest::SetRole { role, grants } => change(AccessChange::SetRole { role, grants })?,
+            AccessRequest::RemoveRole(role) => change(AccessChange::RemoveRole(role))?,
             AccessRequest::CreateToken { user, lifetime, label } => {
-                reply.token = Some(self.create_token(user, lifetime, label)?)
+                reply.token = Some(self.create_token(user, lifetime, label, time)?)
             }
-            AccessRequest::RevokeToken(id) => self.change(AccessChange::RevokeToken(id))?,
+            AccessRequest::RevokeToken(id) => change(AccessChange::RevokeToken(id))?,
             AccessRequest::AddKey(purpose) => {
-                reply.generation = Some(self.change_keys(purpose, |keys| keys.add(SecretKey(rand::random()), now)));
+                reply.generation = Some(self.add_key(purpose, time.now)?);
             }
             AccessRequest::SwitchKey(purpose, generation) => {
                 let switched = self.change_keys(purpose, |keys| keys.switch_to(generation));
@@ -87,22 +90,36 @@ impl Active {
         }
     }
 
-    fn create_token(&self, user: UserName, lifetime: Duration, label: String) -> Result<NewToken, AccessError> {
+    fn create_token(
+        &self,
+        user: UserName,
+        lifetime: Duration,
+        label: String,
+        time: ExpiryTime,
+    ) -> Result<NewToken, AccessError> {
         if !(Duration::from_secs(1)..=MAX_TOKEN_LIFETIME).contains(&lifetime) {
             return Err(AccessError::Invalid("a token lasts from 1 second to 10 years".to_owned()));
         }
-        let ((id, token), expires) = (tokens::generate(), self.parts.store.now().after(lifetime));
-        self.change(AccessChange::AddToken {
-            id,
-            token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label },
-        })?;
+        let ((id, token), expires) = (tokens::generate(), time.now.after(lifetime));
+        self.change(
+            AccessChange::AddToken { id, token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label } },
+            time,
+        )?;
         Ok(NewToken { id, token, expires })
     }
 
-    fn change(&self, change: AccessChange) -> Result<(), AccessError> {
-        let store = &self.parts.store;
-        let applied = store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), store.now()));
-        Ok(applied?)
+    /// A change also removes expired tokens on all nodes. So one wrong clock must not decide what has expired (R12).
+    fn change(&self, change: AccessChange, time: ExpiryTime) -> Result<(), AccessError> {
+        let now = if time.is_confirmed() { time.now } else { WallTime(0) };
+        Ok(self.parts.store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), now))?)
+    }
+
+    fn add_key(&self, purpose: KeyPurpose, now: WallTime) -> Result<Generation, AccessError> {
+        let (added, in_use) =
+            self.change_keys(purpose, |keys| (keys.add(SecretKey(rand::random()), now), keys.in_use().0));
+        let exhausted =
+            || format!("the {purpose} has the last possible generation: its state was damaged or tampered with");
+        if added > in_use { Ok(added) } else { Err(AccessError::Invalid(exhausted())) }
     }
 
     fn change_keys<T>(&self, purpose: KeyPurpose, change: impl FnOnce(&mut Keyring) -> T) -> T {

@@ -20,7 +20,7 @@ use starling_core::name::ObjectKey;
 use crate::config::{SecurityConfig, TlsMode};
 use crate::security::store::SecurityStore;
 
-/// No version of an unsigned context.
+/// No unsigned context begins with this byte.
 const MARK: u8 = b'S';
 const TAG_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + size_of::<u32>() + TAG_BYTES;

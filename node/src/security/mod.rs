@@ -1,11 +1,11 @@
 //! Who gets in, and what they may do. `docs/security.md` describes it for operators.
 //!
-//! A request, in reading order: the server ends TLS and reads the login → `authenticate.rs` makes a [`Caller`] of it (`passwords.rs`,
+//! A request, in reading order: the server terminates TLS and reads the login → `authenticate.rs` makes a [`Caller`] of it (`passwords.rs`,
 //! `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's present rights → `audit.rs` records refusals and
 //! administrative acts.
 //!
 //! Users, roles and the cluster's keys are one replicated state (`store.rs`). Any node takes a change (`changes.rs`), and the nodes
-//! merge their states over mutual TLS (`sync.rs`). A node serves users only once it cannot have missed a change (`catch_up.rs`). The
+//! merge their states over mutual TLS (`sync.rs`). After a start or a pause, a node has to sync first (`catch_up.rs`). The
 //! keys seal gossip and sign contexts (`contexts.rs`).
 //!
 //! A node without TLS has a [`Security`] too, which lets everybody do everything.
@@ -39,6 +39,7 @@ use starling_security::NodeTls;
 
 use self::authorize::RefusalCounts;
 pub use self::caller::Caller;
+use self::certificates::CertificateReloader;
 pub use self::contexts::{ContextSigner, without_signature};
 pub use self::parts::SecurityParts;
 use self::sync::SecuritySync;
@@ -48,30 +49,40 @@ use crate::config::TlsMode;
 pub struct Security {
     cluster: Arc<Cluster>,
     /// None if TLS is off.
-    active: Option<Active>,
+    tls_state: Option<TlsState>,
     all_rights: Arc<Rights>,
     refusals: RefusalCounts,
 }
 
 /// What a node with TLS has.
-struct Active {
+struct TlsState {
     parts: SecurityParts,
     sync: Arc<SecuritySync>,
+    reloader: Arc<CertificateReloader>,
 }
 
 impl Security {
     /// `network` is the one below TLS.
-    pub fn new(cluster: Arc<Cluster>, secured: Option<SecurityParts>, network: Arc<dyn Network>) -> Arc<Security> {
-        let active = secured.map(|parts| Active { sync: SecuritySync::new(cluster.clone(), &parts, network), parts });
-        Arc::new(Security { cluster, active, all_rights: Arc::new(Rights::all()), refusals: RefusalCounts::default() })
+    pub fn new(cluster: Arc<Cluster>, parts: Option<SecurityParts>, network: Arc<dyn Network>) -> Arc<Security> {
+        let tls_state = parts.map(|parts| TlsState {
+            sync: SecuritySync::new(cluster.clone(), &parts, network),
+            reloader: CertificateReloader::new(Arc::clone(&parts.tls), parts.environment.clone()),
+            parts,
+        });
+        Arc::new(Security {
+            cluster,
+            tls_state,
+            all_rights: Arc::new(Rights::all()),
+            refusals: RefusalCounts::default(),
+        })
     }
 
     /// Starts the background work.
     pub fn start(&self) {
-        let Some(Active { parts, sync }) = &self.active else { return };
+        let Some(TlsState { parts, sync, reloader }) = &self.tls_state else { return };
         let tasks = &self.cluster.tasks;
         tasks.spawn(Arc::clone(&parts.audit).write_until(tasks.stopping.clone()));
-        tasks.spawn_until_stopped(certificates::follow(Arc::clone(&parts.tls), parts.environment.clone()));
+        tasks.spawn_until_stopped(Arc::clone(reloader).run());
         tasks.spawn_until_stopped(Arc::clone(sync).run());
         #[cfg(feature = "http")]
         if let Some(oidc) = &parts.oidc {
@@ -80,11 +91,11 @@ impl Security {
     }
 
     pub fn mode(&self) -> TlsMode {
-        if self.active.is_some() { self.cluster.config.security.mode } else { TlsMode::Off }
+        if self.tls_state.is_some() { self.cluster.config.security.mode } else { TlsMode::Off }
     }
 
     pub fn tls(&self) -> Option<&Arc<NodeTls>> {
-        self.active.as_ref().map(|active| &active.parts.tls)
+        self.tls_state.as_ref().map(|tls_state| &tls_state.parts.tls)
     }
 
     pub fn conditions(&self) -> SecurityConditions {
@@ -94,29 +105,37 @@ impl Security {
             TlsMode::Prefer => Protection::Prefer,
             TlsMode::Require => Protection::Require,
         };
-        SecurityConditions { protection, certificate_expires: self.tls().map(|tls| tls.expires()) }
+        let Some(TlsState { parts, reloader, .. }) = &self.tls_state else {
+            return SecurityConditions { protection, ..SecurityConditions::default() };
+        };
+        SecurityConditions {
+            protection,
+            certificate_expires: Some(parts.tls.expires()),
+            has_failed_reload: reloader.has_failed(),
+            has_incomplete_accounts: !parts.store.current().is_complete,
+        }
     }
 
     /// Whether this node knows every acknowledged change of users and roles, and so serves users.
     pub fn is_caught_up(&self) -> bool {
-        self.active.as_ref().is_none_or(|active| active.sync.is_caught_up())
+        self.tls_state.as_ref().is_none_or(|tls_state| tls_state.sync.is_caught_up())
     }
 
     pub fn signer(&self) -> ContextSigner {
-        let store = self.active.as_ref().map(|active| Arc::clone(&active.parts.store));
+        let store = self.tls_state.as_ref().map(|tls_state| Arc::clone(&tls_state.parts.store));
         ContextSigner::new(store, &self.cluster.config.security)
     }
 
     /// # Errors
     /// TLS is off.
     pub fn accounts(&self) -> Result<Accounts, AccessError> {
-        Ok(self.active()?.parts.store.current().state.access.accounts())
+        Ok(self.tls_state()?.parts.store.current().state.access.accounts())
     }
 
     /// # Errors
     /// TLS is off.
     pub fn keyrings(&self) -> Result<KeySummaries, AccessError> {
-        let state = &self.active()?.parts.store.current().state;
+        let state = &self.tls_state()?.parts.store.current().state;
         Ok(KeySummaries { gossip: state.gossip_keys.summary(), contexts: state.context_keys.summary() })
     }
 
@@ -128,12 +147,12 @@ impl Security {
     /// Dropped datagrams since the start, by reason.
     pub fn gossip_rejections(&self) -> BTreeMap<&'static str, u64> {
         let none = || Rejection::ALL.map(|reason| (reason.as_str(), 0)).into();
-        self.active.as_ref().map_or_else(none, |active| active.parts.seal.rejections())
+        self.tls_state.as_ref().map_or_else(none, |tls_state| tls_state.parts.seal.rejections())
     }
 
-    fn active(&self) -> Result<&Active, AccessError> {
+    fn tls_state(&self) -> Result<&TlsState, AccessError> {
         let open =
             "this node runs without TLS, so it has no users, roles or keys: docs/security.md says how to turn it on";
-        self.active.as_ref().ok_or_else(|| AccessError::Invalid(open.to_owned()))
+        self.tls_state.as_ref().ok_or_else(|| AccessError::Invalid(open.to_owned()))
     }
 }

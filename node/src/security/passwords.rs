@@ -1,7 +1,7 @@
 //! Hashes and verifies passwords with Argon2id, without letting guesses use up the node.
 //!
 //! One hash is computed at a time. A right password is remembered, because HTTP sends it with each request. A guess counts against its
-//! address before it is hashed, and is forgiven if it was right. While a user is throttled at an address, even a remembered password is
+//! address before it is hashed, and is forgiven if it was right. While an address, or a user at an address, is throttled, even a remembered password is
 //! refused there: otherwise guesses could be tried against the memory at full speed.
 
 use std::collections::HashMap;
@@ -73,7 +73,7 @@ impl Passwords {
             let (least, most) = PASSWORD_BYTES.into_inner();
             return Err(AccessError::Invalid(format!("a password needs {least} to {most} bytes")));
         }
-        let hash = self.in_turn(move || hash_of(&password)).await.flatten();
+        let hash = self.run_exclusively(move || hash_of(&password)).await.flatten();
         hash.ok_or_else(|| AccessError::Unavailable("cannot hash the password".to_owned()))
     }
 
@@ -103,15 +103,14 @@ impl Passwords {
         let fingerprint =
             hmac::sign(&self.fingerprint_key, &codec::encode(&(&guesser.1, password, hash))).as_ref().to_vec();
         let (mut attempts, now) = (self.attempts(), Instant::now());
-        // One address can fill the table with made-up users. Then the limit for each address applies alone.
-        let is_full = attempts.of_user.is_full();
-        if attempts.of_user.is_exhausted(&guesser, now) || (is_full && attempts.of_source.is_exhausted(&guesser.0, now))
-        {
+        if attempts.of_user.is_exhausted(&guesser, now) || attempts.of_source.is_exhausted(&guesser.0, now) {
             return None;
         }
         if let Some(known) = attempts.verifications.get(&fingerprint) {
             return Some(known.clone());
         }
+        // Guessers can fill the table with made-up users. Then only the limit for each address applies.
+        let is_full = attempts.of_user.is_full();
         if !((attempts.of_user.take(guesser.clone(), now) || is_full) && attempts.of_source.take(guesser.0, now)) {
             return None;
         }
@@ -119,7 +118,7 @@ impl Passwords {
         let (passwords, password, hash, key) = (Arc::clone(self), password.clone(), hash.cloned(), fingerprint.clone());
         // A task of its own settles the attempt even if the caller has gone.
         let task = tokio::spawn(async move {
-            let is_right = passwords.in_turn(move || matches(&password, hash.as_ref())).await.unwrap_or(false);
+            let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await.unwrap_or(false);
             passwords.settle(&guesser, &key, is_right);
             drop(waiting);
             is_right
@@ -143,7 +142,7 @@ impl Passwords {
     }
 
     /// None if the work has panicked.
-    async fn in_turn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    async fn run_exclusively<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let turn = Arc::clone(&self.hashing).lock_owned().await;
         let done = self.environment.block(move || (work(), turn)).await;
         done.ok().map(|(outcome, _turn)| outcome)
@@ -209,6 +208,26 @@ mod tests {
         assert!(attempt(&password, from("[2001:db8::2]:2")).is_none());
         assert!(attempt(&password, other).unwrap().await);
         assert!(!guesses.is_empty() && !join_all(guesses).await.contains(&true));
+    }
+
+    #[tokio::test]
+    async fn an_address_that_guesses_for_many_users_cannot_try_remembered_passwords() {
+        let (passwords, alice, password, hash) = with_password().await;
+        let guesser = from("10.0.0.1:1");
+        assert_eq!(passwords.verify(&alice, &password, Some(&hash), guesser).await, Ok(true));
+        let never_forgiven = Instant::now() + Duration::from_secs(3600);
+        while passwords.attempts().of_source.take(source_of(guesser), never_forgiven) {}
+        assert!(passwords.verify(&alice, &password, Some(&hash), guesser).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_table_full_of_made_up_users_does_not_keep_other_addresses_out() {
+        let (passwords, alice, password, hash) = with_password().await;
+        let (guesser, never_forgiven) = (source_of(from("10.0.0.1:1")), Instant::now() + Duration::from_secs(3600));
+        let mut made_up = (0..).map(|number| format!("user{number}").parse().unwrap());
+        while passwords.attempts().of_user.take((guesser, made_up.next().unwrap()), never_forgiven) {}
+        assert!(passwords.attempts().of_user.is_full());
+        assert_eq!(passwords.verify(&alice, &password, Some(&hash), from("10.0.0.2:1")).await, Ok(true));
     }
 
     #[tokio::test]

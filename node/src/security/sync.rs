@@ -22,13 +22,13 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::Cluster;
 use crate::log_throttle::LogThrottle;
 use crate::security::SecurityParts;
-use crate::security::catch_up::{CatchUp, Voters};
+use crate::security::catch_up::{CatchUp, Completeness, Voters};
 use crate::security::store::{SecurityFile, SecurityStore};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node asks all its peers while it has not caught up, and notes that its process runs.
 const TICK: Duration = Duration::from_millis(250);
-/// For one peer: connecting, both calls, and storing.
+/// For one peer: connecting, all calls, and storing.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_EXCHANGES: usize = 32;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -68,7 +68,9 @@ impl SecuritySync {
     }
 
     pub fn is_caught_up(&self) -> bool {
-        self.catch_up().is_caught_up(self.store.now())
+        let (now, catch_up) = (self.store.now(), self.catch_up());
+        // One member's state is enough only until the node adopts a ring, and that may be before the next tick.
+        catch_up.is_caught_up(now) && (catch_up.is_done() || self.cluster.store.ring().is_none())
     }
 
     /// Waits a moment for [`SecuritySync::is_caught_up`]: an operator's first change follows closely on the start of the cluster.
@@ -86,8 +88,8 @@ impl SecuritySync {
             self.detect_pauses(),
             self.keep_stored(),
             self.catch_up_when_behind(),
-            self.ask_in_turn(SecuritySync::live_peers),
-            self.ask_in_turn(SecuritySync::seeds_and_silent_members),
+            self.sync_round_robin(SecuritySync::live_peers),
+            self.sync_round_robin(SecuritySync::seeds_and_silent_members),
         );
     }
 
@@ -150,7 +152,7 @@ impl SecuritySync {
         }
     }
 
-    async fn ask_in_turn(&self, targets: fn(&SecuritySync) -> Vec<Target>) {
+    async fn sync_round_robin(&self, targets: fn(&SecuritySync) -> Vec<Target>) {
         // Nodes that start together do not all ask the same peer.
         for turn in usize::from(rand::random::<u16>()).. {
             sleep(INTERVAL).await;
@@ -192,10 +194,13 @@ impl SecuritySync {
     async fn try_exchange(&self, target: &Target, opening: Opening) -> anyhow::Result<()> {
         let period = self.catch_up().tick(self.store.now());
         let (control, peer) = self.connect(target).await?;
+        // Asked first: a peer that becomes complete in between would otherwise vouch for its earlier state.
+        let is_behind = !self.catch_up().is_done();
+        let their_state = if is_behind { Some(completeness_of(&control).await?) } else { None };
         let theirs = control.exchange_security(call_within(EXCHANGE_TIMEOUT), self.offer(opening)).await??;
         self.learn(&theirs)?;
-        if theirs.cluster.is_some() && peer != self.cluster.id() {
-            self.catch_up().hear(peer, period);
+        if let Some(their_state) = their_state.filter(|_| theirs.cluster.is_some() && peer != self.cluster.id()) {
+            self.catch_up().hear(peer, their_state, period);
             self.judge();
         }
         if opening == Opening::Checksum && theirs.checksum != self.store.current().checksum {
@@ -238,12 +243,14 @@ impl SecuritySync {
     }
 
     fn judge(&self) {
-        let (own, is_own_complete) = (self.cluster.id(), self.store.current().is_complete);
-        let voters = self.cluster.store.ring().map(|ring| Voters { all: ring.acceptors(), own, is_own_complete });
+        let own_state =
+            if self.store.current().is_complete { Completeness::Complete } else { Completeness::Incomplete };
+        let own = self.cluster.id();
+        let voters = self.cluster.store.ring().map(|ring| Voters { all: ring.acceptors(), own, own_state });
         let mut catch_up = self.catch_up();
         catch_up.tick(self.store.now());
         catch_up.judge(voters.as_ref());
-        if catch_up.is_done() && !is_own_complete {
+        if catch_up.is_done() && own_state == Completeness::Incomplete {
             self.store.update(|file| file.is_complete = true);
         }
     }
@@ -261,6 +268,11 @@ impl SecuritySync {
     fn catch_up(&self) -> MutexGuard<'_, CatchUp> {
         self.catch_up.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn completeness_of(peer: &ControlServiceClient) -> anyhow::Result<Completeness> {
+    let security = peer.status(call_within(EXCHANGE_TIMEOUT)).await?.security().context("it has no TLS")?;
+    Ok(if security.has_incomplete_accounts { Completeness::Incomplete } else { Completeness::Complete })
 }
 
 /// A node outside of any cluster takes the state of a member, and has nothing to give. If its own keys could win, a newcomer would make

@@ -24,7 +24,7 @@ use tarpc::ServerError;
 use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
-use crate::coordinator::{self, Coordinator, replicas_of};
+use crate::coordinator::{self, Coordinator, replicas_of, without_read_results};
 use crate::node::Node;
 use crate::security::Caller;
 use crate::server::rights::authorize_data;
@@ -70,10 +70,10 @@ impl Data {
             Ok(request) => coordinator.put_lasting(request, write).instrument(span).await,
             Err(not_serving) => Err(not_serving.into()),
         };
-        let written = match written {
-            Ok(reply) if !security.may_read(&self.caller, key.bucket()) => Ok(without_former_content(reply, ttl)),
-            written => written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref())),
-        };
+        let mut written = written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref()));
+        if !security.may_read(&self.caller, key.bucket()) {
+            written = written.map(|reply| without_former_content(reply, ttl)).map_err(without_read_results);
+        }
         self.end(observation, written, |reply| (Outcome::Ok, &reply.written.replicas))
             .map_err(|error| self.with_retry_time(error))
     }

@@ -144,7 +144,7 @@ impl Server {
         tokio::select! {
             biased;
             () = self.serve_calls(accepted) => {}
-            () = self.node.security.right_has_ended(&caller, &need) => {}
+            () = self.node.security.wait_until_revoked(&caller, &need) => {}
         }
     }
 

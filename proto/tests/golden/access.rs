@@ -61,8 +61,15 @@ pub fn add_rows(table: &mut Table) {
     });
     table.heading("counters of SecurityConditions");
     for protection in Protection::ALL {
-        table.row(protection.as_str(), &SecurityConditions { protection, certificate_expires: Some(NOW) }.counters());
+        let conditions =
+            SecurityConditions { protection, certificate_expires: Some(NOW), ..SecurityConditions::default() };
+        table.row(protection.as_str(), &conditions.counters());
     }
+    table.row("with troubles", &troubled().counters());
+}
+
+fn troubled() -> SecurityConditions {
+    SecurityConditions { has_failed_reload: true, has_incomplete_accounts: true, ..SecurityConditions::default() }
 }
 
 fn add_logins(table: &mut Table) {
@@ -99,8 +106,13 @@ fn add_logins(table: &mut Table) {
 #[test]
 fn security_conditions_travel_among_the_counters() {
     assert_eq!(status().security(), None, "an earlier build reports none");
-    for (protection, certificate_expires) in Protection::ALL.into_iter().zip([None, None, Some(NOW), Some(NOW)]) {
-        let conditions = SecurityConditions { protection, certificate_expires };
+    let modes = Protection::ALL.into_iter().zip([None, None, Some(NOW), Some(NOW)]);
+    let modes = modes.map(|(protection, certificate_expires)| SecurityConditions {
+        protection,
+        certificate_expires,
+        ..SecurityConditions::default()
+    });
+    for conditions in modes.chain([troubled()]) {
         assert_eq!(NodeStatus { counters: conditions.counters(), ..status() }.security(), Some(conditions));
     }
 }

@@ -43,7 +43,8 @@ async fn a_user_has_the_rights_of_its_roles_until_they_are_revoked() {
     until_code(&root, 0, &put).await;
     root.json(0, &["user", "revoke", "alice", "writer"]);
     until_code(&root, 7, &put).await;
-    root.json(0, &["role", "remove", "carts"]);
+    let removed = root.run(&["role", "remove", "carts"]);
+    assert!(removed.text().contains("took it from alice"), "{}{}", removed.text(), removed.stderr);
     until_code(&root, 7, &alice(&["get", "carts", "bob"])).await;
     assert_eq!(names(&root.json(0, &["role", "list"]), "roles").len(), 4);
 
@@ -142,4 +143,20 @@ async fn a_rotation_retires_the_old_gossip_key_and_the_old_context_key_only_on_r
     assert_eq!(accepted(&["gossip-key", "rotate"]), json!([2]));
     assert_eq!(accepted(&["context-key", "rotate"]), json!([1, 2]));
     assert_eq!(accepted(&["context-key", "rotate", "--retire-old"]), json!([3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seed_without_tls_does_not_hold_up_the_administration_of_users() {
+    let (open, secure) = tokio::join!(Cluster::start(1), Cluster::start_secure(1));
+    let root = Starling::of(&secure);
+    for command in [&["whoami"][..], &["user", "list"], &["bucket", "show", "carts"]] {
+        root.json(0, &[command, &["--node", open.address(1), "--node", secure.address(1)]].concat());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_is_given_in_place_of_its_file_is_not_repeated() {
+    let cluster = Cluster::start_secure(1).await;
+    let refused = Starling::of(&cluster).error(2, &["whoami", "--token-file", "stl_1_hush"]).to_string();
+    assert!(refused.contains("the file of --token-file") && !refused.contains("hush"), "{refused}");
 }

@@ -1,7 +1,7 @@
 //! What callers learn of data and of the node that their rights do not cover: nothing.
 
 use serde_json::{Value, json};
-use starling_tests::{Cluster, Reply, eventually};
+use starling_tests::{Cluster, Reply, eventually, level};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{ALICE, Session};
@@ -63,9 +63,33 @@ async fn a_user_who_may_only_write_cannot_read_by_writing() {
     assert!(["X-Starling-Siblings", "X-Starling-Expires-At"].iter().all(|name| !written.headers.contains_key(*name)));
     assert!(!writer.put("/buckets/carts/keys/new", "tea").await.expect(204).headers.contains_key("X-Riak-Vclock"));
     root.get(ALICE).await.expect(300);
+    let bad_context = [("X-Riak-Vclock", "AAAA")];
+    let refused = writer.send("DELETE", ALICE, &bad_context, "").await.expect(400);
+    assert_eq!(content(refused), content(writer.send("DELETE", ABSENT, &bad_context, "").await));
     let deleted = writer.send("DELETE", ALICE, &[], "").await.expect(204);
     assert_eq!(content(deleted), content(writer.send("DELETE", ABSENT, &[], "").await));
     root.get(ALICE).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_read_before_a_write_does_not_tell_a_writer_whether_the_key_exists() {
+    let mut cluster = Cluster::start_secure(3).await;
+    let mut root = Session::of(&cluster, "root").await;
+    root.put(&format!("{ALICE}?w=all"), "figs").await.expect(204);
+    let mut writer = Session::with_grants(&cluster, "bob", &["write:carts"]).await;
+    let native = cluster.client_with(cluster.tls_of("bob")).await.unwrap().bucket("carts").unwrap();
+    cluster.kill(3);
+
+    let url = format!("{ALICE}?r=all");
+    eventually("a reader learns which replicas have the key", || async {
+        let text = Session::of(&cluster, "root").await.send("DELETE", &url, &[], "").await.expect(503).text();
+        if text.contains("has the key") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    let over_http = writer.send("DELETE", &url, &[], "").await.expect(503).text();
+    assert!(!over_http.contains("the key"), "{over_http}");
+    let refused = native.delete("alice").r(level("all")).await.unwrap_err();
+    assert!(!format!("{refused:?}").contains("Found"), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

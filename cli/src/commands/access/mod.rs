@@ -17,9 +17,9 @@ pub use self::role::RoleArgs;
 pub use self::token::TokenArgs;
 pub use self::user::UserArgs;
 pub use self::whoami::WhoamiArgs;
-use crate::admin::connect_to_member;
 use crate::args::Global;
 use crate::failure::{Failure, Intent};
+use crate::member::MemberConnection;
 use crate::output::Out;
 use crate::report::access::AccessChanged;
 
@@ -27,15 +27,15 @@ use crate::report::access::AccessChanged;
 const LIMIT: Duration = Duration::from_secs(15);
 
 pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts, Failure> {
-    let (control, session) = connect_to_member(global, within).await?;
-    control.accounts(within).await.map_err(|error| session.failure(error, Intent::Read))
+    let member = MemberConnection::open(global, within).await?;
+    member.control.accounts(within).await.map_err(|error| member.failure(error, Intent::Read))
 }
 
 async fn change(request: AccessRequest, global: &Global) -> Result<AccessReply, Failure> {
-    let (control, session) = connect_to_member(global, LIMIT).await?;
-    control.change_access(request, LIMIT).await.map_err(|error| {
+    let member = MemberConnection::open(global, LIMIT).await?;
+    member.control.change_access(request, LIMIT).await.map_err(|error| {
         let is_undecided = matches!(error, ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. });
-        let failure = session.failure(error, Intent::Write(None));
+        let failure = member.failure(error, Intent::Write(None));
         match is_undecided {
             true => failure.hint(
                 "the change may still spread: `starling user list`, `role list` and `token list` show the present state, \

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use starling_admin::access::RolesReport;
+use starling_admin::access::{RolesReport, UsersReport};
 use starling_core::access::Grant;
 use starling_core::name::RoleName;
 use starling_proto::access::AccessRequest;
@@ -64,7 +64,12 @@ pub async fn run(args: RoleArgs, global: &Global, out: &Out) -> Result<ExitCode,
             change_and_print(request, (done, Some(next)), global, out).await?;
         }
         RoleCommand::Remove { role } => {
-            let done = format!("removed the role {role}");
+            let users = UsersReport::from(&accounts(global, LIMIT).await?).users;
+            let holders = users.iter().filter(|user| user.roles.iter().any(|held| held == role.as_str()));
+            let done = match listed(holders.map(|user| &user.name)).as_str() {
+                "" => format!("removed the role {role}, which no user had"),
+                holders => format!("removed the role {role}, and took it from {holders}"),
+            };
             change_and_print(AccessRequest::RemoveRole(role), (done, None), global, out).await?;
         }
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use starling_admin::access::UsersReport;
-use starling_client::{Secret, read_secret};
+use starling_client::Secret;
 use starling_core::name::{RoleName, UserName};
 use starling_proto::access::AccessRequest;
 use starling_security::forbid_core_dumps;
@@ -13,7 +13,7 @@ use starling_security::forbid_core_dumps;
 use crate::args::Global;
 use crate::commands::access::{LIMIT, accounts, change_and_print, listed};
 use crate::failure::Failure;
-use crate::login::ask_password;
+use crate::login::{ask_password, read_secret_file};
 use crate::output::Out;
 
 const EXAMPLES: &str = "\
@@ -143,7 +143,7 @@ fn new_password(user: &UserName, file: Option<PathBuf>) -> Result<Secret, Failur
     const OTHERWISE: &str = "use --new-password-file";
     forbid_core_dumps();
     if let Some(file) = file {
-        return read_secret(&file).map_err(Failure::wrong_file);
+        return read_secret_file("--new-password-file", &file);
     }
     let password = ask_password(&format!("new password of {user}"), OTHERWISE)?;
     if password != ask_password("the same again", OTHERWISE)? {

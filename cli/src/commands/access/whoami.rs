@@ -6,13 +6,12 @@ use clap::Args;
 use starling_admin::access::WhoamiReport;
 use starling_admin::names::Names;
 
-use crate::admin::first_connection;
+use crate::admin::connect_to_seed;
 use crate::args::Global;
 use crate::commands::access::LIMIT;
 use crate::failure::{Failure, Intent};
-use crate::login::log_in;
+use crate::login::warn_of_expiry;
 use crate::output::Out;
-use crate::session::unreachable;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,7 +21,7 @@ Examples:
   STARLING_CERTS_DIR=certs starling whoami
 
 Every command takes these options. They also come from variables, such as STARLING_USER for --user, and from the table [login] \
-of the configuration file, such as user = \"alice\". Only its owner may be able to read a file with a secret.";
+of the configuration file, such as user = \"alice\". A file with a secret must have mode 0600.";
 
 /// Show who is logged in, and with which rights
 #[derive(Debug, Args)]
@@ -31,10 +30,9 @@ pub struct WhoamiArgs {}
 
 /// Also works with nodes that belong to no cluster yet.
 pub async fn run(WhoamiArgs {}: WhoamiArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let seeds = log_in(global)?;
-    let control = first_connection(&seeds.addresses).await.map_err(|error| unreachable(&error, &seeds))?;
-    let whoami = control.whoami(LIMIT).await;
+    let whoami = connect_to_seed(global).await?.whoami(LIMIT).await;
     let whoami = whoami.map_err(|error| Failure::from_client(error, Intent::Read, &Names::default()))?;
     out.print(&WhoamiReport::from(whoami))?;
+    warn_of_expiry(out);
     Ok(ExitCode::SUCCESS)
 }

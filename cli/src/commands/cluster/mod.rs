@@ -23,6 +23,7 @@ use crate::admin::{AdminSession, connect};
 use crate::args::{Global, Timeout};
 use crate::commands::watch::{EVERY, watch};
 use crate::failure::{Failure, Intent};
+use crate::login::warn_of_expiry;
 use crate::output::Out;
 use crate::report::history::HistoryReport;
 use crate::session::Session;
@@ -117,7 +118,10 @@ struct RingArgs {
 pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         ClusterCommand::Init(args) => init::run(args, global, out).await?,
-        ClusterCommand::Status(StatusArgs { watch: false }) => out.print(&status(global).await?)?,
+        ClusterCommand::Status(StatusArgs { watch: false }) => {
+            out.print(&status(global).await?)?;
+            warn_of_expiry(out);
+        }
         ClusterCommand::Status(StatusArgs { watch: true }) => {
             watch(EVERY, out, async || status(global).await, |_| false).await?;
         }

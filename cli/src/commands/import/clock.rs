@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use starling_admin::probe::STATUS_LIMIT;
 use starling_core::wall::WallTime;
 
-use crate::admin::connect_to_member;
 use crate::args::Global;
 use crate::commands::import::job::may_pass;
 use crate::failure::{Failure, Intent, Kind};
+use crate::member::MemberConnection;
 use crate::output::Out;
 use crate::report::wall_time;
 
@@ -34,9 +34,7 @@ impl ClusterClock {
     pub async fn read(global: &Global, out: &Out) -> Result<ClusterClock, Failure> {
         let reported = repeat(PAUSE, || time_of_cluster(global)).await;
         if reported.as_ref().is_err_and(|failure| failure.kind == Kind::Denied) {
-            out.warn(
-                "the clock of this machine decides what has expired: that of the cluster needs the right `metrics`",
-            );
+            out.warn("using this machine's clock for expiry: reading the cluster's time needs the right `metrics`");
             return Ok(ClusterClock::local());
         }
         let reported = reported.map_err(|failure| {
@@ -78,8 +76,8 @@ async fn repeat<T>(pause: Duration, ask: impl AsyncFn() -> Result<T, Failure>) -
 
 /// None if the node does not report it.
 async fn time_of_cluster(global: &Global) -> Result<Option<WallTime>, Failure> {
-    let (control, session) = connect_to_member(global, STATUS_LIMIT).await?;
-    let status = control.status(STATUS_LIMIT).await.map_err(|error| session.failure(error, Intent::Read))?;
+    let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+    let status = member.control.status(STATUS_LIMIT).await.map_err(|error| member.failure(error, Intent::Read))?;
     Ok(status.conditions().time)
 }
 

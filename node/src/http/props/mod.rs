@@ -23,7 +23,7 @@ use starling_proto::control::{ControlError, SettingsChange};
 use self::mapping::{Properties, Reasons, Update};
 use crate::http::body::Limit;
 use crate::http::error::{ERROR_KIND, HttpError};
-use crate::http::guard::Admitted;
+use crate::http::guard::Authorized;
 use crate::http::target::{bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::telemetry::labels::Outcome;
@@ -48,7 +48,7 @@ pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     Ok(json(&json!({ "props": properties(&api, None)?.shown() })))
 }
 
-pub async fn set(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, request: Request) -> Answer {
+pub async fn set(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let bucket = bucket_of(request.uri())?;
     match requested_update(&api, Some(bucket.clone()), request).await? {
         Ok(update) => apply(&api, &who, bucket, update).await,
@@ -68,7 +68,7 @@ pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
     })
 }
 
-pub async fn reset(State(api): State<Arc<Api>>, Extension(who): Extension<Admitted>, uri: Uri) -> Answer {
+pub async fn reset(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, uri: Uri) -> Answer {
     let bucket = bucket_of(&uri)?;
     let update = properties(&api, Some(bucket.clone()))?.reset();
     apply(&api, &who, bucket, update).await
@@ -109,7 +109,7 @@ fn rejection(reasons: &Reasons) -> Response {
 }
 
 /// The rules come first, because they need a majority and can fail.
-async fn apply(api: &Api, who: &Admitted, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
+async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
     let version = match rules {
         Some(rules) => Some(commit(api, who, bucket.clone(), rules).await?),
         None => None,
@@ -131,7 +131,12 @@ async fn apply(api: &Api, who: &Admitted, bucket: BucketName, Update { rules, se
     }
 }
 
-async fn commit(api: &Api, who: &Admitted, bucket: BucketName, rules: BucketRules) -> Result<LayoutVersion, HttpError> {
+async fn commit(
+    api: &Api,
+    who: &Authorized,
+    bucket: BucketName,
+    rules: BucketRules,
+) -> Result<LayoutVersion, HttpError> {
     // They are part of the ring, and can move data.
     api.authorize(who, &Need::Operate)?;
     let busy =
@@ -148,7 +153,7 @@ async fn commit(api: &Api, who: &Admitted, bucket: BucketName, rules: BucketRule
 /// In a task of its own: when the client leaves, a vote must not stop half-way, and no change may miss the audit log.
 async fn audited<T: Send + 'static>(
     api: &Api,
-    who: &Admitted,
+    who: &Authorized,
     act: String,
     change: impl Future<Output = Result<T, HttpError>> + Send + 'static,
 ) -> Result<T, HttpError> {

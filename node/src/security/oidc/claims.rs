@@ -16,13 +16,13 @@ pub const LEEWAY: Duration = Duration::from_secs(30);
 
 /// All that does not depend on the present time.
 #[derive(Clone)]
-pub struct Identity {
+pub struct VerifiedClaims {
     user: OidcUser,
     begins: WallTime,
 }
 
-impl Identity {
-    pub fn of(claims: &Value, config: &Oidc) -> Result<Identity, Rejection> {
+impl VerifiedClaims {
+    pub fn of(claims: &Value, config: &Oidc) -> Result<VerifiedClaims, Rejection> {
         if claims["iss"].as_str() != Some(&config.issuer) {
             return Err(Rejection::Issuer);
         }
@@ -32,7 +32,7 @@ impl Identity {
         let expires = time(&claims["exp"])?.after(LEEWAY);
         let begins = claims.get("nbf").map_or(Ok(WallTime(0)), time)?.before(LEEWAY);
         let roles = config.roles_claim.as_ref().map(|name| roles(claim(claims, name)));
-        Ok(Identity { user: OidcUser { name: user(claims, &config.user_claim)?, roles, expires }, begins })
+        Ok(VerifiedClaims { user: OidcUser { name: user(claims, &config.user_claim)?, roles, expires }, begins })
     }
 
     pub fn user_at(self, now: WallTime) -> Result<OidcUser, Rejection> {

@@ -8,7 +8,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::claims::Identity;
+use super::claims::VerifiedClaims;
 use super::token::{Rejection, Token, decode};
 
 /// Further keys of a set are ignored.
@@ -20,7 +20,7 @@ const MAX_REMEMBERED: usize = 4096;
 pub struct KeySet {
     keys: Vec<(Jwk, DecodingKey)>,
     /// By the hash of the token.
-    verified: Mutex<HashMap<Box<[u8]>, Identity>>,
+    verified: Mutex<HashMap<Box<[u8]>, VerifiedClaims>>,
 }
 
 #[derive(Deserialize)]
@@ -74,11 +74,11 @@ impl KeySet {
         }
     }
 
-    pub fn recall(&self, hash: &[u8]) -> Option<Identity> {
+    pub fn recall(&self, hash: &[u8]) -> Option<VerifiedClaims> {
         self.verified().get(hash).cloned()
     }
 
-    pub fn remember(&self, hash: &[u8], identity: Identity) {
+    pub fn remember(&self, hash: &[u8], identity: VerifiedClaims) {
         let mut verified = self.verified();
         if verified.len() >= MAX_REMEMBERED
             && let Some(any) = verified.keys().nth(rand::random_range(0..MAX_REMEMBERED)).cloned()
@@ -98,7 +98,7 @@ impl KeySet {
         found.map(|(_, key)| key)
     }
 
-    fn verified(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, Identity>> {
+    fn verified(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, VerifiedClaims>> {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

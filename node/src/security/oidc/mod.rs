@@ -26,7 +26,7 @@ use starling_proto::login::{Denied, DeniedKind};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::claims::Identity;
+use self::claims::VerifiedClaims;
 use self::keys::KeySet;
 use self::source::Source;
 use self::token::{MAX_TOKEN_BYTES, Rejection, Token};
@@ -113,7 +113,7 @@ impl Verifier {
         })
     }
 
-    async fn identify(&self, jwt: &str) -> Result<Identity, Rejection> {
+    async fn identify(&self, jwt: &str) -> Result<VerifiedClaims, Rejection> {
         if jwt.len() > MAX_TOKEN_BYTES {
             return Err(Rejection::TooLong);
         }
@@ -124,7 +124,7 @@ impl Verifier {
         }
         let token = Token::parse(jwt, &self.algorithms)?;
         let keys = self.keys_for(&token).await?;
-        let identity = Identity::of(&keys.verify(&token)?, &self.config)?;
+        let identity = VerifiedClaims::of(&keys.verify(&token)?, &self.config)?;
         keys.remember(hash.as_ref(), identity.clone());
         Ok(identity)
     }

@@ -1,0 +1,54 @@
+//! A connection for administration to a member, also for users who may not see the state of the nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_admin::names::Names;
+use starling_admin::network;
+use starling_client::{ClientError, ControlClient};
+use starling_core::layout::Layout;
+
+use crate::admin::{connect, connect_to_seed, may_read_metrics};
+use crate::args::Global;
+use crate::failure::{Failure, Intent};
+use crate::login::{self, log_in};
+use crate::session::{Session, unreachable};
+
+pub struct MemberConnection {
+    pub control: ControlClient,
+    pub layout: Arc<Layout>,
+    pub names: Names,
+}
+
+impl MemberConnection {
+    /// # Errors
+    /// No node answers, the login is refused, or there is no cluster yet.
+    pub async fn open(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
+        log_in(global)?;
+        if login::tls().is_none() || may_read_metrics(&connect_to_seed(global).await?).await {
+            MemberConnection::by_view(global, within).await
+        } else {
+            MemberConnection::by_layout(global, within).await
+        }
+    }
+
+    pub fn failure(&self, error: ClientError, intent: Intent) -> Failure {
+        Failure::from_client(error, intent, &self.names)
+    }
+
+    /// The view of a seed leads to the members even if the seed has not joined yet.
+    async fn by_view(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
+        let (control, view) = connect(global, within).await?;
+        let layout = view.layout.clone().ok_or_else(|| Failure::no_cluster(&view.seen_by))?;
+        Ok(MemberConnection { control, layout: Arc::new(layout), names: Names::of_view(&view) })
+    }
+
+    /// Every user may read the layout. Seeds that it lists are tried first.
+    async fn by_layout(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
+        let (seeds, session) = (log_in(global)?, Session::open(global, within).await?);
+        let (layout, mut addresses) = (session.layout(), seeds.addresses.clone());
+        addresses.sort_by_key(|seed| layout.members().iter().all(|member| member.address != *seed));
+        let control = network::connect_first(&addresses).await.map_err(|error| unreachable(&error, &seeds))?;
+        Ok(MemberConnection { control, layout, names: session.names })
+    }
+}
