@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -34,6 +35,8 @@ def logins(cluster, tmp_path_factory):
     foreign = folder / "foreign"
     for command in [["authority"], ["client", "alice"]]:
         cluster.run("--certs-dir", str(foreign), "certs", *command)
+    loose = Path(shutil.copytree(foreign, folder / "loose"))
+    (loose / "client-alice.key").chmod(0o644)
     trust = {"authority_file": str(cluster.certs / "nodes-authority.crt")}
     logins = {
         "certificate": trust | identity(cluster.certs),
@@ -44,6 +47,7 @@ def logins(cluster, tmp_path_factory):
         "altered token": trust | {"token": f"{token}0"},
         "foreign certificate": trust | identity(foreign),
         "foreign authority": {"authority_file": str(foreign / "nodes-authority.crt"), "token": token},
+        "loose key": trust | identity(loose),
         "public authorities": {"token": token},
     }
     for url in cluster.urls:
@@ -108,6 +112,11 @@ def test_python_is_denied_with_a_bad_login_and_shows_no_secret(cluster, logins, 
 def test_python_refuses_certificates_that_it_would_not_use(cluster, logins):
     with pytest.raises(InvalidRequest, match="write https://"):
         Client(cluster.urls[0].replace("https", "http"), **logins["certificate"])
+
+
+def test_python_refuses_a_key_that_others_can_read(cluster, logins):
+    with pytest.raises(InvalidRequest, match="chmod 600 .*client-alice.key"):
+        Client(cluster.urls, **logins["loose key"])
 
 
 def test_the_javascript_client_works_with_a_secure_cluster(cluster, logins):

@@ -1,7 +1,7 @@
 // Whom a client trusts, how it logs in, and to which URLs it may send its secret.
 
 import { X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 
 import { InvalidRequest } from "./errors.js";
@@ -80,9 +80,20 @@ function tlsContext(authorityFile, certificateFile, keyFile) {
     if (pem) new X509Certificate(pem);
     return pem;
   });
-  return explained("certificateFile and keyFile", "give the paths of a PEM certificate and of its key", () =>
+  const context = explained("certificateFile and keyFile", "give the paths of a PEM certificate and of its key", () =>
     createSecureContext({ ca, cert: read(certificateFile), key: read(keyFile) }),
   );
+  if (keyFile !== undefined) refuseLooseMode(keyFile);
+  return context;
+}
+
+/** The group may read a file of root, as Kubernetes mounts secrets. Windows has no such modes. */
+function refuseLooseMode(keyFile) {
+  if (process.platform === "win32") return;
+  const { mode, uid } = statSync(keyFile);
+  if (mode & (uid === 0 && process.geteuid() !== 0 ? 0o007 : 0o077)) {
+    throw new InvalidRequest(`keyFile is open to other users: run \`chmod 600 ${keyFile}\``);
+  }
 }
 
 /** Only the code of the error is shown. Its message has the path, which may be a key that was passed by mistake. */

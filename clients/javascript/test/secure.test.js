@@ -60,3 +60,7 @@ test("certificates that would not be used are refused", () => {
   assert.throws(() => clientOf("certificate", urls[0].replace("https", "http")), /write https:/);
   assert.throws(() => new Client(urls, { ...logins.certificate, fetch }), /configure TLS in it/);
 });
+
+test("a key that others can read is refused", () => {
+  assert.throws(() => clientOf("loose key"), /chmod 600 .*client-alice.key/);
+});

@@ -4,6 +4,7 @@ import base64
 import ipaddress
 import os
 import re
+import shlex
 import ssl
 from urllib.parse import urlsplit
 
@@ -89,11 +90,23 @@ def _tls_context(authority: File | None, certificate: File | None, key: File | N
         raise InvalidRequest(f"cannot use authority_file ({error}): give the path of a PEM certificate") from None
     try:
         if certificate is not None:
-            context.load_cert_chain(certificate, key)
+            _refuse_loose_mode(key)
+            # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
+            context.load_cert_chain(certificate, key, password=b"")
     except OSError as error:
-        advice = "give the paths of a PEM certificate and of its key"
-        raise InvalidRequest(f"cannot use certificate_file and key_file ({error}): {advice}") from None
+        # The error's own text has the path, which may be a key that was passed by mistake.
+        advice = "give the paths of a PEM certificate and of its unencrypted key"
+        raise InvalidRequest(f"cannot use certificate_file and key_file ({error.strerror}): {advice}") from None
     return context
+
+
+def _refuse_loose_mode(key: File) -> None:
+    """The group may read a file of root, as Kubernetes mounts secrets. Windows has no such modes."""
+    if os.name != "posix":
+        return
+    status = os.stat(key)
+    if status.st_mode & (0o007 if status.st_uid == 0 and os.geteuid() != 0 else 0o077):
+        raise InvalidRequest(f"key_file is open to other users: run `chmod 600 {shlex.quote(os.fspath(key))}`")
 
 
 def _is_loopback(host: str) -> bool:
