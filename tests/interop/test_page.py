@@ -4,35 +4,24 @@ import gzip
 import http.server
 import random
 import re
-import shutil
 import threading
 from collections.abc import Iterator
 from urllib.parse import quote
 
 import httpx
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, expect
 
 from cluster import WAIT_LIMIT, Cluster, eventually
 
 MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 CONTROLS = {"button", "link", "combobox", "searchbox", "textbox", "radio", "progressbar", "image", "table"}
 
-expect.set_options(timeout=WAIT_LIMIT * 1000)
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with Cluster(3) as cluster:
         yield cluster
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    program = shutil.which("chromium")
-    assert program, "these tests need Chromium: `apt-get install chromium`"
-    with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=program)
 
 
 @pytest.fixture

@@ -1,0 +1,65 @@
+"""The page on a secure cluster, in Chromium."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from cluster import WAIT_LIMIT, Cluster
+
+PASSWORD = "correct horse battery"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory) -> Iterator[Cluster]:
+    password = tmp_path_factory.mktemp("secrets") / "password"
+    password.touch(mode=0o600)
+    password.write_text(PASSWORD)
+    with Cluster(1, secure=True) as cluster:
+        cluster.run("put", "carts", "bob", "three apples")
+        cluster.run("put", "salaries", "bob", "a million")
+        cluster.run("role", "set", "cart-reader", "read:carts", "list:carts")
+        for user, role in [("alice", "cart-reader"), ("olga", "operator"), ("leaver", "operator")]:
+            cluster.run("user", "add", user, "--role", role, "--new-password-file", str(password))
+        yield cluster
+
+
+@contextmanager
+def page_of(user: str, cluster: Cluster, browser: Browser) -> Iterator[Page]:
+    """The browser answers the node's prompt for a password. An exception in a script fails the test."""
+    login = {"username": user, "password": PASSWORD}
+    with browser.new_context(http_credentials=login, ignore_https_errors=True) as context:
+        context.set_default_timeout(WAIT_LIMIT * 1000)
+        page, errors = context.new_page(), []
+        page.on("pageerror", lambda error: errors.append(error))
+        page.goto(cluster.urls[0])
+        expect(page.locator("#identity")).to_have_text(f"Logged in as {user}")
+        yield page
+        assert errors == []
+
+
+def test_a_reader_sees_only_her_bucket_and_the_page_asks_for_nothing_else(cluster, browser):
+    with page_of("alice", cluster, browser) as page:
+        statuses = []
+        page.on("response", lambda response: statuses.append(response.status))
+        page.get_by_role("link", name="bob").click()
+        expect(page.locator(".sibling")).to_contain_text("three apples")
+        expect(page.locator("#bucket option")).to_have_text(["carts"])
+        page.get_by_role("link", name="Cluster").click()
+        expect(page.get_by_role("heading", name="You may not see the cluster")).to_be_visible()
+        assert 200 in statuses and 403 not in statuses
+
+
+def test_an_operator_sees_the_cluster_but_no_value(cluster, browser):
+    with page_of("olga", cluster, browser) as page:
+        expect(page.get_by_role("row").filter(has_text="n1")).to_contain_text("serving")
+        page.goto(f"{cluster.urls[0]}/#/data?bucket=salaries&key=bob")
+        expect(page.get_by_text("You may not read this bucket.")).to_be_visible()
+
+
+def test_the_page_of_a_removed_user_stops_and_offers_to_log_in(cluster, browser):
+    with page_of("leaver", cluster, browser) as page:
+        cluster.run("user", "remove", "leaver")
+        expect(page.get_by_role("button", name="Log in")).to_be_visible()
+        expect(page.locator("#identity")).to_be_empty()
