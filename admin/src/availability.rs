@@ -35,7 +35,7 @@ impl Writes {
             let takes_writes = |node: &NodeStatus| {
                 !node.conditions().is_disk_full && unreached.iter().all(|missed| missed.node != node.node)
             };
-            let is_reached = |node: &&NodeId| coordinator.uptime <= NOTICED || coordinator.connected.contains(node);
+            let is_reached = |node: &&NodeId| may_reach(coordinator, node);
             serving.iter().filter(|node| takes_writes(node)).count() + denying.iter().filter(is_reached).count()
         };
         let most = serving.iter().map(|coordinator| available_to(coordinator)).max().unwrap_or(denying.len());
@@ -105,9 +105,13 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
 fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iterator<Item = NodeId> {
     let denying = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(|reason| is_denial(reason)));
     let serving = serving_members(layout, answers);
-    let is_reached =
-        move |node: &NodeId| serving.is_empty() || serving.iter().any(|peer| peer.connected.contains(node));
+    let is_reached = move |node: &NodeId| serving.is_empty() || serving.iter().any(|peer| may_reach(peer, node));
     denying.map(|(peer, _)| peer.node).filter(|node| layout.member(*node).is_some()).filter(is_reached)
+}
+
+/// A node that has just started may still connect.
+fn may_reach(status: &NodeStatus, other: &NodeId) -> bool {
+    status.uptime <= NOTICED || status.connected.contains(other)
 }
 
 #[cfg(test)]

@@ -26,25 +26,21 @@ impl MemberConnection {
     pub async fn open(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
         log_in(global)?;
         if login::tls().is_none() || may_read_metrics(&connect_to_seed(global).await?).await {
-            MemberConnection::by_view(global, within).await
-        } else {
-            MemberConnection::by_layout(global, within).await
+            // The view of a seed leads to the members even if the seed has not joined yet.
+            let (control, view) = connect(global, within).await?;
+            if let Some(layout) = view.layout.clone() {
+                return Ok(MemberConnection { control, layout: Arc::new(layout), names: Names::of_view(&view) });
+            }
         }
+        MemberConnection::open_by_layout(global, within).await
     }
 
     pub fn failure(&self, error: ClientError, intent: Intent) -> Failure {
         Failure::from_client(error, intent, &self.names)
     }
 
-    /// The view of a seed leads to the members even if the seed has not joined yet.
-    async fn by_view(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
-        let (control, view) = connect(global, within).await?;
-        let layout = view.layout.clone().ok_or_else(|| Failure::no_cluster(&view.seen_by))?;
-        Ok(MemberConnection { control, layout: Arc::new(layout), names: Names::of_view(&view) })
-    }
-
     /// Every user may read the layout. Seeds that it lists are tried first.
-    async fn by_layout(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
+    async fn open_by_layout(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
         let (seeds, session) = (log_in(global)?, Session::open(global, within).await?);
         let (layout, mut addresses) = (session.layout(), seeds.addresses.clone());
         addresses.sort_by_key(|seed| layout.members().iter().all(|member| member.address != *seed));

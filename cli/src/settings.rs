@@ -129,7 +129,7 @@ pub fn read_login(
         login: LoginOptions,
     }
     let text = match ConfigText::read(config, variable) {
-        // Under `sudo`, the default file may be in the home of another user.
+        // It may be a node's file, or under `sudo` in the home of another user.
         Err(_) if config.is_none() => None,
         read => read?,
     };

@@ -73,7 +73,7 @@ const TIME: &str = "time_ms";
 const PROTECTION: &str = "protection";
 /// In milliseconds since the Unix epoch.
 const CERTIFICATE_EXPIRES: &str = "certificate_expires_ms";
-/// These two exist only while they hold.
+/// These two are present only when true.
 const FAILED_RELOAD: &str = "certificate_reload_failed";
 const INCOMPLETE_ACCOUNTS: &str = "accounts_incomplete";
 

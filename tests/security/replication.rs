@@ -61,6 +61,13 @@ async fn assert_never_served(cluster: &Cluster, index: usize, logins: &[ClientTl
     futures::future::join_all(each).await;
 }
 
+/// A member that is killed before it has ever caught up does not count for the others after its restart.
+async fn wait_all_caught_up(cluster: &Cluster, logins: &[ClientTls]) {
+    for index in 1..=cluster.size() {
+        assert_served(cluster, index, logins).await;
+    }
+}
+
 async fn keys_of(cluster: &Cluster, index: usize) -> Result<KeySummaries, String> {
     async { cluster.control(index).await?.keyrings(WITHIN).await }.await.map_err(|error| error.to_string())
 }
@@ -69,6 +76,7 @@ async fn keys_of(cluster: &Cluster, index: usize) -> Result<KeySummaries, String
 async fn changes_made_while_a_minority_is_down_are_heeded_there_from_the_first_answer() {
     let mut cluster = Cluster::start_secure(5).await;
     let alice = add_reader(&cluster, "alice").await;
+    wait_all_caught_up(&cluster, &alice).await;
     cluster.kill(4);
     cluster.kill(5);
     let missing = cluster.change_access(remove("alice")).await.missing;
@@ -90,6 +98,7 @@ async fn changes_made_while_a_minority_is_down_are_heeded_there_from_the_first_a
 async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_member() {
     let mut cluster = Cluster::start_secure(3).await;
     let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
+    wait_all_caught_up(&cluster, &alice).await;
     cluster.kill(3);
     cluster.change_access(remove("alice")).await;
     cluster.kill(1);
@@ -108,6 +117,7 @@ async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_
 async fn a_peer_that_has_lost_its_users_does_not_vouch_for_a_node_that_was_away() {
     let mut cluster = Cluster::start_secure(3).await;
     let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
+    wait_all_caught_up(&cluster, &alice).await;
     cluster.kill(3);
     cluster.change_access(remove("alice")).await;
     cluster.kill(1);
@@ -135,6 +145,7 @@ async fn a_peer_that_has_lost_its_users_does_not_vouch_for_a_node_that_was_away(
 async fn a_node_that_was_paused_never_serves_a_user_who_was_removed_meanwhile() {
     let mut cluster = Cluster::start_secure(3).await;
     let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
+    wait_all_caught_up(&cluster, &alice).await;
     let open = cluster.log_in(3, &alice[0]).await.unwrap();
     assert_eq!(Admission::settled(|| open.read("carts")).await, Ok(()));
     cluster.pause(3);
@@ -179,6 +190,7 @@ async fn users_survive_the_loss_of_the_disk_that_took_them_and_a_crash_of_all_no
 async fn a_change_without_a_majority_says_so_and_spreads_when_the_others_are_back() {
     let mut cluster = Cluster::start_secure(3).await;
     let alice = add_reader(&cluster, "alice").await;
+    wait_all_caught_up(&cluster, &alice).await;
     cluster.kill(2);
     cluster.kill(3);
     let error = cluster.change_access_through(1, remove("alice")).await.unwrap_err();

@@ -65,7 +65,7 @@ impl CatchUp {
     }
 
     /// Whether the peer's complete state was merged, so that it need not be asked again.
-    pub fn has_heard(&self, node: NodeId) -> bool {
+    pub fn has_complete_state_of(&self, node: NodeId) -> bool {
         self.heard.get(&node) == Some(&Completeness::Complete)
     }
 
@@ -80,7 +80,7 @@ impl CatchUp {
 
     /// Notes that the state of a member was merged, which was asked for in that period.
     pub fn hear(&mut self, member: NodeId, state: Completeness, asked: Period) {
-        if asked == self.period && !self.has_heard(member) {
+        if asked == self.period && !self.has_complete_state_of(member) {
             self.heard.insert(member, state);
         }
     }
@@ -90,15 +90,15 @@ impl CatchUp {
         self.progress = match voters {
             _ if self.is_done() => Progress::Done,
             Some(voters) if self.has_heard_enough(voters) => Progress::Done,
-            None if self.heard.keys().any(|member| self.has_heard(*member)) => Progress::SyncedBeforeJoin,
+            None if self.heard.keys().any(|member| self.has_complete_state_of(*member)) => Progress::SyncedBeforeJoin,
             Some(_) | None => Progress::Behind,
         };
     }
 
     fn has_heard_enough(&self, Voters { all, own, own_state }: &Voters) -> bool {
         let state_of = |node| if node == own { Some(own_state) } else { self.heard.get(node) };
-        let unknown = all.iter().filter(|node| state_of(node) != Some(&Completeness::Complete)).count();
-        unknown <= all.len() / 2 || all.iter().all(|node| state_of(node).is_some())
+        let not_complete = all.iter().filter(|node| state_of(node) != Some(&Completeness::Complete)).count();
+        not_complete <= all.len() / 2 || all.iter().all(|node| state_of(node).is_some())
     }
 
     fn was_paused(&self, now: WallTime) -> bool {

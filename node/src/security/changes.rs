@@ -44,7 +44,8 @@ impl Security {
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
         if !tls_state.sync.wait_until_caught_up().await {
             return Err(not_serving(
-                "it has synced users and roles with too few members; start those that are down".to_owned(),
+                "it has synced users and roles with too few members; start those that are down, or remove them"
+                    .to_owned(),
             ));
         }
         Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))

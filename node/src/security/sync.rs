@@ -136,7 +136,11 @@ impl SecuritySync {
                 _ if self.catch_up().is_done() => Vec::new(),
                 Some(_) => {
                     let (members, catch_up) = (self.other_members(), self.catch_up());
-                    members.into_iter().filter(|node| !catch_up.has_heard(*node)).map(Target::Node).collect()
+                    members
+                        .into_iter()
+                        .filter(|node| !catch_up.has_complete_state_of(*node))
+                        .map(Target::Node)
+                        .collect()
                 }
                 // Without the key of its seeds, this node sees nobody.
                 None if self.live_peers().is_empty() => self.seeds().collect(),
@@ -194,7 +198,7 @@ impl SecuritySync {
     async fn try_exchange(&self, target: &Target, opening: Opening) -> anyhow::Result<()> {
         let period = self.catch_up().tick(self.store.now());
         let (control, peer) = self.connect(target).await?;
-        // Asked first: a peer that becomes complete in between would otherwise vouch for its earlier state.
+        // Completeness is read first, because the peer may catch up after it has sent a stale state.
         let is_behind = !self.catch_up().is_done();
         let their_state = if is_behind { Some(completeness_of(&control).await?) } else { None };
         let theirs = control.exchange_security(call_within(EXCHANGE_TIMEOUT), self.offer(opening)).await??;

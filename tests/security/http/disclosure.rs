@@ -1,6 +1,8 @@
 //! What callers learn of data and of the node that their rights do not cover: nothing.
 
 use serde_json::{Value, json};
+use starling_client::ClientError;
+use starling_core::report::{Outcome, ReplicaReport};
 use starling_tests::{Cluster, Reply, eventually, level};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -87,9 +89,11 @@ async fn a_failed_read_before_a_write_does_not_tell_a_writer_whether_the_key_exi
     })
     .await;
     let over_http = writer.send("DELETE", &url, &[], "").await.expect(503).text();
-    assert!(!over_http.contains("the key"), "{over_http}");
+    assert!(over_http.starts_with("r unsatisfied") && !over_http.contains("the key"), "{over_http}");
     let refused = native.delete("alice").r(level("all")).await.unwrap_err();
-    assert!(!format!("{refused:?}").contains("Found"), "{refused:?}");
+    let ClientError::ReadQuorumNotMet { replicas, .. } = refused else { panic!("{refused:?}") };
+    let is_silent = |replica: &ReplicaReport| matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_));
+    assert!(!replicas.is_empty() && replicas.iter().all(is_silent), "{replicas:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

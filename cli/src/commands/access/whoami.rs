@@ -21,7 +21,7 @@ Examples:
   STARLING_CERTS_DIR=certs starling whoami
 
 Every command takes these options. They also come from variables, such as STARLING_USER for --user, and from the table [login] \
-of the configuration file, such as user = \"alice\". A file with a secret must have mode 0600.";
+of the configuration file, such as user = \"alice\". A file with a secret must not be readable by other users.";
 
 /// Show who is logged in, and with which rights
 #[derive(Debug, Args)]
