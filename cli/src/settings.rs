@@ -105,6 +105,9 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(format!("`{text}` is a URL: give the host:port of the node's `listen`, not of its HTTP port"));
     }
+    if text.contains(',') {
+        return Err(format!("`{text}` has several addresses: repeat --node for each"));
+    }
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     let usable = !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0);
     if usable { Ok(text.to_owned()) } else { Err(format!("`{text}` is not an address of the form host:port")) }

@@ -89,11 +89,13 @@ fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
         return Ok(None);
     };
     forbid_core_dumps();
-    if files.client_authority.is_none() {
+    let has_client_authority = files.client_authority.is_some();
+    // Its text includes its cause.
+    let tls = NodeTls::load(files, &config.name).map_err(|error| anyhow::anyhow!("{error}"))?;
+    if !has_client_authority {
         tracing::warn!("there is no authority for clients, so no user can log in here by certificate, not even root");
     }
-    // Its text includes its cause.
-    NodeTls::load(files, &config.name).map(Some).map_err(|error| anyhow::anyhow!("{error}"))
+    Ok(Some(tls))
 }
 
 async fn start(

@@ -37,7 +37,9 @@ async fn acts_and_refusals_are_recorded_with_who_and_from_where_and_without_data
     {
         assert_eq!(who_and_outcome(&line_of(&cluster, action).await), json!(["root", "certificate", outcome]));
     }
-    let refusal = line_of(&cluster, "DataService").await;
+    let token = cluster.create_token("alice", WITHIN).await.id.to_string();
+    assert!(text(&line_of(&cluster, "create a token for alice").await["action"]).ends_with(&token));
+    let refusal = line_of(&cluster, "write").await;
     assert_eq!(who_and_outcome(&refusal), json!(["alice", "certificate", "refused"]));
     assert_eq!(refusal["reason"], "permission denied: alice may not write `carts`");
     assert!(text(&refusal["from"]).starts_with("127.") && text(&refusal["time"]).ends_with('Z'), "{refusal}");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
 use starling_admin::key_rotation::rotate;
 use starling_client::{ClientError, ClientTls, Login};
 use starling_core::change::Change;
@@ -200,6 +201,12 @@ async fn a_change_without_a_majority_says_so_and_spreads_when_the_others_are_bac
         "{text}"
     );
     assert_never_served(&cluster, 1, &alice, DeniedKind::Unauthenticated).await;
+    eventually("the audit log has the failure", || async {
+        let lines = cluster.audit_lines(1);
+        let is_failure = |line: &Value| line["action"] == "replicate: remove user alice" && line["outcome"] == "failed";
+        if lines.iter().any(is_failure) { Ok(()) } else { Err(format!("{lines:?}")) }
+    })
+    .await;
 
     cluster.launch(2);
     cluster.launch(3);

@@ -8,6 +8,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
+use starling_client::ControlClient;
+use starling_core::access::Rights;
 use starling_core::change::Change;
 use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
@@ -15,6 +17,7 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
+use starling_proto::access::Whoami;
 use starling_proto::control::SettingsChange;
 
 use crate::admin::may_read_metrics;
@@ -128,11 +131,11 @@ enum Siblings {
 pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         BucketCommand::List => {
-            let (layout, settings, names) = current_settings(global).await?;
+            let (layout, settings, names) = current_settings(global, None).await?;
             out.print(&BucketsReport::new(&layout, &settings, &names))?;
         }
         BucketCommand::Show { bucket } => {
-            let (layout, settings, names) = current_settings(global).await?;
+            let (layout, settings, names) = current_settings(global, Some(&bucket)).await?;
             out.print(&BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names))?;
         }
         BucketCommand::Set(SetArgs { bucket, rules, settings }) => match (settings.levels(), settings.changes()) {
@@ -150,12 +153,29 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-async fn current_settings(global: &Global) -> Result<(Arc<Layout>, Settings, Names), Failure> {
+/// Those of the buckets that the user may see. `wanted` has to be one of them, or it would look like a bucket without settings.
+async fn current_settings(
+    global: &Global,
+    wanted: Option<&BucketName>,
+) -> Result<(Arc<Layout>, Settings, Names), Failure> {
     let member = MemberConnection::open(global, STATUS_LIMIT).await?;
     let layout = Arc::clone(&member.layout);
+    if let Some(bucket) = wanted {
+        check_visible(&member.control, bucket).await?;
+    }
     let settings = member.control.settings(STATUS_LIMIT).await;
     let settings = settings.map_err(|error| member.failure(error, Intent::Read))?;
     Ok((layout, settings, names_of(member).await))
+}
+
+/// Earlier builds do not know the call, and have no users.
+async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
+    match control.whoami(STATUS_LIMIT).await {
+        Ok(Whoami { user: Some(user), grants, .. }) if !Rights::of_user(grants.clone()).sees(bucket) => {
+            Err(Failure::denied(format!("permission denied: {user} has no right on `{bucket}`")))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 async fn set(

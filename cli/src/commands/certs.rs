@@ -132,11 +132,11 @@ pub fn run(args: CertsArgs, global: &Global, out: &Out) -> Result<ExitCode, Fail
 fn no_folder(folder: &Folder) -> Failure {
     let local = LocalCluster::default_dir().and_then(ClusterView::read).ok().and_then(|view| view.certs_dir());
     let other = local.map_or_else(
-        || "--certs-dir names another one".to_owned(),
+        || "check --certs-dir".to_owned(),
         |dir| format!("for the local cluster, use --certs-dir {}", dir.display()),
     );
     Failure::usage(format!("there is no folder {}", folder.path().display()))
-        .hint(format!("`starling certs authority` makes it; {other}"))
+        .hint(format!("{other}; for a new cluster, `starling certs authority` makes the folder"))
 }
 
 impl Lifetime {

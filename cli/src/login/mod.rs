@@ -71,7 +71,7 @@ pub fn warn_of_expiry(out: &Out) {
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {
         Some((plan, _)) => {
-            format!("the login was {plan}, with the authority {}: check both", plan.authority.display())
+            format!("the login was {plan}, with the authority {}", plan.authority.display())
         }
         None => "log in with --certs-dir DIR, or with --tls-authority-file and --user or --token-file: \
                  `starling whoami --help` has examples"

@@ -22,12 +22,18 @@ impl Security {
     /// # Errors
     /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect here, and still spreads.
     pub async fn change_access(&self, caller: &Caller, request: AccessRequest) -> Result<AccessReply, AccessError> {
-        let act = request.to_string();
+        let mut act = request.to_string();
         let applied = self.apply(request).await;
+        if let Ok((_, AccessReply { token: Some(token), .. })) = &applied {
+            act = format!("{act}, with the id {}", token.id);
+        }
         // Before the wait for the peers, during which the caller may go.
         self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
         let (ring, reply) = applied?;
-        Ok(AccessReply { missing: self.tls_state()?.spread(&ring).await?, ..reply })
+        let missing = self.tls_state()?.spread(&ring).await;
+        let missing =
+            missing.inspect_err(|error| self.audit(caller, &format!("replicate: {act}"), Err(error.to_string())))?;
+        Ok(AccessReply { missing, ..reply })
     }
 
     /// The answer to a peer's offer.

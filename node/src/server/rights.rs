@@ -14,9 +14,9 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
     if security.mode() == TlsMode::Off {
         return Ok(());
     }
-    let check = |need| security.authorize(caller, &need, request.name());
-    let read = |key: &ObjectKey| check(Need::Read(key.bucket().clone()));
-    let write = |key: &ObjectKey| check(Need::Write(key.bucket().clone()));
+    let check = |need, action| security.authorize(caller, &need, action);
+    let read = |key: &ObjectKey| check(Need::Read(key.bucket().clone()), "read");
+    let write = |key: &ObjectKey| check(Need::Write(key.bucket().clone()), "write");
     // The outcome of a condition tells what the key holds.
     let write_if = |key: &ObjectKey| write(key).and_then(|()| read(key));
     match request {
@@ -27,9 +27,10 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::PutLasting { request } if request.condition.is_none() => write(&request.put.key),
         Data::PutLasting { request } => write_if(&request.put.key),
         Data::PutIf { request } => write_if(&request.write.put.key),
-        Data::Keys { request } => check(Need::List(request.bucket.clone())),
+        Data::Keys { request } => check(Need::List(request.bucket.clone()), "list keys"),
         // Their answers are filtered.
-        Data::Buckets {} | Data::Layout {} => check(Need::Login),
+        Data::Buckets {} => check(Need::Login, "list buckets"),
+        Data::Layout {} => check(Need::Login, "read the layout"),
     }
 }
 

@@ -60,7 +60,9 @@ impl Stem {
     /// What to do if its file is missing.
     pub fn advice(&self) -> String {
         match self {
-            Stem::NodesAuthority | Stem::ClientsAuthority => "`starling certs authority` makes it".to_owned(),
+            Stem::NodesAuthority | Stem::ClientsAuthority => {
+                "check the folder; for a new cluster, `starling certs authority` makes it".to_owned()
+            }
             Stem::Node(name) => format!("`starling certs node {name}` makes it"),
             Stem::Client(name) => format!("`starling certs client {name}` makes it"),
         }

@@ -33,6 +33,9 @@ async fn a_user_has_the_rights_of_its_roles_until_they_are_revoked() {
     let whoami = json!({"user": "alice", "method": "password", "roles": ["carts"], "grants": ["read:carts"]});
     assert_eq!(root.json(0, &alice(&["whoami"])), whoami);
 
+    root.json(0, &alice(&["bucket", "show", "carts"]));
+    root.error(7, &alice(&["bucket", "show", "salaries"]));
+
     let put = alice(&["put", "carts", "bob", "pears"]);
     let denied = root.error(7, &put);
     assert_eq!(

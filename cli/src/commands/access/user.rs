@@ -157,8 +157,8 @@ fn after_adding(user: &UserName, roles: &[RoleName], has_password: bool) -> Stri
         ([], _) => format!("`starling user grant {user} ROLE` gives rights; `starling role list` shows the roles"),
         (_, true) => format!("`starling whoami --user {user}` tries the password"),
         (_, false) => format!(
-            "{user} needs a way to log in: `starling token create {user} --lifetime 30d`, `starling certs client {user}` or \
-             `starling user password {user}`"
+            "any valid certificate for the name {user} works from now on, also an old one. For a new login, use \
+             `starling certs client {user}`, `starling token create {user} --lifetime 30d` or `starling user password {user}`"
         ),
     }
 }
