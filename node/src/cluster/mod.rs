@@ -140,6 +140,9 @@ impl Cluster {
     /// Whether a node can probably be reached: gossip says so, or this node is connected to a run of it that gossip
     /// does not know yet. What gossip says of an earlier run, such as that it was leaving, does not apply to the new
     /// one.
+    ///
+    /// The connection has to answer. If the run dies before gossip has seen it, gossip never declares it dead, and TCP
+    /// keeps the connection for a quarter of an hour.
     pub fn is_available(&self, node: NodeId) -> bool {
         let view = self.view();
         let peer = view.peer(node);
@@ -147,7 +150,9 @@ impl Cluster {
             peer.alive && matches!(peer.announcement.standing, Standing::Starting | Standing::Serving)
         });
         let known_run = peer.map(|peer| peer.announcement.run.nonce);
-        node == self.id() || is_willing || self.connected_run(node).is_some_and(|run| Some(run) != known_run)
+        let has_new_run = || self.connected_run(node).is_some_and(|run| Some(run) != known_run);
+        let answers = || self.links.get(node, Class::Peer).is_some_and(|link| link.problem().is_none());
+        node == self.id() || is_willing || (has_new_run() && answers())
     }
 
     /// Whether this node is connected to a run of a node from which gossip has not said yet for whom it holds hints.
