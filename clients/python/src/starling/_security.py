@@ -89,7 +89,7 @@ def _tls_context(authority: File | None, certificate: File | None, key: File | N
     except OSError as error:
         raise InvalidRequest(f"cannot use authority_file ({error}): give the path of a PEM certificate") from None
     try:
-        if certificate is not None:
+        if certificate is not None and key is not None:
             _refuse_loose_mode(key)
             # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
             context.load_cert_chain(certificate, key, password=b"")
