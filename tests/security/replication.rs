@@ -69,6 +69,18 @@ async fn wait_all_caught_up(cluster: &Cluster, logins: &[ClientTls]) {
     }
 }
 
+/// Three nodes that are all down, and the logins of alice and bob. Only n1 and n2 know that alice was removed.
+async fn stopped_after_n3_missed_a_removal() -> (Cluster, [ClientTls; 3], [ClientTls; 3]) {
+    let mut cluster = Cluster::start_secure(3).await;
+    let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
+    wait_all_caught_up(&cluster, &alice).await;
+    cluster.kill(3);
+    cluster.change_access(remove("alice")).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    (cluster, alice, bob)
+}
+
 async fn keys_of(cluster: &Cluster, index: usize) -> Result<KeySummaries, String> {
     async { cluster.control(index).await?.keyrings(WITHIN).await }.await.map_err(|error| error.to_string())
 }
@@ -97,13 +109,7 @@ async fn changes_made_while_a_minority_is_down_are_heeded_there_from_the_first_a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_member() {
-    let mut cluster = Cluster::start_secure(3).await;
-    let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
-    wait_all_caught_up(&cluster, &alice).await;
-    cluster.kill(3);
-    cluster.change_access(remove("alice")).await;
-    cluster.kill(1);
-    cluster.kill(2);
+    let (mut cluster, alice, bob) = stopped_after_n3_missed_a_removal().await;
 
     cluster.launch(3);
     assert_never_served(&cluster, 3, &alice, DeniedKind::NotReady).await;
@@ -116,13 +122,7 @@ async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_that_has_lost_its_users_does_not_vouch_for_a_node_that_was_away() {
-    let mut cluster = Cluster::start_secure(3).await;
-    let (alice, bob) = (add_reader(&cluster, "alice").await, add_reader(&cluster, "bob").await);
-    wait_all_caught_up(&cluster, &alice).await;
-    cluster.kill(3);
-    cluster.change_access(remove("alice")).await;
-    cluster.kill(1);
-    cluster.kill(2);
+    let (mut cluster, alice, bob) = stopped_after_n3_missed_a_removal().await;
     std::fs::remove_file(cluster.data_dir(2).join("security.json")).unwrap();
 
     cluster.launch(2);
