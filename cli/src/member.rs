@@ -26,7 +26,7 @@ impl MemberConnection {
     pub async fn open(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
         log_in(global)?;
         if login::tls().is_none() || may_read_metrics(&connect_to_seed(global).await?).await {
-            // The view of a seed leads to the members even if the seed has not joined yet.
+            // A seed knows the members' addresses even before it joins.
             let (control, view) = connect(global, within).await?;
             if let Some(layout) = view.layout.clone() {
                 return Ok(MemberConnection { control, layout: Arc::new(layout), names: Names::of_view(&view) });

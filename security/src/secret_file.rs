@@ -93,7 +93,7 @@ impl Ownership {
         Ownership { user: old.uid(), group: old.gid(), mode: 0o600 | (old.mode() & 0o044) }
     }
 
-    /// Only the group of root's file may go on reading a key.
+    /// A key stays readable by its group only if root owns it and root replaces it.
     pub fn of_key(old: &Metadata) -> Ownership {
         let readers = if old.uid() == 0 && geteuid().is_root() { old.mode() & 0o040 } else { 0 };
         Ownership { mode: 0o600 | readers, ..Ownership::of_certificate(old) }

@@ -1,4 +1,4 @@
-//! Runs that have found a bug, reduced to the faults that it needs.
+//! Runs that found a bug, each reduced to the faults that trigger it.
 
 use std::process::Command;
 

@@ -153,7 +153,8 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Those of the buckets that the user may see. `wanted` has to be one of them, or it would look like a bucket without settings.
+/// The settings of the buckets that the user may see. A hidden `wanted` is an error, because it would look like a
+/// bucket without settings.
 async fn current_settings(
     global: &Global,
     wanted: Option<&BucketName>,
@@ -168,7 +169,7 @@ async fn current_settings(
     Ok((layout, settings, names_of(member).await))
 }
 
-/// Earlier builds do not know the call, and have no users.
+/// Fails if the user may not see the bucket. It ignores errors of `whoami`, because earlier builds lack that call.
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
     match control.whoami(STATUS_LIMIT).await {
         Ok(Whoami { user: Some(user), grants, .. }) if !Rights::of_user(grants.clone()).sees(bucket) => {

@@ -59,7 +59,7 @@ pub fn tls() -> Option<ClientTls> {
     current().as_ref().map(|(_, tls)| tls.clone())
 }
 
-/// Warns if the certificate of the login expires within 30 days. Nodes warn only of their own.
+/// Warns if the certificate of the login expires within 30 days. Nodes warn only of their own certificates.
 pub fn warn_of_expiry(out: &Out) {
     let left = tls().and_then(|tls| tls.expires()).map(|expires| wall_time().until(expires));
     if let Some(left) = left.filter(|left| *left <= EXPIRY_WARNING) {

@@ -73,7 +73,7 @@ impl Proof {
                 "root logs in by certificate, and there is no {}",
                 certificate.display()
             ))
-            .hint("name your own user with --user, or use --token-file; `starling certs client root` makes root's")),
+            .hint("name your own user with --user, or use --token-file; `starling certs client root` makes root's certificate")),
             None => Err(Failure::usage("root logs in by certificate, and none is named")
                 .hint("use --certs-dir or --tls-certificate-file; or log in with --user or --token-file")),
         }

@@ -28,7 +28,7 @@ use crate::security::store::{SecurityFile, SecurityStore};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node asks all its peers while it has not caught up, and notes that its process runs.
 const TICK: Duration = Duration::from_millis(250);
-/// For one peer: connecting, all calls, and storing.
+/// The time limit for one exchange with a peer, including connecting and storing.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_EXCHANGES: usize = 32;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
