@@ -1,6 +1,6 @@
 # What people type. Everything here works from a fresh checkout.
 
-.PHONY: help build release package test-package install setup setup-test demo containers at-rest check test lint deny unit process interop \
+.PHONY: help build release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
 	simulation simulate trial figures doc soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the programs there.
@@ -53,7 +53,7 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 	@scripts/check
 
 test: setup-test ## Everything that CI checks, and how long each step takes
-	@DEMO=--small scripts/steps lint deny unit+doc+simulation interop demo containers at-rest
+	@DEMO=--small scripts/steps lint-scripts lint deny unit+doc+simulation interop demo containers at-rest
 
 lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
@@ -61,6 +61,10 @@ lint: setup      ## Format and clippy, warnings are errors
 	@# Nothing is linked, so libFuzzer need not be compiled.
 	CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target -- -D warnings
 	cargo clippy --locked --manifest-path mutants/Cargo.toml --target-dir target --all-targets -- -D warnings
+
+lint-scripts:    ## JavaScript and shell scripts: eslint, tsc --checkJs, shellcheck
+	@scripts/setup --lint
+	scripts/lint-scripts
 
 deny: setup-test ## Licences, bans and sources of all dependencies
 	cargo deny check bans licenses sources
@@ -74,7 +78,7 @@ process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
 
 interop: setup   ## The clients for Python and JavaScript, the page in a browser, OpenAPI, Prometheus [ONLY=page]
-	@scripts/setup --interop
+	@scripts/setup --interop && scripts/setup --lint
 	cargo build $(PROGRAMS) --example siblings
 	scripts/interop $(if $(ONLY),-k $(ONLY))
 
