@@ -1,6 +1,7 @@
 //! Administration of one node.
 
 mod access;
+mod connection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,18 +14,18 @@ use starling_core::name::NodeName;
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
-use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::control::{
     BusiestKeys, ClusterView, Committed, ControlError, ControlServiceClient, DrainStatus, ForceRemove, ForceRemoved,
     Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage,
     RebuildProgress, RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
     SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
 };
-use starling_proto::hello::{Class, Features, Hello};
-use starling_proto::network::{Network, Tcp, dial};
+use starling_proto::hello::Features;
+use starling_proto::network::{Network, Tcp};
 use starling_proto::trace::{Span, Trace};
 use starling_proto::{RpcError, call_within, deadline_in};
 
+use self::connection::ControlConnection;
 use crate::connection::DIAL_TIMEOUT;
 use crate::denial::{NoAnswer, denial_of};
 use crate::error::{Attempt, ClientError};
@@ -36,11 +37,12 @@ const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
 /// A connection for the administration of one node.
 ///
 /// Each method takes a time limit, and returns [`ClientError::DeadlinePassed`] if the node does not answer within it.
-/// In a secure cluster each can be [denied](ClientError::is_denied).
+/// In a secure cluster each can be [denied](ClientError::is_denied). If the login ends and can be renewed, the client
+/// logs in again.
 pub struct ControlClient {
     address: String,
     features: Features,
-    service: ControlServiceClient,
+    service: ControlServiceClient<ControlConnection>,
 }
 
 impl ControlClient {
@@ -60,12 +62,9 @@ impl ControlClient {
     }
 
     pub(crate) async fn dial(network: &dyn Network, address: &str) -> Result<ControlClient, NoAnswer> {
-        let hello = Hello::of_client(Class::Control, None);
-        let opened = dial(network, address, &hello, DIAL_TIMEOUT).await;
-        let (stream, welcome) = opened.map_err(|error| NoAnswer::of_dial(&error, address))?;
-        let transport = client_transport(stream, Class::Control);
-        let service = ControlServiceClient::new(client_limits(Class::Control), transport).spawn();
-        Ok(ControlClient { address: address.to_owned(), features: welcome.features, service })
+        let opened = ControlConnection::dial(network, address).await;
+        let (connection, welcome) = opened.map_err(|error| NoAnswer::of_dial(&error, address))?;
+        Ok(ControlClient { address: address.to_owned(), features: welcome.features, service: connection.into() })
     }
 
     /// Connects to the first of these addresses (`host:port`) that answers, and returns the cluster as this node sees

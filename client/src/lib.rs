@@ -29,23 +29,30 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use starling_client::{Client, ClientFiles, ClientTls, Login, read_secret};
+//! use starling_client::{Client, ClientFiles, ClientTls, Login, LoginSource, Secret};
+//! # async fn ask_issuer() -> std::io::Result<String> { Ok(String::new()) }
 //!
 //! // With the certificate that `starling certs client alice` has made.
 //! let tls = ClientTls::from_folder("certs", "alice")?;
 //! let client = Client::connect_tls(["db1.example.com:7401"], tls).await?;
 //!
-//! // With a password. `Login::Token` takes a token of `starling token create`, or a JWT.
+//! // With a password in a file. `LoginSource::token_file` takes a token of `starling token create`, or a JWT.
 //! let files = ClientFiles { authority: "certs/nodes-authority.crt".into(), identity: None };
-//! let login = Login::Password { user: "alice".parse()?, password: read_secret("password".as_ref())? };
-//! let client = Client::connect_tls(["db1.example.com:7401"], ClientTls::new(files, login)?).await?;
+//! let login = LoginSource::password_file("alice".parse()?, "password")?;
+//! let client = Client::connect_tls(["db1.example.com:7401"], ClientTls::with_source(files.clone(), login)?).await?;
+//!
+//! // With tokens that the application gets itself.
+//! let login = LoginSource::callback(|| async { ask_issuer().await.map(|jwt| Login::Token(Secret::new(jwt))) }).await?;
+//! let client = Client::connect_tls(["db1.example.com:7401"], ClientTls::with_source(files, login)?).await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A refused login, a failed handshake and a request without the right are errors with [`ClientError::is_denied`]. Changed
-//! certificate files are read before the next connection. If the login of an open connection ends, the client connects
-//! once more, so a renewed certificate needs no restart. A password or token is fixed: make a new client for a new one.
+//! A refused login, a failed handshake and a request without the right are errors with [`ClientError::is_denied`].
+//!
+//! Before each new connection, the client reads its certificate files again and asks its [`LoginSource`]. If the login of
+//! an open connection ends, it connects once more and repeats the request. So a renewed certificate, token or password
+//! needs no restart.
 //!
 //! Reading and writing need only the right to the bucket. With the right `metrics`, the client also learns the new
 //! address of a node that has moved; without it, the client uses the addresses in the layout.
@@ -93,4 +100,4 @@ pub use starling_core::secret::Secret;
 pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
-pub use starling_security::{ClientFiles, ClientTls, SecurityError, read_secret};
+pub use starling_security::{ClientFiles, ClientTls, LoginSource, SecurityError, read_secret};

@@ -25,7 +25,7 @@ pub use self::faults::{InjectedFaults, LinkFault, LostTraffic, SilencedConnectio
 use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
 use crate::trace::Span;
 
-#[tarpc::service]
+#[tarpc::service(derive = [Clone, serde::Serialize, serde::Deserialize])]
 pub trait ControlService {
     async fn status() -> NodeStatus;
     /// The cluster as this node sees it.

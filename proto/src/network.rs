@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -56,6 +57,12 @@ pub trait Network: Send + Sync + 'static {
     /// The time that [`Network::open`] may need beyond a plain handshake. [`dial`] adds it to its limit.
     fn extra_time(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// A handle of this network, with which a connection is opened again after its login has ended. None if the network
+    /// has no login that can be renewed.
+    fn for_new_login(&self) -> Option<Arc<dyn Network>> {
+        None
     }
 }
 

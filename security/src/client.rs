@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use starling_core::name::UserName;
 use starling_core::wall::WallTime;
 use starling_proto::hello::{Hello, HelloError, ServerHello};
-use starling_proto::login::Login;
+use starling_proto::login::{Denied, Login};
 use starling_proto::network::{BoxedStream, Network, Tcp};
 
 use crate::authority::Authority;
@@ -21,7 +21,7 @@ use crate::configs::{self, Identity};
 use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::pem::PemFile;
 use crate::verifiers::Trust;
-use crate::{Folder, PlainText, SecurityError};
+use crate::{Folder, LoginSource, PlainText, SecurityError};
 
 /// The PEM files of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,13 +34,16 @@ pub struct ClientFiles {
 
 /// Connects over TCP with TLS, and logs in. It never sends a login in plain text.
 ///
-/// The files are read again before each new connection. If they cannot be used then, the earlier ones stay in use.
+/// The files are read again before each new connection, and a [`LoginSource`] is asked again. If that fails, the earlier
+/// certificates or the earlier login stay in use.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Shared>);
 
 struct Shared {
     files: ClientFiles,
-    login: Login,
+    source: LoginSource,
+    /// The last one that the source gave.
+    login: ArcSwap<Login>,
     loaded: ArcSwap<Loaded>,
     has_warned: AtomicBool,
 }
@@ -49,6 +52,14 @@ struct Loaded {
     contents: Contents,
     config: Arc<ClientConfig>,
     expires: Option<WallTime>,
+}
+
+/// What one connection shows to a node.
+struct Credentials {
+    config: Arc<ClientConfig>,
+    login: Arc<Login>,
+    /// Why these are earlier ones.
+    failure: Option<String>,
 }
 
 #[derive(PartialEq)]
@@ -61,8 +72,17 @@ impl ClientTls {
     /// # Errors
     /// A file cannot be read or used, or the key is open to other users.
     pub fn new(files: ClientFiles, login: Login) -> Result<ClientTls, SecurityError> {
+        ClientTls::with_source(files, login.into())
+    }
+
+    /// Like [`ClientTls::new`], with a password or a token that is renewed.
+    ///
+    /// # Errors
+    /// As [`ClientTls::new`].
+    pub fn with_source(files: ClientFiles, source: LoginSource) -> Result<ClientTls, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load()?);
-        Ok(ClientTls(Arc::new(Shared { files, login, loaded, has_warned: AtomicBool::new(false) })))
+        let login = ArcSwap::from_pointee(source.first().clone());
+        Ok(ClientTls(Arc::new(Shared { files, source, login, loaded, has_warned: AtomicBool::new(false) })))
     }
 
     /// Logs in with the user's certificate from a folder of `starling certs`.
@@ -82,8 +102,14 @@ impl ClientTls {
         ClientTls::new(files, Login::Certificate)
     }
 
+    /// The login with which this was made.
     pub fn login(&self) -> &Login {
-        &self.0.login
+        self.0.source.first()
+    }
+
+    /// The login that a new connection would send now.
+    pub async fn renewed_login(&self) -> Login {
+        Login::clone(&self.renew().await.login)
     }
 
     /// The earliest expiry of the client's certificate and its intermediates. None without a certificate.
@@ -97,23 +123,29 @@ impl ClientTls {
     /// # Errors
     /// The node cannot be reached, does not speak TLS, or has no certificate of the authority.
     pub async fn https(&self, address: &str, alpn: &[u8]) -> Result<BoxedStream, HelloError> {
-        let mut dialer = self.dialer(address).await;
+        let credentials = self.renew().await;
+        let mut dialer = credentials.dialer(address);
         Arc::make_mut(&mut dialer.config).alpn_protocols = if alpn.is_empty() { vec![] } else { vec![alpn.to_vec()] };
-        dialer.https().await
+        dialer.https().await.map_err(|error| credentials.explain(error))
     }
 
-    async fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
+    async fn renew(&self) -> Credentials {
         let shared = Arc::clone(&self.0);
-        // It fails only when the runtime shuts down.
-        let _ = tokio::task::spawn_blocking(move || shared.refresh()).await;
-        let config = Arc::clone(&self.0.loaded.load().config);
-        Dialer { network: &Tcp, config, login: &self.0.login, plain: PlainText::Refused, address }
+        // The task fails only when the runtime shuts down.
+        let reloaded = tokio::task::spawn_blocking(move || shared.reload()).await.unwrap_or(Ok(()));
+        let renewed = self.0.source.renew().await.map(|login| self.0.login.store(Arc::new(login)));
+        let failure = renewed.and(reloaded.map_err(|error| error.to_string())).err();
+        let has_warned = self.0.has_warned.swap(failure.is_some(), Ordering::Relaxed);
+        if let (Some(error), false) = (&failure, has_warned) {
+            tracing::warn!(error, "the earlier credentials stay in use");
+        }
+        Credentials { config: Arc::clone(&self.0.loaded.load().config), login: self.0.login.load_full(), failure }
     }
 }
 
 impl Network for ClientTls {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        async move { self.dialer(address).await.connect().await }.boxed()
+        async move { self.renew().await.dialer(address).connect().await }.boxed()
     }
 
     fn extra_time(&self) -> Duration {
@@ -125,7 +157,15 @@ impl Network for ClientTls {
         address: &'a str,
         hello: &'a Hello,
     ) -> BoxFuture<'a, Result<(BoxedStream, ServerHello), HelloError>> {
-        async move { self.dialer(address).await.open(hello).await }.boxed()
+        async move {
+            let credentials = self.renew().await;
+            credentials.dialer(address).open(hello).await.map_err(|error| credentials.explain(error))
+        }
+        .boxed()
+    }
+
+    fn for_new_login(&self) -> Option<Arc<dyn Network>> {
+        self.0.source.is_renewable().then(|| Arc::new(self.clone()) as _)
     }
 }
 
@@ -135,15 +175,25 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-impl Shared {
-    fn refresh(&self) {
-        let reloaded = self.reload();
-        let has_warned = self.has_warned.swap(reloaded.is_err(), Ordering::Relaxed);
-        if let (Err(error), false) = (reloaded, has_warned) {
-            tracing::warn!(%error, "the earlier certificates stay in use");
-        }
+impl Credentials {
+    fn dialer<'a>(&'a self, address: &'a str) -> Dialer<'a> {
+        let config = Arc::clone(&self.config);
+        Dialer { network: &Tcp, config, login: &self.login, plain: PlainText::Refused, address }
     }
 
+    /// Adds the failure of the renewal to a refusal, which it may have caused.
+    fn explain(&self, error: HelloError) -> HelloError {
+        let Some(failure) = &self.failure else { return error };
+        let explained = |refusal| format!("{refusal}; the credentials could not be renewed: {failure}");
+        match error {
+            HelloError::Denied(Denied { kind, message }) => HelloError::Denied(Denied::new(kind, explained(message))),
+            HelloError::Tls(message) => HelloError::Tls(explained(message)),
+            other => other,
+        }
+    }
+}
+
+impl Shared {
     fn reload(&self) -> Result<(), SecurityError> {
         let identity = self.files.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
         if identity.chain([&self.files.authority]).any(|path| PemFile::is_pipe(path)) {

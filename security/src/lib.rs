@@ -7,7 +7,7 @@
 //! | to | use |
 //! | --- | --- |
 //! | accept and dial as a node | [`NodeTls`], after [`sniff`] has told TLS from plain text |
-//! | dial as a client | [`ClientTls`] |
+//! | dial as a client | [`ClientTls`], with a [`LoginSource`] if the login is renewed |
 //! | make and renew certificates | [`Folder`] |
 //! | read and write secrets | [`read_secret`], [`write_secret`] |
 //!
@@ -22,6 +22,7 @@ mod configs;
 mod dialer;
 mod error;
 mod folder;
+mod login_source;
 mod node;
 mod pem;
 mod reasons;
@@ -33,6 +34,7 @@ pub use client::{ClientFiles, ClientTls};
 pub use dialer::PlainText;
 pub use error::SecurityError;
 pub use folder::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, CertificateKind, Folder};
+pub use login_source::LoginSource;
 pub use node::{Handshake, NodeFiles, NodeTls, Port};
 pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes, write_secret};
 pub use sniff::sniff;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use starling_admin::network;
 use starling_admin::units::age;
-use starling_client::{ClientFiles, ClientTls, Login, Secret, read_secret};
+use starling_client::{ClientFiles, ClientTls, Login, LoginSource, Secret, read_secret};
 use starling_local::{ClusterView, LocalCluster};
 use starling_proto::conditions::EXPIRY_WARNING;
 use starling_proto::names::NamedNetwork;
@@ -28,6 +28,7 @@ use crate::report::wall_time;
 use crate::settings::Seeds;
 
 /// The login in use. The shell and `--watch` connect many times, but a password is typed once, and a pipe can be read once.
+/// [`ClientTls`] reads files again for each connection.
 static CURRENT: Mutex<Option<(Plan, ClientTls)>> = Mutex::new(None);
 
 /// Finds the nodes, and makes all later connections log in as the options say.
@@ -91,13 +92,17 @@ pub fn ask_password(prompt: &str, otherwise: &str) -> Result<Secret, Failure> {
     typed.map(Secret::new).map_err(|error| Failure::io("read the password", &error).hint(otherwise))
 }
 
-/// If the file cannot be read, the error names the option: the path may be the secret itself, given by mistake.
 pub fn read_secret_file(option: &str, file: &Path) -> Result<Secret, Failure> {
-    read_secret(file).map_err(|error| match error {
+    read_secret(file).map_err(|error| wrong_secret_file(option, error))
+}
+
+/// If the file cannot be read, the error names the option: the path may be the secret itself, given by mistake.
+fn wrong_secret_file(option: &str, error: SecurityError) -> Failure {
+    match error {
         SecurityError::Read { source, .. } => Failure::usage(format!("cannot read the file of {option}: {source}"))
             .hint("give the path of a file that holds the secret, not the secret itself"),
         other => Failure::wrong_file(other),
-    })
+    }
 }
 
 fn no_terminal(otherwise: &str) -> Failure {
@@ -131,10 +136,13 @@ fn install(plan: Option<Plan>, may_ask: bool) -> Result<(), Failure> {
 fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Failure> {
     forbid_core_dumps();
     let (identity, login) = match proof.clone() {
-        Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate),
-        Proof::TokenFile(file) => (None, Login::Token(read_secret_file("--token-file", &file)?)),
+        Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate.into()),
+        Proof::TokenFile(file) => {
+            (None, LoginSource::token_file(file).map_err(|error| wrong_secret_file("--token-file", error))?)
+        }
         Proof::PasswordFile { user, file } => {
-            (None, Login::Password { user, password: read_secret_file("--password-file", &file)? })
+            let source = LoginSource::password_file(user, file);
+            (None, source.map_err(|error| wrong_secret_file("--password-file", error))?)
         }
         Proof::TypedPassword(user) => {
             let otherwise = format!("{user} has no certificate here: use --password-file or --token-file");
@@ -142,10 +150,10 @@ fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Fa
                 return Err(no_terminal(&otherwise));
             }
             let password = ask_password(&format!("password of {user}"), &otherwise)?;
-            (None, Login::Password { user, password })
+            (None, Login::Password { user, password }.into())
         }
     };
-    ClientTls::new(ClientFiles { authority: authority.clone(), identity }, login).map_err(Failure::wrong_file)
+    ClientTls::with_source(ClientFiles { authority: authority.clone(), identity }, login).map_err(Failure::wrong_file)
 }
 
 fn current() -> MutexGuard<'static, Option<(Plan, ClientTls)>> {

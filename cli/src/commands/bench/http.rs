@@ -1,5 +1,5 @@
 //! The requests of a benchmark over HTTP. Each goes to the first primary of its key, as with the native client, so that the two
-//! differ only in their protocol. Nothing is retried.
+//! differ only in their protocol. A request is repeated only after its login has ended, with a new one.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -56,17 +56,22 @@ pub struct HttpCluster {
     timeout: Duration,
     /// None for plain text.
     tls: Option<ClientTls>,
+    /// With which the clients begin.
     authorization: Option<HeaderValue>,
 }
 
 struct HttpNode {
     address: String,
-    shared: Mutex<Option<http2::SendRequest<Full<Bytes>>>>,
+    /// With the `renewals` of the client that has opened it.
+    shared: Mutex<Option<(u64, http2::SendRequest<Full<Bytes>>)>>,
 }
 
 pub struct HttpClient {
     cluster: Arc<HttpCluster>,
     connections: BTreeMap<NodeId, Sender>,
+    authorization: Option<HeaderValue>,
+    /// How often its login has ended.
+    renewals: u64,
 }
 
 enum Sender {
@@ -108,7 +113,7 @@ impl HttpCluster {
         };
         let tls = login::tls();
         Ok(Arc::new(HttpCluster {
-            authorization: tls.as_ref().map(|tls| authorization(tls.login())).transpose()?.flatten(),
+            authorization: authorization(tls.as_ref()).await?,
             tls,
             path: format!("/buckets/{}/keys/", utf8_percent_encode(args.bucket.as_str(), NON_ALPHANUMERIC)),
             read_query: query([("r", args.r), ("pr", args.pr)]),
@@ -121,7 +126,11 @@ impl HttpCluster {
         }))
     }
 
-    async fn connect(&self, node: &HttpNode) -> Result<Sender, Box<dyn std::error::Error + Send + Sync>> {
+    async fn connect(
+        &self,
+        node: &HttpNode,
+        renewals: u64,
+    ) -> Result<Sender, Box<dyn std::error::Error + Send + Sync>> {
         let stream = async || self.stream(&node.address).await.map(TokioIo::new);
         if self.version == Version::Http1 {
             let (sender, connection) = http1::handshake(stream().await?).await?;
@@ -129,12 +138,13 @@ impl HttpCluster {
             return Ok(Sender::Http1(sender));
         }
         let mut shared = node.shared.lock().await;
-        if let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) {
+        if let Some((_, sender)) = shared.as_ref().filter(|(opened, sender)| *opened >= renewals && !sender.is_closed())
+        {
             return Ok(Sender::Http2(sender.clone()));
         }
         let (sender, connection) = http2::handshake(TokioExecutor::new(), stream().await?).await?;
         tokio::spawn(connection);
-        Ok(Sender::Http2(shared.insert(sender).clone()))
+        Ok(Sender::Http2(shared.insert((renewals, sender)).1.clone()))
     }
 
     async fn stream(&self, address: &str) -> Result<BoxedStream, Box<dyn std::error::Error + Send + Sync>> {
@@ -147,7 +157,8 @@ impl HttpCluster {
 
 impl HttpClient {
     pub fn new(cluster: &Arc<HttpCluster>) -> HttpClient {
-        HttpClient { cluster: Arc::clone(cluster), connections: BTreeMap::new() }
+        let authorization = cluster.authorization.clone();
+        HttpClient { cluster: Arc::clone(cluster), connections: BTreeMap::new(), authorization, renewals: 0 }
     }
 
     /// The response says whether the key has a value, and has its context.
@@ -172,7 +183,16 @@ impl HttpClient {
         body: Bytes,
     ) -> Result<Answer, StoreError<Kind>> {
         let unanswered = if method == Method::GET { Kind::Unreachable } else { Kind::OutcomeUnknown };
-        let exchanged = tokio::time::timeout(self.cluster.timeout, self.exchange(method, key, context, body)).await;
+        let timeout = self.cluster.timeout;
+        let exchange = async {
+            let response = self.exchange(method.clone(), &key, context.as_ref(), body.clone()).await?;
+            if response.status() != StatusCode::UNAUTHORIZED {
+                return Ok(response);
+            }
+            Box::pin(self.log_in_again()).await.map_err(|failure| failure.message)?;
+            Box::pin(self.exchange(method, &key, context.as_ref(), body)).await
+        };
+        let exchanged = tokio::time::timeout(timeout, exchange).await;
         let response = exchanged.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let response = response.map_err(|error| StoreError { kind: unanswered, message: error.to_string() })?;
         let kind = match response.headers().get("x-starling-error").map(|kind| kind.as_bytes()) {
@@ -190,11 +210,19 @@ impl HttpClient {
         })
     }
 
+    /// A renewed certificate needs new connections.
+    async fn log_in_again(&mut self) -> Result<(), Failure> {
+        self.connections.clear();
+        self.renewals += 1;
+        self.authorization = authorization(self.cluster.tls.as_ref()).await?;
+        Ok(())
+    }
+
     async fn exchange(
         &mut self,
         method: Method,
-        key: Bytes,
-        context: Option<Context>,
+        key: &Bytes,
+        context: Option<&Context>,
         body: Bytes,
     ) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
         let cluster = &*self.cluster;
@@ -202,13 +230,13 @@ impl HttpClient {
         let (node, query) =
             (&cluster.nodes[&primary], if method == Method::GET { &cluster.read_query } else { &cluster.write_query });
         // The keys of a benchmark need no encoding.
-        let path = [&cluster.path, std::str::from_utf8(&key)?, query].concat();
+        let path = [&cluster.path, std::str::from_utf8(key)?, query].concat();
         let scheme = if cluster.tls.is_some() { "https://" } else { "http://" };
         let mut request = match cluster.version {
             Version::Http1 => Request::builder().uri(path).header(HOST, &node.address),
             Version::Http2 => Request::builder().uri([scheme, &node.address, &path].concat()),
         };
-        if let Some(authorization) = &cluster.authorization {
+        if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         if let Some(context) = context {
@@ -218,7 +246,7 @@ impl HttpClient {
         // A connection is put back only after a whole exchange.
         let mut sender = match self.connections.remove(&primary) {
             Some(sender) => sender,
-            None => Box::pin(cluster.connect(node)).await?,
+            None => Box::pin(cluster.connect(node, self.renewals)).await?,
         };
         let (head, body) = sender.send(request).await?.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -251,9 +279,10 @@ impl Sender {
     }
 }
 
-/// None for a certificate, which the handshake shows.
-fn authorization(login: &Login) -> Result<Option<HeaderValue>, Failure> {
-    let text = match login {
+/// None for plain text, and for a certificate, which the handshake shows.
+async fn authorization(tls: Option<&ClientTls>) -> Result<Option<HeaderValue>, Failure> {
+    let Some(tls) = tls else { return Ok(None) };
+    let text = match tls.renewed_login().await {
         Login::Certificate => return Ok(None),
         Login::Password { user, password } => {
             format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())))
