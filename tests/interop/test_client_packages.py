@@ -2,9 +2,11 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
+import zipfile
 
 import pytest
 
@@ -80,6 +82,16 @@ def test_pip_installs_a_built_wheel(repository, tmp_path):
     run(tmp_path, sys.executable, "-m", "pip", "wheel", "--no-deps", repository / "clients" / "python")
     (wheel,) = tmp_path.glob("starling_client-*.whl")
     check_python(tmp_path, wheel)
+    with zipfile.ZipFile(wheel) as archive:
+        licenses = [archive.read(name) for name in archive.namelist() if name.endswith("/licenses/LICENSE")]
+    assert licenses == [(ROOT / "LICENSE").read_bytes()]
+
+
+def test_no_instruction_installs_a_python_package_of_this_name_from_an_index():
+    """The name `starling` on PyPI belongs to another project, and this client is not published there."""
+    instruction = re.compile(r"\b(pip[3x]?|uv|poetry|pdm|conda) (install|add)( [^\s`#]+)* ['\"]?starling(?![\w-]*/)")
+    pages = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("clients/*/README.md")]
+    assert [page.name for page in pages if instruction.search(page.read_text())] == []
 
 
 def test_npm_installs_from_a_git_url(repository, tmp_path):

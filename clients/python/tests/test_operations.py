@@ -32,11 +32,6 @@ def client(cluster):
 
 
 @pytest.fixture
-def name(request):
-    return request.node.name
-
-
-@pytest.fixture
 def bucket(client, name):
     return client.bucket(name)
 

@@ -2,6 +2,7 @@
 
 `_operations` says which requests an operation sends, and `_retry` to which nodes. Neither does I/O: they yield steps,
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
+`_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 """
 
 from starling._client import AsyncBucket, AsyncClient, Bucket, Client
@@ -13,6 +14,7 @@ from starling._errors import (
     QuorumNotMet,
     StarlingError,
     Unavailable,
+    UnexpectedAnswer,
     UnresolvedSiblings,
 )
 from starling._objects import Fetched, Resolve, Sibling, Written
@@ -32,6 +34,7 @@ __all__ = [
     "Sibling",
     "StarlingError",
     "Unavailable",
+    "UnexpectedAnswer",
     "UnresolvedSiblings",
     "Written",
 ]

@@ -1,41 +1,50 @@
-"""Carries out the steps of operations with httpx, blocking or with asyncio."""
+"""Carries out the steps of operations, blocking or with asyncio."""
 
 import asyncio
 import functools
-import ssl
+import inspect
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
-from contextlib import aclosing, closing
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 import httpx
 
-from starling._objects import Resolve, Response, headers_of
+from starling._connections import Pool
+from starling._errors import InvalidRequest, Unavailable
+from starling._files import File
+from starling._objects import Resolve
 from starling._operations import Key, Operations, list_buckets
-from starling._retry import Failure, Router, Send, Sleep, Steps
-from starling._security import File, Security, refusal_in
+from starling._own_http import AsyncHttp, BlockingHttp
+from starling._retry import Router
+from starling._security import Security
+from starling._steps import BUSY, AwaitToken, Failure, Response, Send, Sleep, Steps
+from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# A request that waits for a connection would blame the node for it.
-LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=100)
+# The requests that one event loop sends to one node at once. Further requests wait for their turn.
+MAX_REQUESTS = 64
+# The same with an httpx client, whose work for each request grows with the square of its connections.
+MAX_HTTPX_REQUESTS = 16
 
 
 class Client:
-    """A client for one cluster. Threads may share it. Close it, or use it in a `with` statement.
+    """A client for one cluster. Threads and forked processes may share it. Close it, or use it in `with`.
 
     Args:
         nodes: The HTTP addresses of some or all nodes. Without a scheme they are https:// if there is a certificate
             file, a password or a token, and otherwise http://.
-        authority_file: The PEM certificate of the authority that has signed the nodes. Default: the usual public ones.
-        certificate_file: The PEM certificate to log in with. Files are read once, when the client is made.
+        authority_file: The PEM certificate of the nodes' root or intermediate CA. Default: the system's CAs.
+        certificate_file: The PEM certificate to log in with. All files are read again when they change.
         key_file: Its private key.
-        user: The user to log in as, with `password`.
+        user: The user to log in as, with `password` or `password_file`.
         password: Sent over https://, or to a loopback address, and nowhere else.
-        token: A token of Starling, or a JWT of its OpenID Connect issuer, instead of a password.
+        password_file: A file with the password.
+        token: A token of Starling or a JWT, instead of a password. A function is called for each request.
+        token_file: A file with the token.
         timeout: The seconds for an operation with all its attempts.
-        patience: The seconds after which a silent node is left for another one.
+        patience: The seconds without any progress after which a node is left for another one.
         traceparent: Returns the W3C `traceparent` for the request that is about to be sent.
         http: Your own httpx client, for a proxy. It excludes the certificate files, and is closed with this client.
     """
@@ -49,16 +58,28 @@ class Client:
         key_file: File | None = None,
         user: str | None = None,
         password: str | None = None,
-        token: str | None = None,
+        password_file: File | None = None,
+        token: str | Callable[[], str] | None = None,
+        token_file: File | None = None,
         timeout: float = 5.0,
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.Client | None = None,
     ) -> None:
-        security = Security(authority_file, certificate_file, key_file, user, password, token)
-        verify = security.verify(has_own_http=http is not None)
+        security = Security(
+            authority_file=authority_file,
+            certificate_file=certificate_file,
+            key_file=key_file,
+            user=user,
+            password=password,
+            password_file=password_file,
+            token=token,
+            token_file=token_file,
+            has_own_http=http is not None,
+        )
         self._router = Router(nodes, security, timeout, patience, traceparent)
-        self._http = http or httpx.Client(limits=LIMITS, trust_env=False, verify=verify)
+        self._pool = Pool(self._router.nodes, security)
+        self._own = BlockingHttp(http) if http else None
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "Bucket":
         """A bucket need not be created. `resolve` merges the siblings of its keys."""
@@ -69,7 +90,9 @@ class Client:
         return self._run(list_buckets(self._router))
 
     def close(self) -> None:
-        self._http.close()
+        self._pool.close()
+        if self._own:
+            self._own.http.close()
 
     def __enter__(self) -> "Client":
         return self
@@ -78,7 +101,7 @@ class Client:
         self.close()
 
     def _run(self, steps: Steps[T]) -> T:
-        answer = None
+        answer: object = None
         while True:
             try:
                 step = steps.send(answer)
@@ -86,25 +109,19 @@ class Client:
                 return cast(T, end.value)
             if isinstance(step, Sleep):
                 time.sleep(step.seconds)
+            elif isinstance(step, AwaitToken):
+                if inspect.iscoroutine(step.token):
+                    step.token.close()
+                raise InvalidRequest("`Client` cannot await the `token` function: use a plain one, or `AsyncClient`")
             else:
-                answer = self._send(step)
-
-    def _send(self, step: Send) -> Response | Failure:
-        until, body = time.monotonic() + step.timeout, bytearray()
-        try:
-            with closing(self._http.send(_request_of(self._http, step), stream=True)) as response:
-                for chunk in response.iter_raw():
-                    body += chunk
-                    # The timeout of httpx begins again with each chunk.
-                    if time.monotonic() > until:
-                        return _silence(step)
-        except (httpx.TransportError, ssl.SSLError) as error:
-            return _failure_of(error, step)
-        return Response(response.status_code, headers_of(response.headers.raw), bytes(body))
+                answer = self._own.send(step) if self._own else run_blocking(self._pool.exchange(step))
 
 
 class AsyncClient:
-    """`Client` for asyncio. A write that is cancelled may still be applied."""
+    """`Client` for asyncio. Event loops may share it, and `token` may be an async function.
+
+    A write that is cancelled may still be applied.
+    """
 
     def __init__(
         self,
@@ -115,16 +132,29 @@ class AsyncClient:
         key_file: File | None = None,
         user: str | None = None,
         password: str | None = None,
-        token: str | None = None,
+        password_file: File | None = None,
+        token: str | Callable[[], str | Awaitable[str]] | None = None,
+        token_file: File | None = None,
         timeout: float = 5.0,
         patience: float = 1.0,
         traceparent: Callable[[], str | None] | None = None,
         http: httpx.AsyncClient | None = None,
     ) -> None:
-        security = Security(authority_file, certificate_file, key_file, user, password, token)
-        verify = security.verify(has_own_http=http is not None)
+        security = Security(
+            authority_file=authority_file,
+            certificate_file=certificate_file,
+            key_file=key_file,
+            user=user,
+            password=password,
+            password_file=password_file,
+            token=token,
+            token_file=token_file,
+            has_own_http=http is not None,
+        )
         self._router = Router(nodes, security, timeout, patience, traceparent)
-        self._http = http or httpx.AsyncClient(limits=LIMITS, trust_env=False, verify=verify)
+        self._pool = Pool(self._router.nodes, security)
+        self._own = AsyncHttp(http) if http else None
+        self._slots = SlotsOfNodes(MAX_HTTPX_REQUESTS if http else MAX_REQUESTS)
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "AsyncBucket":
         """A bucket need not be created. `resolve` merges the siblings of its keys."""
@@ -135,7 +165,9 @@ class AsyncClient:
         return await self._run(list_buckets(self._router))
 
     async def aclose(self) -> None:
-        await self._http.aclose()
+        self._pool.close()
+        if self._own:
+            await self._own.http.aclose()
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -144,7 +176,7 @@ class AsyncClient:
         await self.aclose()
 
     async def _run(self, steps: Steps[T]) -> T:
-        answer = None
+        answer: object = None
         while True:
             try:
                 step = steps.send(answer)
@@ -152,20 +184,21 @@ class AsyncClient:
                 return cast(T, end.value)
             if isinstance(step, Sleep):
                 await asyncio.sleep(step.seconds)
+            elif isinstance(step, AwaitToken):
+                answer = await within(step.seconds, step.token, otherwise=step)
+                if answer is step:
+                    raise Unavailable("the `token` function did not return before the deadline. Nothing was done.")
             else:
                 answer = await self._send(step)
 
     async def _send(self, step: Send) -> Response | Failure:
-        until, body = time.monotonic() + step.timeout, bytearray()
+        slots = self._slots.of(step.node)
+        if not await slots.acquire(step.queue_patience):
+            return BUSY
         try:
-            async with aclosing(await self._http.send(_request_of(self._http, step), stream=True)) as response:
-                async for chunk in response.aiter_raw():
-                    body += chunk
-                    if time.monotonic() > until:
-                        return _silence(step)
-        except (httpx.TransportError, ssl.SSLError) as error:
-            return _failure_of(error, step)
-        return Response(response.status_code, headers_of(response.headers.raw), bytes(body))
+            return await (self._own.send(step) if self._own else run_async(self._pool.exchange(step)))
+        finally:
+            slots.release()
 
 
 def _blocking(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> Callable[Concatenate["Bucket", P], T]:
@@ -230,22 +263,3 @@ class AsyncBucket:
                 yield key
             if after is None:
                 return
-
-
-def _request_of(http: httpx.Client | httpx.AsyncClient, step: Send) -> httpx.Request:
-    return http.build_request(step.method, step.url, headers=step.headers, content=step.body, timeout=step.timeout)
-
-
-def _failure_of(error: httpx.TransportError | ssl.SSLError, step: Send) -> Failure:
-    if refusal := refusal_in(error):
-        return Failure("untrusted", refusal)
-    if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout):
-        return Failure("unreachable", f"cannot be reached ({str(error) or type(error).__name__})")
-    if isinstance(error, httpx.TimeoutException):
-        return _silence(step)
-    # The text of a protocol error may quote a value.
-    return Failure("disconnected", f"the connection failed ({type(error).__name__})")
-
-
-def _silence(step: Send) -> Failure:
-    return Failure("silent", f"no answer within {step.timeout * 1000:.0f} ms")

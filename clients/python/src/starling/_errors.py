@@ -29,6 +29,10 @@ class QuorumNotMet(Unavailable):
     """Too few replicas answered a read. Try again when more nodes are up, or ask for fewer."""
 
 
+class UnexpectedAnswer(Unavailable):
+    """The answer to a read was changed on its way, or is not from a node. Check the address, and any proxy."""
+
+
 class OutcomeUnknown(StarlingError):
     """A write may have been applied. Repeating it with `idempotency_key` is safe."""
 

@@ -1,23 +1,20 @@
-"""The results of reads and writes, and how responses state them."""
+"""The results of reads and writes, and how responses state them. A response of any other shape is an error."""
 
-import gzip
-import zlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import base64
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from functools import cached_property
 
 from starling._errors import UnresolvedSiblings
+from starling._integrity import ENCODING, Unexpected, decompress
+from starling._steps import Response, headers_of
 
 CONTEXT = "x-riak-vclock"
+DELETED = "x-riak-deleted"
 METADATA_PREFIX = "x-riak-meta-"
-DECOMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
-    "gzip": gzip.decompress,
-    "x-gzip": gzip.decompress,
-    "deflate": zlib.decompress,
-    "identity": bytes,
-}
 
 
 @dataclass(frozen=True)
@@ -53,7 +50,7 @@ class Fetched:
     """A write with this context replaces exactly these siblings. A deleted key has one too."""
     _resolve: Resolve | None = field(default=None, repr=False, compare=False)
 
-    @cached_property
+    @property
     def value(self) -> bytes | None:
         """The only value, or the merge of all siblings. Raises `UnresolvedSiblings` if nothing can merge them."""
         if len(self.siblings) <= 1:
@@ -62,7 +59,11 @@ class Fetched:
             raise UnresolvedSiblings(
                 f"the key has {len(self.siblings)} siblings: give the bucket a `resolve` function, or merge `siblings`"
             )
-        return bytes_of(self._resolve(self.siblings))
+        # Before Python 3.12, `cached_property` has one lock for all instances, and a fork would copy it while held.
+        cache: dict[str, bytes] = self.__dict__
+        if "_merged" not in cache:
+            cache["_merged"] = bytes_of(self._resolve(self.siblings))
+        return cache["_merged"]
 
     @property
     def text(self) -> str | None:
@@ -80,15 +81,6 @@ class Written:
     expires_at: datetime | None
 
 
-@dataclass(frozen=True)
-class Response:
-    status: int
-    headers: Mapping[str, str]
-    """The names are in lower case."""
-    body: bytes
-    """As it was sent, not decompressed."""
-
-
 def bytes_of(value: bytes | str) -> bytes:
     if isinstance(value, str):
         return value.encode()
@@ -97,49 +89,98 @@ def bytes_of(value: bytes | str) -> bytes:
     raise TypeError(f"a value is bytes or str, not {type(value).__name__}")
 
 
-def headers_of(fields: Iterable[Sequence[bytes]]) -> dict[str, str]:
-    return {name.decode().lower(): value.strip().decode(errors="replace") for name, value in fields}
-
-
 def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
-    parts = [] if response.status == 404 else _parts_of(response) if response.status == 300 else [response]
-    siblings = tuple(_sibling_of(part) for part in parts if "x-riak-deleted" not in part.headers)
-    return Fetched(siblings, response.headers.get(CONTEXT), resolve)
+    _expect(response, 200, 300, 404)
+    parts = [] if response.status == 404 else _values_of(response) if response.status == 300 else [response]
+    context = context_of(response)
+    return Fetched(tuple(_sibling_of(part) for part in parts), context, resolve)
+
+
+def context_of(response: Response) -> str | None:
+    """Of a read. Only a key that was never written has none."""
+    _expect(response, 200, 300, 304, 404)
+    context = response.headers.get(CONTEXT)
+    if not context and (response.status != 404 or DELETED in response.headers):
+        raise Unexpected("the answer has no header X-Riak-Vclock")
+    return context
 
 
 def written_of(response: Response) -> Written:
+    _expect(response, 204)
     headers = response.headers
     return Written(headers.get(CONTEXT), int(headers.get("x-starling-siblings", 1)), _expiry_of(headers))
 
 
-def _parts_of(multipart: Response) -> list[Response]:
-    boundary = multipart.headers["content-type"].partition("boundary=")[2]
-    parts = []
-    for part in multipart.body.split(f"\r\n--{boundary}".encode())[1:-1]:
-        head, _, body = part.partition(b"\r\n\r\n")
-        parts.append(Response(200, headers_of(line.split(b":", 1) for line in head.split(b"\r\n")[1:]), body))
-    return parts
+def has_deleted(response: Response) -> bool:
+    _expect(response, 204, 404)
+    return response.status == 204
+
+
+def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | None]:
+    _expect(response, 200)
+    match json.loads(response.body):
+        case {"keys": list(keys), "next": None}:
+            return [_key_of(key) for key in keys], None
+        # A page that does not advance would make the listing endless.
+        case {"keys": list(keys), "next": last} if key_bytes(_key_of(last)) > (after or b""):
+            return [_key_of(key) for key in keys], _key_of(last)
+    raise Unexpected("the answer is not the requested page of keys")
+
+
+def buckets_of(response: Response) -> list[str]:
+    _expect(response, 200)
+    match json.loads(response.body):
+        case {"buckets": list(names)} if all(isinstance(name, str) for name in names):
+            return names
+    raise Unexpected("the answer is not a list of buckets")
+
+
+def key_bytes(key: str | bytes) -> bytes:
+    if not isinstance(key, str | bytes):
+        raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
+    return key.encode(errors="surrogateescape") if isinstance(key, str) else key
+
+
+def _expect(response: Response, *statuses: int) -> None:
+    if response.status not in statuses:
+        raise Unexpected(f"a node does not answer this request with status {response.status}")
+
+
+def _key_of(blob: object) -> str:
+    match blob:
+        case {"utf8": str(key)}:
+            return key
+        case {"base64": str(encoded)}:
+            return base64.b64decode(encoded, validate=True).decode(errors="surrogateescape")
+    raise Unexpected("the list has an entry that is not a key")
+
+
+def _values_of(multipart: Response) -> list[Response]:
+    """The parts, without those of concurrent deletes."""
+    boundary = re.match(r'multipart/mixed\s*;.*?\bboundary="?([^";\s]+)', multipart.headers["content-type"], re.I)
+    if boundary is None:
+        raise Unexpected("the siblings have come without their values, so the header Accept was changed")
+    _, *parts, end = (b"\r\n" + multipart.body).split(f"\r\n--{boundary[1]}".encode())
+    values = [part for part in map(_part_of, parts) if DELETED not in part.headers]
+    if end.rstrip() != b"--" or len(values) < 2:
+        raise Unexpected("some siblings are missing from the answer")
+    return values
+
+
+def _part_of(part: bytes) -> Response:
+    head, body = part.split(b"\r\n\r\n", 1)
+    return Response(200, headers_of(line.split(b":", 1) for line in head.split(b"\r\n")[1:]), body)
 
 
 def _sibling_of(part: Response) -> Sibling:
-    headers = part.headers
-    value, encoding = _decompress(part.body, headers.get("content-encoding"))
+    headers, encoding = part.headers, part.headers.get(ENCODING, "")
+    plain = decompress(part.body, encoding)
+    value, kept_encoding = (part.body, encoding) if plain is None else (plain, None)
     metadata = {
         name.removeprefix(METADATA_PREFIX): text for name, text in headers.items() if name.startswith(METADATA_PREFIX)
     }
     modified = parsedate_to_datetime(headers["last-modified"])
-    return Sibling(value, headers["content-type"], encoding, metadata, modified, _expiry_of(headers))
-
-
-def _decompress(stored: bytes, encoding: str | None) -> tuple[bytes, str | None]:
-    """The value, and the encoding that it still has."""
-    value = stored
-    try:
-        for coding in reversed(encoding.split(",") if encoding else []):
-            value = DECOMPRESSORS[coding.strip().lower()](value)
-    except (KeyError, OSError, EOFError, zlib.error):
-        return stored, encoding
-    return value, None
+    return Sibling(value, headers["content-type"], kept_encoding, metadata, modified, _expiry_of(headers))
 
 
 def _expiry_of(headers: Mapping[str, str]) -> datetime | None:

@@ -1,7 +1,5 @@
 """The operations as steps. Their signatures are those of `Bucket` and `AsyncBucket`."""
 
-import base64
-import json
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -9,8 +7,23 @@ from datetime import timedelta
 from typing import Literal
 
 from starling._errors import ConditionNotMet, InvalidRequest
-from starling._objects import CONTEXT, METADATA_PREFIX, Fetched, Resolve, Written, bytes_of, fetched_of, written_of
-from starling._retry import IDEMPOTENCY_KEY, Deadline, Request, Router, Sleep, Steps, back_off
+from starling._objects import (
+    CONTEXT,
+    METADATA_PREFIX,
+    Fetched,
+    Resolve,
+    Written,
+    buckets_of,
+    bytes_of,
+    context_of,
+    fetched_of,
+    has_deleted,
+    key_bytes,
+    page_of,
+    written_of,
+)
+from starling._retry import IDEMPOTENCY_KEY, OBJECT_PATH, Deadline, Request, Router, back_off
+from starling._steps import Sleep, Steps
 
 Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
@@ -60,7 +73,7 @@ class Operations:
         if content_encoding:
             headers["content-encoding"] = content_encoding
         request = self._request("PUT", key, {"w": w, "pw": pw, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
-        return written_of((yield from self.router.send(request, self.router.deadline(timeout))))
+        return (yield from self.router.send(request, self.router.deadline(timeout), written_of))
 
     def update(
         self,
@@ -95,7 +108,7 @@ class Operations:
                 headers["if-match"] = "*"
             request = self._request("PUT", key, {"r": r, "w": w, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
             try:
-                return written_of((yield from self.router.send(request, deadline)))
+                return (yield from self.router.send(request, deadline, written_of))
             except ConditionNotMet:
                 pause = next(pauses)
                 # A write that begins just before the deadline would end with an unknown outcome.
@@ -119,43 +132,43 @@ class Operations:
         if context is None and not if_unchanged:
             # Without a context, an attempt that waits in a paused node would delete values that are written later.
             # The condition leaves out the value. HEAD would also leave out the text of an error.
-            read = yield from self.router.send(self._request("GET", key, {}, {"if-none-match": "*"}), deadline)
-            context = read.headers.get(CONTEXT)
+            read = self._request("GET", key, {}, {"if-none-match": "*"})
+            context = yield from self.router.send(read, deadline, context_of)
             if context is None:
                 return False
         headers = _write_headers(context, if_unchanged, idempotency_key)
-        response = yield from self.router.send(self._request("DELETE", key, {"w": w, "pw": pw}, headers), deadline)
-        return response.status != 404
+        request = self._request("DELETE", key, {"w": w, "pw": pw}, headers)
+        return (yield from self.router.send(request, deadline, has_deleted))
 
     def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None]]:
         """Some keys, and after which key the next page begins. A page may be empty and not the last."""
-        start = _key_bytes(after) if after else None
-        query = {"bucket": self.bucket, "prefix": _key_bytes(prefix), "after": start, "limit": size}
-        response = yield from self.router.send(Request("GET", "/v1/keys", query), self.router.deadline(None))
-        page = json.loads(response.body)
-        return [_key_of(blob) for blob in page["keys"]], _key_of(page["next"]) if page["next"] else None
+        start = key_bytes(after) if after else None
+        query = {"bucket": self.bucket, "prefix": key_bytes(prefix), "after": start, "limit": size}
+        request = Request("GET", "/v1/keys", query)
+        return (yield from self.router.send(request, self.router.deadline(None), lambda page: page_of(page, start)))
 
     def _read(self, key: Key, query: Mapping[str, object], deadline: Deadline) -> Steps[Fetched]:
-        request = self._request("GET", key, query, {"accept": "multipart/mixed, */*"})
-        return fetched_of((yield from self.router.send(request, deadline)), self.resolve)
+        request = self._request("GET", key, query, {})
+        return self.router.send(request, deadline, lambda response: fetched_of(response, self.resolve))
 
     def _request(
         self, method: str, key: Key, query: Mapping[str, object], headers: Mapping[str, str], body: bytes | None = None
     ) -> Request:
-        # httpx would remove the keys `.` and `..` from a path.
-        return Request(method, "/v1/object", {"bucket": self.bucket, "key": _key_bytes(key), **query}, headers, body)
+        # Proxies and httpx would remove the keys `.` and `..` from a path.
+        return Request(method, OBJECT_PATH, {"bucket": self.bucket, "key": key_bytes(key), **query}, headers, body)
 
 
 def list_buckets(router: Router) -> Steps[list[str]]:
-    response = yield from router.send(Request("GET", "/buckets", {"buckets": "true"}), router.deadline(None))
-    return list(json.loads(response.body)["buckets"])
+    return router.send(Request("GET", "/buckets", {"buckets": "true"}), router.deadline(None), buckets_of)
 
 
 def _write_headers(context: str | None, if_unchanged: bool, idempotency_key: str | None) -> dict[str, str]:
-    return {
-        IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key,
-        "x-riak-if-not-modified" if if_unchanged else CONTEXT: context or "",
-    }
+    headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
+    if if_unchanged:
+        headers["x-riak-if-not-modified"] = context or ""
+    elif context:
+        headers[CONTEXT] = context
+    return headers
 
 
 def _value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:
@@ -166,13 +179,3 @@ def _value_headers(value: bytes | str, content_type: str | None, metadata: Mappi
 
 def _seconds_of(ttl: Ttl | None) -> float | str | None:
     return ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-
-
-def _key_bytes(key: Key) -> bytes:
-    if not isinstance(key, str | bytes):
-        raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
-    return key.encode(errors="surrogateescape") if isinstance(key, str) else key
-
-
-def _key_of(blob: Mapping[str, str]) -> str:
-    return blob["utf8"] if "utf8" in blob else base64.b64decode(blob["base64"]).decode(errors="surrogateescape")

@@ -1,10 +1,11 @@
 """Decides which node gets a request, when it is repeated, and when it fails.
 
 - A request tries each node once, pauses, and begins another round. The pauses double. All share one deadline.
-- A paused process keeps its connections open and says nothing, so an attempt ends after the patience. The patience
-  doubles with each silent node, so that a cluster that is only slow is not flooded with repetitions.
+- A paused process keeps its connections open and says nothing, so an attempt ends when no byte has moved for the
+  patience. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
 - A refused login or right ends the request. A refused certificate may be the fault of one node, so each is tried once.
+- An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 """
 
@@ -13,10 +14,11 @@ import random
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
-from urllib.parse import quote, urlencode, urlsplit
+from typing import TypeVar
+from urllib.parse import quote_from_bytes, urlsplit
 
 from starling._errors import (
     ConditionNotMet,
@@ -26,9 +28,11 @@ from starling._errors import (
     QuorumNotMet,
     StarlingError,
     Unavailable,
+    UnexpectedAnswer,
 )
-from starling._objects import Response
+from starling._integrity import ACCEPTED_ENCODINGS, CHECK, Unexpected, check_of, new_id, verified, without_encoding
 from starling._security import Security
+from starling._steps import Failure, Response, Send, Sleep, Steps
 
 # All times are in seconds.
 FIRST_PAUSE = 0.05
@@ -36,12 +40,28 @@ MAX_PAUSE = 1.0
 # How long a failed node is tried last.
 PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
+# Buffers on the way hide the end of an upload. It is assumed to arrive at this many bytes a second.
+UPLOAD_RATE = 128 << 10
+OBJECT_PATH = "/v1/object"
 IDEMPOTENCY_KEY = "idempotency-key"
-FINAL_ERRORS = {"invalid": InvalidRequest, "condition_not_met": ConditionNotMet, "denied": Denied}
-NOT_APPLIED = {*FINAL_ERRORS, "unreachable", "untrusted", "unavailable", "overloaded", "quorum_not_met"}
-NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"}
+COMMON_HEADERS = [
+    (b"accept", b"multipart/mixed, */*"),
+    (b"accept-encoding", ACCEPTED_ENCODINGS),
+    (b"user-agent", b"starling-python"),
+]
+FINAL_ERRORS = {
+    "invalid": InvalidRequest,
+    "condition_not_met": ConditionNotMet,
+    "denied": Denied,
+    "unexpected": UnexpectedAnswer,
+}
+REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met"}
+NOT_APPLIED = {*REFUSALS, "unreachable", "untrusted", "busy"}
+NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
 # These mean the same from a node and from a proxy.
 KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -52,38 +72,6 @@ class Request:
     """Parameters that are None are left out."""
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
-
-
-@dataclass(frozen=True)
-class Send:
-    """A step that is answered with a `Response` or a `Failure`."""
-
-    method: str
-    url: str
-    headers: Mapping[bytes, bytes] = field(repr=False)
-    body: bytes | None
-    timeout: float
-
-
-@dataclass(frozen=True)
-class Sleep:
-    seconds: float
-
-
-@dataclass(frozen=True)
-class Failure:
-    kind: str
-    """`unreachable`, `untrusted`, `silent`, `disconnected`, or a value of the header X-Starling-Error."""
-    reason: str
-    retry_after: float = 0.0
-
-    @property
-    def may_be_applied(self) -> bool:
-        return self.kind not in NOT_APPLIED
-
-
-T = TypeVar("T")
-Steps = Generator[Send | Sleep, Any, T]
 
 
 class Router:
@@ -97,13 +85,13 @@ class Router:
         patience: float,
         traceparent: Callable[[], str | None] | None,
     ) -> None:
-        self._nodes = [_url_of(node, security) for node in ([nodes] if isinstance(nodes, str) else nodes)]
-        if not self._nodes:
+        self.nodes = [_url_of(node, security) for node in ([nodes] if isinstance(nodes, str) else nodes)]
+        if not self.nodes:
             raise InvalidRequest("there is no node: name at least one, such as http://127.0.0.1:7480")
         self._security = security
         self._timeout, self._patience, self._traceparent = timeout, patience, traceparent
-        self._avoided_until = dict.fromkeys(self._nodes, 0.0)
-        self._turns = itertools.count(random.randrange(len(self._nodes)))
+        self._avoided_until = dict.fromkeys(self.nodes, 0.0)
+        self._turns = itertools.count(random.randrange(len(self.nodes)))
 
     def deadline(self, timeout: float | None) -> "Deadline":
         timeout = self._timeout if timeout is None else timeout
@@ -112,30 +100,37 @@ class Router:
         # A silent node must leave time for another one, however short the timeout is.
         return Deadline(time.monotonic() + timeout, min(self._patience, timeout / 3))
 
-    def send(self, request: Request, deadline: "Deadline") -> Steps[Response]:
-        """Returns a success or the 404 of a key, and raises for anything else."""
+    def send(self, request: Request, deadline: "Deadline", parse: Callable[[Response], T]) -> Steps[T]:
+        """Returns what `parse` makes of a success or of the 404 of a key, and raises for anything else."""
         trace = self._traceparent() if self._traceparent else None
-        headers = _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
-        headers |= self._security.headers
+        headers = COMMON_HEADERS + _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
+        headers += yield from self._security.login_headers(deadline.left())
+        query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
+        encoded = "&".join(f"{name}={quote_from_bytes(value, safe='')}" for name, value in query.items())
         patience, pauses = deadline.patience, back_off()
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
-            node = self._choose([node for node, _ in tried])
+            node, attempt_id = self._choose([node for node, _ in tried]), new_id()
             # The node gives up a little earlier, so that its answer can name the replicas that are to blame.
-            query = {**request.query, "timeout": max(1, int(left * 900))}
-            encoded = urlencode({name: value for name, value in query.items() if value is not None}, quote_via=quote)
-            wait = left if len(self._nodes) == 1 else min(left, patience)
-            answer = yield Send(request.method, f"{node}{request.path}?{encoded}", headers, request.body, wait)
-            failure = answer if isinstance(answer, Failure) else _failure_of(answer)
-            if failure is None:
-                is_deleted = request.method == "DELETE" and any(earlier.may_be_applied for _, earlier in tried)
-                return Response(204, {}, b"") if is_deleted else answer
+            target = f"{request.path}?{encoded}&timeout={max(1, int(left * 900))}"
+            checked = [*headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
+            wait = left if len(self.nodes) == 1 else min(left, patience)
+            # An attempt that starts just before the deadline would blame the node, and leave a write's outcome unknown.
+            waits = (wait, _answer_patience(request, wait, left), min(wait, left - deadline.patience))
+            answer = yield Send(node, request.method, target, checked, request.body, *waits, deadline.at)
+            if request.method == "DELETE" and any(earlier.kind not in NOT_APPLIED for _, earlier in tried):
+                parse = _as_deleted(parse)
+            failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
+            if not isinstance(failure, Failure):
+                return failure
             tried.append((node, failure))
             if failure.kind in NODE_FAILURES:
                 self._avoided_until[node] = time.monotonic() + (failure.retry_after or PENALTY)
             if failure.kind == "silent":
                 patience *= 2
-            pause = _pause_after([failure for _, failure in tried], len(self._nodes), pauses)
+            if failure.kind == "busy" and deadline.left() <= deadline.patience:
+                break
+            pause = _pause_after([failure for _, failure in tried], len(self.nodes), pauses)
             if pause is None or pause >= deadline.left():
                 break
             if pause:
@@ -144,8 +139,10 @@ class Router:
 
     def _choose(self, tried: list[str]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
+        if len(self.nodes) == 1:
+            return self.nodes[0]
         now = time.monotonic()
-        ranks = {node: (tried.count(node), max(self._avoided_until[node], now)) for node in self._nodes}
+        ranks = {node: (tried.count(node), max(self._avoided_until[node], now)) for node in self.nodes}
         lowest = min(ranks.values())
         best = [node for node, rank in ranks.items() if rank == lowest]
         return best[next(self._turns) % len(best)]
@@ -171,36 +168,67 @@ def _url_of(node: str, security: Security) -> str:
     url = node if "://" in node else f"{security.default_scheme}://{node}"
     try:
         parts = urlsplit(url)
-        is_valid = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0
+        is_valid = parts.scheme in {"http", "https"} and (parts.hostname or "").encode("idna") and parts.port != 0
     except ValueError:
         is_valid = False
     # Errors name the nodes, so their URLs must not contain passwords.
-    if not is_valid or re.search(r"[@?#\s]", url):
+    if not is_valid or re.search(r"[@?#\s\x00-\x1f]", url):
         raise InvalidRequest("a node is a URL without credentials or a query, such as http://127.0.0.1:7480")
     security.check_url(url)
     return url.rstrip("/")
 
 
-def _encode_headers(headers: Mapping[str, str]) -> dict[bytes, bytes]:
-    """httpx would put a refused header value into its error."""
+def _encode_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    """h11 would put a refused header value into its error."""
     for name, value in headers.items():
         if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII):
             raise InvalidRequest("the name of a metadata field consists of ASCII letters, digits, `-` and `_`")
         if re.search(r"[\x00-\x1f\x7f]|^ | $", value):
             raise InvalidRequest(f"{name} has a control character, or a space at one end: remove it")
-    return {name.encode(): value.encode() for name, value in headers.items()}
+    return [(name.encode(), value.encode()) for name, value in headers.items()]
 
 
-def _failure_of(response: Response) -> Failure | None:
+def _bytes_of(parameter: object) -> bytes:
+    return parameter if isinstance(parameter, bytes) else str(parameter).encode()
+
+
+def _answer_patience(request: Request, patience: float, left: float) -> float:
+    """Allows for a large body that is still on its way, but leaves a third of the time for another node."""
+    return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
+
+
+def _as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
+    """A delete that finds no value has succeeded, if an earlier attempt may have been applied."""
+    return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
+
+
+def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Callable[[Response], T]) -> T | Failure:
     status, kind = response.status, response.headers.get("x-starling-error")
-    if kind == "not_found" or (kind is None and status in {200, 204, 300, 304}):
-        return None
+    try:
+        if (status, kind) == (404, "not_found") or (kind is None and (200 <= status <= 300 or status == 304)):
+            return parse(verified(response, attempt_id, is_value=status == 200 and request.path == OBJECT_PATH))
+        if kind == "condition_not_met":
+            verified(response, attempt_id, is_value=False)
+        return _failure_of(response)
+    except Unexpected as unexpected:
+        reason = str(unexpected)
+    except (KeyError, ValueError):
+        # Their texts may quote a value.
+        reason = "a header or the body of the answer is missing or malformed"
+    return Failure("unexpected", f"{reason}: check the URL, and any proxy")
+
+
+def _failure_of(response: Response) -> Failure:
+    status, kind = response.status, response.headers.get("x-starling-error")
     if kind is None:
-        # The body of a proxy's answer may quote the request.
-        kind = "invalid" if status < 500 else "disconnected"
-        reason = f"status {status} is not an answer of Starling: check the URL, and any proxy"
+        # The body of a proxy's answer may quote the request. A proxy sends 408 when it closes an idle connection.
+        kind = "invalid" if status < 500 and status != 408 else "disconnected"
+        advice = "raise the proxy's limit on the size of requests" if status in {413, 414, 431} else "check the URL"
+        reason = f"status {status} is not an answer of Starling, and may be a proxy's: {advice}"
     else:
-        reason = response.body.decode(errors="replace").strip().replace("\n", "; ")
+        reason = f"status {status}, {kind}"
+        with suppress(Unexpected):
+            reason = without_encoding(response).body.decode(errors="replace").strip().replace("\n", "; ") or reason
     retry_after = response.headers.get("retry-after", "")
     return Failure(KINDS_OF_STATUSES.get(status, kind), reason, float(retry_after) if retry_after.isdecimal() else 0.0)
 
@@ -224,7 +252,7 @@ def _error_of(request: Request, tried: list[tuple[str, Failure]]) -> StarlingErr
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
     key = request.headers.get(IDEMPOTENCY_KEY)
-    if key is not None and any(failure.may_be_applied for failure in failures):
+    if key is not None and any(failure.kind not in NOT_APPLIED for failure in failures):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)
     if not failures:

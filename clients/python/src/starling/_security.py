@@ -1,16 +1,21 @@
 """Whom a client trusts, how it logs in, and to which URLs it may send its secret."""
 
 import base64
+import inspect
 import ipaddress
 import os
 import re
-import shlex
 import ssl
+from collections.abc import Awaitable, Callable
 from urllib.parse import urlsplit
 
-from starling._errors import InvalidRequest
+import certifi
 
-File = str | os.PathLike[str]
+from starling._errors import InvalidRequest
+from starling._files import File, Renewed, absolute, read_secret, refuse_loose_mode
+from starling._steps import AwaitToken, Steps
+
+Token = str | Callable[[], str | Awaitable[str]]
 # What a node says in the handshake when it refuses the client's certificate.
 REFUSING_ALERT = re.compile(r"ALERT_(\w*CERTIFICATE\w*|UNKNOWN_CA|DECRYPT_ERROR)")
 
@@ -20,36 +25,51 @@ class Security:
 
     def __init__(
         self,
+        *,
         authority_file: File | None,
         certificate_file: File | None,
         key_file: File | None,
         user: str | None,
         password: str | None,
-        token: str | None,
+        password_file: File | None,
+        token: Token | None,
+        token_file: File | None,
+        has_own_http: bool,
     ) -> None:
         if (certificate_file is None) != (key_file is None):
             raise InvalidRequest("certificate_file and key_file belong together: give both")
-        self.headers = _login_headers(user, password, token)
-        self._tls = None
-        if authority_file is not None or certificate_file is not None:
-            self._tls = _tls_context(authority_file, certificate_file, key_file)
+        self._login = _login_of(user, password, absolute(password_file), token, absolute(token_file))
+        files = [absolute(file) for file in (authority_file, certificate_file, key_file)]
+        self._has_tls_files = any(files)
+        self._tls = Renewed([file for file in files if file], lambda: _tls_context(*files)) if any(files) else None
+        if has_own_http and self._has_tls_files:
+            raise InvalidRequest("your own `http` client would not use the certificate files: configure TLS in it")
 
     @property
     def default_scheme(self) -> str:
-        return "https" if self._tls or self.headers else "http"
+        return "https" if self._has_tls_files or self._login else "http"
 
     def check_url(self, url: str) -> None:
         parts = urlsplit(url)
-        if parts.scheme == "http" and self._tls:
+        if parts.scheme == "http" and self._has_tls_files:
             raise InvalidRequest(f"{url} would not use the certificates: write https://")
-        if parts.scheme == "http" and self.headers and not _is_loopback(parts.hostname or ""):
+        if parts.scheme == "http" and self._login and not _is_loopback(parts.hostname or ""):
             raise InvalidRequest(f"{url} would get the password or token in plain text: write https://")
 
-    def verify(self, has_own_http: bool) -> ssl.SSLContext | bool:
-        """The option `verify` of httpx."""
-        if has_own_http and self._tls:
-            raise InvalidRequest("your own `http` client would not use the certificate files: configure TLS in it")
-        return self._tls or True
+    def tls(self) -> ssl.SSLContext:
+        """The same object, until a certificate file changes."""
+        # Loading the system's CAs is slow, and a client without https:// does not need them.
+        self._tls = self._tls or Renewed([], lambda: _tls_context(None, None, None))
+        return self._tls.current()
+
+    def login_headers(self, seconds: float) -> Steps[list[tuple[bytes, bytes]]]:
+        """The present login. An async callback gets `seconds` for it."""
+        if self._login is None:
+            return []
+        login = self._login()
+        if inspect.isawaitable(login):
+            login = _bearer((yield AwaitToken(login, seconds)))
+        return [(b"authorization", login)]
 
 
 def refusal_in(error: BaseException | None) -> str | None:
@@ -64,33 +84,54 @@ def refusal_in(error: BaseException | None) -> str | None:
     return None
 
 
-def _login_headers(user: str | None, password: str | None, token: str | None) -> dict[bytes, bytes]:
-    if (user is None) != (password is None) or (user is not None and token is not None):
-        raise InvalidRequest("give either user and password, or a token")
-    if user is not None:
-        if ":" in user:
-            raise InvalidRequest("the name of a user has no `:`")
-        return {b"authorization": b"Basic " + base64.b64encode(f"{user}:{password}".encode(errors="replace"))}
-    if token is None:
-        return {}
+def _login_of(
+    user: str | None, password: str | None, password_file: File | None, token: Token | None, token_file: File | None
+) -> Callable[[], bytes | Awaitable[str]] | None:
+    """A function that returns the header Authorization, or a token that has to be awaited."""
+    secrets = sum(secret is not None for secret in (password, password_file, token, token_file))
+    if secrets > 1 or (user is None) != (password is None and password_file is None):
+        raise InvalidRequest("give either user and password (or password_file), or a token (or token_file)")
+    if user is not None and ":" in user:
+        raise InvalidRequest("the name of a user has no `:`")
+    if password_file is not None:
+        return Renewed([password_file], lambda: _basic(user, read_secret(password_file, "password_file"))).current
+    if token_file is not None:
+        return Renewed([token_file], lambda: _bearer(read_secret(token_file, "token_file"))).current
+    if callable(token):
+        return lambda: result if inspect.isawaitable(result := token()) else _bearer(result)
+    if not secrets:
+        return None
+    header = _bearer(token) if password is None else _basic(user, password)
+    return lambda: header
+
+
+def _basic(user: str | None, password: str) -> bytes:
+    return b"Basic " + base64.b64encode(f"{user}:{password}".encode(errors="replace"))
+
+
+def _bearer(token: object) -> bytes:
+    if not isinstance(token, str):
+        raise InvalidRequest(f"a token is a str, not {type(token).__name__}")
     # A token that was read from a file usually ends with a line break.
     if not re.fullmatch(r"[!-~]+", token.strip()):
         raise InvalidRequest("the token is empty, or has characters that no token has: copy it again")
-    return {b"authorization": b"Bearer " + token.strip().encode()}
+    return b"Bearer " + token.strip().encode()
 
 
 def _tls_context(authority: File | None, certificate: File | None, key: File | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # An intermediate CA is a trust anchor too. Its root would also admit the certificates of other services.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         if authority is None:
-            context.load_default_certs()
+            _load_system_cas(context)
         else:
             context.load_verify_locations(authority)
     except OSError as error:
         raise InvalidRequest(f"cannot use authority_file ({error}): give the path of a PEM certificate") from None
     try:
         if certificate is not None and key is not None:
-            _refuse_loose_mode(key)
+            refuse_loose_mode(key, "key_file")
             # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
             context.load_cert_chain(certificate, key, password=b"")
     except OSError as error:
@@ -100,13 +141,12 @@ def _tls_context(authority: File | None, certificate: File | None, key: File | N
     return context
 
 
-def _refuse_loose_mode(key: File) -> None:
-    """The group may read a file of root, as Kubernetes mounts secrets. Windows has no such modes."""
-    if os.name != "posix":
-        return
-    status = os.stat(key)
-    if status.st_mode & (0o007 if status.st_uid == 0 and os.geteuid() != 0 else 0o077):
-        raise InvalidRequest(f"key_file is open to other users: run `chmod 600 {shlex.quote(os.fspath(key))}`")
+def _load_system_cas(context: ssl.SSLContext) -> None:
+    """Takes certifi's CAs if OpenSSL finds none, as in small images and in some builds for macOS."""
+    context.load_default_certs()
+    directory = ssl.get_default_verify_paths().capath
+    if not context.cert_store_stats()["x509"] and not (directory and os.listdir(directory)):
+        context.load_verify_locations(certifi.where())
 
 
 def _is_loopback(host: str) -> bool:

@@ -1,0 +1,132 @@
+"""Waits for the sockets of an exchange, blocking or with asyncio."""
+
+import asyncio
+import socket
+import threading
+from collections import defaultdict, deque
+from collections.abc import Awaitable
+from contextlib import closing
+from typing import Any, TypeVar, cast
+
+from starling._connections import Lookup, Wait, Waits
+
+T = TypeVar("T")
+
+
+def run_blocking(waits: Waits[T]) -> T:
+    result: Any = None
+    with closing(waits):
+        while True:
+            try:
+                step = waits.send(result)
+            except StopIteration as end:
+                return cast(T, end.value)
+            result = step.block(step.seconds) if isinstance(step, Wait) else _addresses_of(step)
+
+
+async def run_async(waits: Waits[T]) -> T:
+    result: Any = None
+    with closing(waits):
+        while True:
+            try:
+                step = waits.send(result)
+            except StopIteration as end:
+                return cast(T, end.value)
+            if isinstance(step, Wait):
+                result = await _is_ready(step)
+            else:
+                late = TimeoutError("the lookup of its name timed out")
+                result = await within(step.seconds, asyncio.to_thread(_addresses_of, step), late)
+
+
+async def within(seconds: float, work: Awaitable[T], otherwise: Any) -> Any:
+    """Before Python 3.12, `asyncio.wait_for` can swallow a cancellation."""
+    task = asyncio.ensure_future(work)
+    try:
+        done, _ = await asyncio.wait([task], timeout=seconds)
+        return task.result() if done else otherwise
+    finally:
+        task.cancel()
+
+
+class Slots:
+    """A semaphore with a timeout, for the tasks of one event loop."""
+
+    def __init__(self, count: int) -> None:
+        self._free = count
+        self._waiting: deque[asyncio.Future[bool]] = deque()
+
+    async def acquire(self, seconds: float) -> bool:
+        if self._free:
+            self._free -= 1
+            return True
+        loop = asyncio.get_running_loop()
+        turn: asyncio.Future[bool] = loop.create_future()
+        self._waiting.append(turn)
+        timer = loop.call_later(seconds, _settle, turn, False)
+        try:
+            return await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled() and turn.result():
+                self.release()
+            raise
+        finally:
+            timer.cancel()
+
+    def release(self) -> None:
+        while self._waiting:
+            if _settle(self._waiting.popleft(), True):
+                return
+        self._free += 1
+
+
+class SlotsOfNodes(threading.local):
+    """The slots of each node. Each event loop has its own, and a thread runs one loop at a time."""
+
+    def __init__(self, count: int) -> None:
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._slots: defaultdict[str, Slots] = defaultdict(lambda: Slots(count))
+
+    def of(self, node: str) -> Slots:
+        if self._loop is not (loop := asyncio.get_running_loop()):
+            self._loop = loop
+            self._slots.clear()
+        return self._slots[node]
+
+
+def _addresses_of(step: Lookup) -> list[Any] | OSError:
+    try:
+        return socket.getaddrinfo(step.host, step.port, type=socket.SOCK_STREAM)
+    except OSError as error:
+        return error
+
+
+async def _is_ready(step: Wait) -> bool:
+    loop = asyncio.get_running_loop()
+    ready: asyncio.Future[bool] = loop.create_future()
+    try:
+        if step.to_read:
+            loop.add_reader(step.descriptor, _settle, ready, True)
+        if step.to_write:
+            loop.add_writer(step.descriptor, _settle, ready, True)
+    except NotImplementedError:
+        # The default loop of Windows cannot watch a socket.
+        return await asyncio.to_thread(step.block, step.seconds)
+    timer = loop.call_later(step.seconds, _settle, ready, False)
+    try:
+        # A busy loop may notice the timer before the answer, which is no fault of the node.
+        return await ready or step.block(0)
+    finally:
+        timer.cancel()
+        if step.to_read:
+            loop.remove_reader(step.descriptor)
+        if step.to_write:
+            loop.remove_writer(step.descriptor)
+
+
+def _settle(future: asyncio.Future[bool], result: bool) -> bool:
+    """False if the future has ended already."""
+    if future.done():
+        return False
+    future.set_result(result)
+    return True
