@@ -37,6 +37,23 @@ async fn http2_carries_many_requests_at_once() {
     join_all((0..40).map(exchange)).await;
 }
 
+/// curl 7.88 discards an answer if its stream is reset during the upload.
+#[tokio::test(flavor = "multi_thread")]
+async fn curl_shows_why_an_upload_over_http2_was_refused() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(20 << 20).unwrap();
+    for (query, text, status) in
+        [("", "the body is longer than", "413"), ("?w=most", "the parameter w is", "400")].repeat(5)
+    {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", "--http2-prior-knowledge", "-w", "%{http_code}", "-T"]).arg(file.path());
+        let ran = curl.arg(format!("http://{}{ALICE}{query}", cluster.http(1).0)).output().unwrap();
+        let printed = String::from_utf8_lossy(&ran.stdout);
+        assert!(printed.starts_with(text) && printed.ends_with(status), "{ran:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_arrives_in_one_piece_and_its_connection_stays() {
     let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;

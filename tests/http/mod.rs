@@ -7,6 +7,8 @@ mod lists;
 mod monitoring;
 mod objects;
 mod properties;
+mod proxies;
+mod riak_clients;
 mod siblings;
 mod upgrades;
 mod wrong_input;

@@ -24,7 +24,7 @@ use crate::http::transport::Channel;
 pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Result<(), HttpError> {
     let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
     let (origin, site) = (header(ORIGIN.as_str()), header("sec-fetch-site"));
-    let is_browser = header(USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/"));
+    let is_browser = header(USER_AGENT.as_str()).is_some_and(is_agent_of_browser);
     if origin.is_none() && site.is_none() && !is_browser {
         return Ok(());
     }
@@ -45,6 +45,11 @@ pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Res
         return Err(HttpError::refused(StatusCode::FORBIDDEN, message));
     }
     Ok(())
+}
+
+/// PowerShell names itself after a browser's prefix.
+fn is_agent_of_browser(agent: &str) -> bool {
+    agent.starts_with("Mozilla/") && !agent.contains("PowerShell/")
 }
 
 fn is_known(config: &Config, authority: &str) -> bool {

@@ -87,8 +87,12 @@ impl Preconditions {
     fn check_unchanged(&self, present: Option<&Validators>) -> Result<(), HttpError> {
         let reason = match (&self.if_match, self.if_unmodified_since, present) {
             (Some(_), _, None) => "If-Match: the key has no value",
-            (Some(Tags::Listed(tags)), _, Some(present)) if !tags.contains(&present.tag) => {
-                "If-Match: the key has another ETag"
+            (Some(listed @ Tags::Listed(tags)), _, Some(present)) if !tags.contains(&present.tag) => {
+                if listed.match_weakly(&present.tag) {
+                    "If-Match: a weak ETag never matches. A compressing proxy has added the W/: send the tag without it"
+                } else {
+                    "If-Match: the key has another ETag"
+                }
             }
             (None, Some(since), Some(present)) if present.modified > since => {
                 "If-Unmodified-Since: the key was written later"

@@ -26,9 +26,11 @@ use tower_service::Service as _;
 
 use crate::config::TlsMode;
 use crate::http::error::HttpError;
+use crate::http::lingering_body::LingeringBody;
+use crate::http::target::without_trailing_slash;
 use crate::http::transport::{Channel, Peer, Unopened};
 use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswered, Version, WatchedStream};
-use crate::http::{Api, browsers};
+use crate::http::{Api, browsers, integrity};
 use crate::telemetry::labels::Outcome;
 
 /// The request line and all headers. A context of 2,000 histories fits.
@@ -103,7 +105,9 @@ pub async fn refuse_plain_text(stream: BoxedStream) {
 
 async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
-    let service = service_fn(|request| answer(session.clone(), Activity::begin_request(&activity), request));
+    let service = service_fn(|request: Request<Incoming>| {
+        answer(session.clone(), Activity::begin_request(&activity), request.map(Body::new))
+    });
     let mut builder = http1::Builder::new();
     // The stream has the timeouts. A client may close its side of the connection before the answer.
     builder.header_read_timeout(None).half_close(true).max_buf_size(MAX_HEAD_BYTES).title_case_headers(true);
@@ -113,7 +117,10 @@ async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
 
 async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
-    let service = service_fn(|request| answer(session.clone(), Activity::begin_request(&activity), request));
+    let service = service_fn(|request: Request<Incoming>| {
+        let request = request.map(|body| Body::new(LingeringBody::new(body, LINGER)));
+        answer(session.clone(), Activity::begin_request(&activity), request)
+    });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
@@ -135,20 +142,25 @@ async fn until_stopped<C: Future<Output = hyper::Result<()>>>(api: &Api, connect
 async fn answer(
     Session { api, mut router, peer }: Session,
     open: OpenRequest,
-    mut request: Request<Incoming>,
+    mut request: Request<Body>,
 ) -> Result<Response<AnswerBody>, Infallible> {
     let checked = browsers::check(&api.node.cluster.config, &peer.channel, &request);
     if let Err(refusal) = &checked {
         api.node.security.refuse_connection(peer.from, refusal.message());
     }
     request.extensions_mut().insert(peer);
-    let response = match checked {
+    if let Some(uri) = without_trailing_slash(request.uri()) {
+        *request.uri_mut() = uri;
+    }
+    let (receipt, intact) = integrity::verify(&request);
+    let response = match checked.and(intact) {
         Ok(()) => match AssertUnwindSafe(router.call(request)).catch_unwind().await {
             Ok(Ok(response)) => response,
             Err(_panic) => HttpError::internal().into_response(),
         },
         Err(refusal) => refusal.into_response(),
     };
+    let response = receipt.add_to(response).await;
     api.responses.note(response.status());
     Ok(response.map(|body| AnswerBody { body, open }))
 }

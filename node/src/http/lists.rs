@@ -51,6 +51,8 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     check_bucket_type(head.uri.path())?;
     let mut query = Query::of(&head.uri);
     let (form, timeout) = (Form::of(&mut query, "buckets")?, timeout(&mut query)?);
+    // Riak's clients send `props=false`.
+    query.switch("props")?;
     query.finish("buckets and timeout")?;
     let call = Call {
         verb: Verb::ListBuckets,

@@ -18,6 +18,8 @@ mod error;
 mod guard;
 mod headers;
 mod health;
+mod integrity;
+mod lingering_body;
 mod listener;
 mod lists;
 mod login;

@@ -70,6 +70,9 @@ impl Parameters {
         // Every write gets a dot of its own, and the context of a deleted key is always sent.
         query.switch("asis")?;
         query.switch("deletedvclock")?;
+        // Every acknowledged copy is synced.
+        let is_sync_mode = |text: &str| matches!(text, "default" | "backend" | "one" | "all").then_some(());
+        query.parsed("sync_on_write", "default, backend, one or all", is_sync_mode)?;
         query.finish(KNOWN)?;
         Ok(parameters)
     }

@@ -111,7 +111,7 @@ impl Snapshot {
                     SiblingsAs::Multipart => self.multipart(values),
                 };
                 *response.status_mut() = StatusCode::MULTIPLE_CHOICES;
-                response.headers_mut().extend([(CONTENT_TYPE, content_type), (VARY, ACCEPT.into())]);
+                response.headers_mut().insert(CONTENT_TYPE, content_type);
                 body
             }
         };
@@ -130,6 +130,9 @@ impl Snapshot {
         if let Some(Validators { tag, modified }) = validators(values) {
             headers.insert(ETAG, value_of(["\"", &tag, "\""].concat()));
             headers.insert(LAST_MODIFIED, value_of(httpdate::fmt_http_date(modified)));
+        }
+        if values.len() > 1 {
+            headers.insert(VARY, ACCEPT.into());
         }
         // Otherwise a browser would guess from Last-Modified how long the value stays the same.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));

@@ -73,8 +73,7 @@ fn with_buckets(routes: Routes, prefix: &str) -> Routes {
     routes
         .route(&format!("{prefix}/buckets"), get(Login, lists::buckets))
         .route(&format!("{prefix}/buckets/{{bucket}}/props"), properties)
-        .route(&format!("{prefix}/buckets/{{bucket}}/keys"), keys.clone())
-        .route(&format!("{prefix}/buckets/{{bucket}}/keys/"), keys)
+        .route(&format!("{prefix}/buckets/{{bucket}}/keys"), keys)
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}"), object())
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}/preflist"), get(Read, placement::preflist))
 }

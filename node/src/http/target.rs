@@ -32,6 +32,19 @@ pub fn check_bucket_type(path: &str) -> Result<&str, HttpError> {
     Err(HttpError::refused(StatusCode::NOT_FOUND, message))
 }
 
+/// The usual form of a URL in which a `/` ends the path, as Riak's Erlang client writes it. That client also writes a space in a
+/// key as `+`, and a plus as `%2B`. None for any other URL.
+pub fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
+    let is_riaks = |path: &&str| !path.is_empty() && !path.ends_with('/') && !path.starts_with("/v1/");
+    let path = uri.path().strip_suffix('/').filter(is_riaks)?;
+    let key_position = if path.starts_with("/types/") { 6 } else { 4 };
+    let unplussed = |(position, segment): (usize, &str)| {
+        if position == key_position { segment.replace('+', "%20") } else { segment.to_owned() }
+    };
+    let path = path.split('/').enumerate().map(unplussed).collect::<Vec<_>>().join("/");
+    uri.query().map_or(path.clone(), |query| format!("{path}?{query}")).parse().ok()
+}
+
 /// The bucket in the path, or in the parameter `bucket` if the path has no place for one. The caller's rights are checked for
 /// this bucket, so handlers must not find theirs in another way.
 pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
@@ -96,9 +109,12 @@ impl<'a> Query<'a> {
         parsed.map(Some).ok_or_else(|| HttpError::invalid(format!("the parameter {name} is {expected}")))
     }
 
+    /// Riak's `default` counts as a missing parameter.
     pub fn switch(&mut self, name: &str) -> Result<Option<bool>, HttpError> {
         // Python prints `True`.
-        self.parsed(name, "true or false", |text| text.to_ascii_lowercase().parse().ok())
+        let parse =
+            |text: &str| if text == "default" { Some(None) } else { text.to_ascii_lowercase().parse().ok().map(Some) };
+        self.parsed(name, "true or false", parse).map(Option::flatten)
     }
 
     pub fn bucket(&mut self) -> Result<BucketName, HttpError> {

@@ -73,10 +73,14 @@ impl Properties {
                 ("dvv_enabled", _) if *value == json!(false) && rules.mode == SiblingMode::LastWriteWins => {}
                 ("dvv_enabled", _) => note(name, "is always true".to_owned()),
                 ("name", _) => note(name, "a bucket cannot be renamed: leave this out".to_owned()),
-                _ => note(
-                    name,
-                    format!("there is no such property, only {}", shown.keys().cloned().collect::<Vec<_>>().join(", ")),
-                ),
+                _ => match can_ignore(name, value) {
+                    Some(true) => {}
+                    Some(false) => note(name, "Starling lacks this feature of Riak: leave it out".to_owned()),
+                    None => {
+                        let known = shown.keys().cloned().collect::<Vec<_>>().join(", ");
+                        note(name, format!("there is no such property, only {known}"));
+                    }
+                },
             }
         }
         if reasons.is_empty() {
@@ -148,6 +152,18 @@ fn sibling_mode(props: &Map<String, Value>) -> Result<Option<SiblingMode>, (&'st
         (Some(false), _) | (None, Some(true)) => Ok(Some(SiblingMode::LastWriteWins)),
         (Some(true), _) | (None, Some(false)) => Ok(Some(SiblingMode::Keep)),
         (None, None) => Ok(None),
+    }
+}
+
+/// Whether a property that only Riak has can be ignored with this value, because no application can rely on it. None if
+/// Riak does not have the property either.
+fn can_ignore(name: &str, value: &Value) -> Option<bool> {
+    match name {
+        "small_vclock" | "big_vclock" | "young_vclock" | "old_vclock" | "chash_keyfun" | "linkfun" | "backend"
+        | "sync_on_write" | "write_once" | "hll_precision" | "claimant" | "active" | "aae_tree_exclude" => Some(true),
+        "precommit" | "postcommit" => Some(*value == json!([])),
+        "search" | "search_index" | "repl" | "consistent" | "datatype" => Some(*value == json!(false)),
+        _ => None,
     }
 }
 
