@@ -239,3 +239,29 @@ async fn the_answer_to_a_put_says_when_the_value_expires_and_the_next_value_can_
     assert!(put(&["c", "--resolve"]).is_null(), "a time to live belongs to the value, not to the key");
     assert!(put(&["d", "--resolve", "--keep-ttl"]).is_null());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_expires_between_a_read_and_a_put_that_keeps_its_ttl_does_not_come_back() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let carts = client.bucket(CARTS).unwrap();
+    let (stored, read) = eventually("a value is read before it expires", || async {
+        let before = carts.get("alice").await.unwrap().context();
+        let stored = carts.put("alice", "figs").context(before).ttl(Duration::from_millis(500)).await.unwrap();
+        let read = carts.get("alice").await.unwrap();
+        if read.is_found() { Ok((stored, read)) } else { Err("it has expired".to_owned()) }
+    })
+    .await;
+    eventually("the value expires", || async {
+        if carts.get("alice").await.unwrap().is_found() { Err("it is readable".to_owned()) } else { Ok(()) }
+    })
+    .await;
+    let late = carts.put("alice", "figs, tea").if_unchanged(read.context()).keep_ttl().await.unwrap();
+    let later = carts.put("alice", "figs, tea, milk").context(late.context()).keep_ttl().await.unwrap();
+    assert_eq!([late.expiry(), later.expiry()], [stored.expiry(); 2]);
+
+    let expired = carts.get("alice").await.unwrap();
+    assert!(!expired.is_found());
+    carts.put("alice", "rye").context(expired.context()).keep_ttl().await.unwrap();
+    assert_eq!(texts(&carts.get("alice").await.unwrap()), ["rye"], "a writer that saw no value starts a new one");
+}

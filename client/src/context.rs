@@ -6,11 +6,16 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use starling_core::wall::WallTime;
 
 /// Identifies what a read returned. Pass it to the next write of the same key, so that the write replaces exactly that.
 /// The content is opaque; as text it is URL-safe base64.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Context(Bytes);
+#[derive(Debug, Clone, Eq)]
+pub struct Context {
+    bytes: Bytes,
+    /// When the values that it covers expire, for [`Put::keep_ttl`](crate::Put::keep_ttl). Text and bytes leave this out.
+    pub(crate) expires: Option<WallTime>,
+}
 
 /// The text is not a context.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,17 +24,27 @@ pub struct InvalidContextText;
 
 impl Context {
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Context {
-        Context(bytes.into())
+        Context::of_answer(bytes.into(), None)
+    }
+
+    pub(crate) fn of_answer(bytes: Bytes, expires: Option<WallTime>) -> Context {
+        Context { bytes, expires }
     }
 
     pub fn as_bytes(&self) -> &Bytes {
-        &self.0
+        &self.bytes
+    }
+}
+
+impl PartialEq for Context {
+    fn eq(&self, other: &Context) -> bool {
+        self.bytes == other.bytes
     }
 }
 
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&URL_SAFE_NO_PAD.encode(&self.0))
+        f.write_str(&URL_SAFE_NO_PAD.encode(&self.bytes))
     }
 }
 
@@ -38,7 +53,7 @@ impl FromStr for Context {
 
     fn from_str(text: &str) -> Result<Self, InvalidContextText> {
         let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| InvalidContextText)?;
-        Ok(Context(bytes.into()))
+        Ok(Context::from_bytes(bytes))
     }
 }
 

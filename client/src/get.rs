@@ -60,7 +60,8 @@ impl Fetched {
 
     /// The context for the next write of this key. None if the key was never written.
     pub fn context(&self) -> Option<Context> {
-        self.reply.context.clone().map(Context::from_bytes)
+        let longest_lived = self.expiry_times.iter().copied().max_by_key(|until| (until.is_none(), *until));
+        self.reply.context.clone().map(|bytes| Context::of_answer(bytes, longest_lived.flatten()))
     }
 
     /// Whether the key has no value because it was deleted or has expired.

@@ -50,7 +50,11 @@ impl Stored {
 
     /// If the write left no other sibling, the context for this writer's next write. It saves a read.
     pub fn context(&self) -> Option<Context> {
-        self.reply.context.clone().map(Context::from_bytes)
+        let expires = match self.expiry {
+            Expiry::At(until) => Some(until),
+            Expiry::Never | Expiry::Unknown => None,
+        };
+        self.reply.context.clone().map(|bytes| Context::of_answer(bytes, expires))
     }
 
     /// When the value expires.
@@ -133,12 +137,16 @@ impl Write {
         let target = if reads_first { Target::Key(key.clone()) } else { Target::Coordinator(key.clone()) };
         let context = client.request(target, Access::Write, self.timeout);
         let (ttl, condition, request) = (self.ttl, self.condition, self.request);
+        let read_expiry = self.context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
         let causal_context = self.context.map(|context| context.as_bytes().clone());
         let put =
             data::Put { key, value: self.value, context: causal_context, request, w: self.w, pw: self.pw, r: self.r };
         let write = PutLasting { put, ttl, condition };
         let call = move |node: Connection, context| {
-            let write = write.clone();
+            let mut write = write.clone();
+            if let Some(until) = read_expiry.filter(|_| node.features.include(Features::READ_EXPIRY)) {
+                write.put.value = write.put.value.expiring_at(until);
+            }
             async move {
                 if write.put.value.metadata().is_some() && !node.features.include(Features::METADATA) {
                     Ok(Err(RequestError::NotServing("its build cannot store metadata; upgrade it".to_owned())))
@@ -284,8 +292,12 @@ impl Put {
     }
 
     /// Lets the value expire when the present value of the key does. If the key has siblings, the one that lives longest
-    /// counts; if it has no value, the default of the bucket. Without this and without [`Put::ttl`], a new value does not
-    /// take over the expiry time of the one that it replaces.
+    /// counts. Without this and without [`Put::ttl`], a new value does not take over the expiry time of the one that it
+    /// replaces.
+    ///
+    /// If the value has expired since the read that returned the [context](Put::context), the new value is expired too. If
+    /// that read found no value, the default of the bucket counts. A context that was parsed from text or bytes does not know
+    /// what its read found: with such a context, use [`Put::ttl`].
     pub fn keep_ttl(mut self) -> Put {
         self.0.ttl = Ttl::Keep;
         self

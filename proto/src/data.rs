@@ -144,8 +144,9 @@ pub enum Ttl {
     Never,
     /// Like [`PutWithTtl::lifetime`].
     For(Duration),
-    /// When the present value of the key expires. If there are siblings, the one that lives longest counts; if there is no
-    /// value, the default of the bucket. Only in [`PutLasting`].
+    /// When the present value of the key expires. If there are siblings, the one that lives longest counts. The new
+    /// value may carry the expiry time that its writer has read, which counts if the key has no value any more. Without
+    /// either, the default of the bucket counts. Only in [`PutLasting`].
     Keep,
 }
 

@@ -104,8 +104,10 @@ impl Features {
     pub const TELEMETRY: Features = Features(1 << 20);
     /// Has [users and keys](crate::access), and understands [`HelloRefused::NeedsTls`]. It does not say that TLS is on.
     pub const SECURITY: Features = Features(1 << 21);
+    /// With [`Ttl::Keep`](crate::data::Ttl::Keep), takes the expiry time that the writer has read.
+    pub const READ_EXPIRY: Features = Features(1 << 22);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 22) - 1);
+    pub const ALL: Features = Features((1 << 23) - 1);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

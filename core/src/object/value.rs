@@ -45,6 +45,15 @@ impl Value {
         }
     }
 
+    /// The same value, which never expires.
+    pub fn without_expiry(self) -> Value {
+        match self {
+            Value::Live(bytes) | Value::Expiring { bytes, .. } => Value::Live(bytes),
+            Value::Annotated { bytes, metadata, .. } => Value::Annotated { bytes, until: None, metadata },
+            Value::Tombstone => Value::Tombstone,
+        }
+    }
+
     /// Without the expiry time: each node that a retry reaches computes another one.
     pub fn hash(&self) -> ValueHash {
         match self {

@@ -106,6 +106,10 @@ impl Coordinator {
                 self.expiring(put, lifetime.map_err(invalid)?)
             }
             // `Ttl::Keep` needs a read: see `with_present_expiry`.
+            (Ttl::Keep, value) if let Some(read) = value.until() => {
+                let left = self.cluster.expiry_time().now.until(read);
+                Lifetime::try_from(left.max(Lifetime::LEAST)).map(|_| put).map_err(invalid)
+            }
             (Ttl::Never | Ttl::Keep, value) => check_permanent(value).map(|()| put),
             // Clients send a duration, because an absolute time would depend on their clocks.
             (Ttl::BucketDefault, Value::Expiring { .. } | Value::Annotated { until: Some(_), .. }) => {
@@ -142,14 +146,16 @@ impl Coordinator {
         self.with_expiry_of(put, &found.answer.object.present(mode, self.cluster.expiry_time().now))
     }
 
-    /// Gives a checked value the latest expiry time of these, or the bucket's default if there are none.
+    /// Gives a checked value the latest expiry time of these. If there are none, it keeps the expiry time that its writer has
+    /// read, so that a value which has expired since that read does not come back. Otherwise it gets the bucket's default.
     ///
     /// # Errors
     /// Those of [`Coordinator::check_put`].
     pub fn with_expiry_of(&self, put: Put, present: &[&Sibling]) -> Result<Put, RequestError> {
         match present.iter().map(|sibling| sibling.value.until()).max_by_key(|until| (until.is_none(), *until)) {
+            None if put.value.until().is_some() => Ok(put),
             None => self.with_expiry(put, Ttl::BucketDefault),
-            Some(None) => Ok(put),
+            Some(None) => Ok(Put { value: put.value.without_expiry(), ..put }),
             Some(Some(until)) => Ok(Put { value: put.value.expiring_at(until), ..put }),
         }
     }

@@ -2,7 +2,8 @@
 
 use starling_core::object::{Object, Value};
 use starling_core::report::Refusal;
-use starling_proto::data::{RequestError, Ttl};
+use starling_core::wall::WallTime;
+use starling_proto::data::{Put, RequestError, Ttl};
 
 use crate::clock::ms;
 use crate::conditions::if_absent;
@@ -34,6 +35,11 @@ async fn a_put_that_keeps_the_lifetime_takes_that_of_the_longest_lived_sibling()
     assert_eq!(kept().await.value.until(), Some(NOON.after(ms(9000))));
     node.replicate(&key, &object("pears")).await;
     assert_eq!(kept().await.value.until(), None);
+
+    let after_reading = |until| Put { value: Value::Expiring { bytes: "plums".into(), until }, ..put(&key, "") };
+    let kept = node.coordinator().with_present_expiry(node.request(), after_reading(NOON)).await.unwrap();
+    assert_eq!(kept.value.until(), None, "the present value counts before the one that was read");
+    assert!(node.coordinator().check_put(after_reading(WallTime(u64::MAX)), Ttl::Keep).is_err());
 }
 
 #[tokio::test(start_paused = true)]
