@@ -40,6 +40,7 @@ mod ring_under_load;
 mod security;
 mod siblings;
 mod size_limits;
+mod slow_links;
 mod smoke;
 mod tombstone_gc;
 mod traces;

@@ -27,7 +27,8 @@ pub struct ClientOptions {
     /// Time limit for a request, including all retries. 5 s by default.
     pub timeout: Duration,
     /// How long to wait for a silent node before another one is tried; 750 ms by default. It doubles with each silent
-    /// node of a request. With a short patience, more writes end as [`ClientError::OutcomeUnknown`].
+    /// node of a request. With a short patience, more writes end as [`ClientError::OutcomeUnknown`]. The time in which a
+    /// large value is being transferred does not count.
     pub patience: Duration,
 }
 

@@ -17,7 +17,7 @@ use starling_proto::network::{ByteStream, Network, dial};
 use starling_proto::{call_within, calls};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Longest time to open a connection.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,6 +41,27 @@ pub(crate) struct OpenConnection {
 impl OpenConnection {
     pub fn has_answered_since(&self, then: Instant) -> bool {
         self.liveness.heard_since(then)
+    }
+
+    /// Waits for an answer until `until`, plus the time that long messages occupy this connection meanwhile, and at most
+    /// until `deadline`. So a slow link does not count as a silent node.
+    pub async fn wait_for<T>(
+        &self,
+        mut answer: impl Future<Output = T> + Unpin,
+        until: Instant,
+        deadline: Instant,
+    ) -> Option<T> {
+        let (before, mut limit) = (self.liveness.transfer_time(), until);
+        loop {
+            if let Ok(answer) = timeout_at(limit, &mut answer).await {
+                return Some(answer);
+            }
+            let extended = deadline.min(until + (self.liveness.transfer_time() - before));
+            if extended <= limit {
+                return None;
+            }
+            limit = extended;
+        }
     }
 }
 

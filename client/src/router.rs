@@ -6,8 +6,9 @@
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date.
 //!
-//! An attempt has one time limit for dialling and the answer together. The call itself carries the deadline of the
-//! whole request: a node that was too slow may still finish the write, and then the repetition is answered from it.
+//! An attempt has one time limit for dialling and the answer together; the transfer of long messages does not count. The
+//! call itself carries the deadline of the whole request: a node that was too slow may still finish the write, and
+//! then the repetition is answered from it.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
@@ -16,6 +17,7 @@ mod recovery;
 mod refresh;
 mod slow_nodes;
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -210,8 +212,9 @@ impl Router {
                 answer = Box::pin(again) => answer,
             }
         };
-        match tokio::time::timeout_at(until.into(), answer).await {
-            Ok(Ok(Ok(answer))) => {
+        let answer = connection.wait_for(pin!(answer), until.into(), request.deadline.into()).await;
+        match answer {
+            Some(Ok(Ok(answer))) => {
                 lock(&self.avoided).answered(address);
                 if matches!(request.target, Target::Coordinator(_)) {
                     lock(&self.slow_coordinators).note(address, began, Instant::now());
@@ -219,9 +222,9 @@ impl Router {
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
             }
-            Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
-            Ok(Err(error)) => Err(self.call_failed(error, address, &connection, timed_out)),
-            Err(_elapsed) => Err(self.node_failed(address, timed_out())),
+            Some(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
+            Some(Err(error)) => Err(self.call_failed(error, address, &connection, timed_out)),
+            None => Err(self.node_failed(address, timed_out())),
         }
     }
 

@@ -23,7 +23,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::codec::{Decoder, Encoder, Framed};
 use tokio_util::sync::PollSemaphore;
 
-const HEADER_BYTES: usize = 4;
+pub(crate) const HEADER_BYTES: usize = 4;
 /// Messages up to this length do not count against the budget.
 const SMALL: usize = 64 << 10;
 /// Buffer for one read of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.

@@ -41,6 +41,7 @@ pub mod names;
 pub mod network;
 pub mod peer;
 pub mod trace;
+mod transfer_clock;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

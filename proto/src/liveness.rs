@@ -22,6 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::transfer_clock::TransferClock;
+
 /// A connection is silent if no sign of life follows a message within this time.
 pub const SILENCE: Duration = Duration::from_secs(1);
 /// The same limit while a message does not fit into the send buffer. A peer that has too much to receive stops reading
@@ -112,11 +114,18 @@ pub struct Liveness {
     signs: Mutex<Signs>,
     /// Notified by the first message after a sign of life.
     asked: Notify,
+    transfers: Mutex<TransferClock>,
 }
 
 impl Liveness {
     pub fn new(when_idle: WhenIdle) -> Arc<Liveness> {
-        Arc::new(Liveness { signs: Mutex::new(Signs::new(when_idle, Instant::now())), asked: Notify::new() })
+        let signs = Mutex::new(Signs::new(when_idle, Instant::now()));
+        Arc::new(Liveness { signs, asked: Notify::new(), transfers: Mutex::default() })
+    }
+
+    /// How long the connection has been busy with long messages that made progress, since it was opened.
+    pub fn transfer_time(&self) -> Duration {
+        self.transfers().total()
     }
 
     /// Whether the connection has not answered for [`SILENCE`] although it was asked.
@@ -205,6 +214,15 @@ impl Liveness {
         }
     }
 
+    fn note_blocked(&self, is_blocked: bool) {
+        self.signs().is_blocked = is_blocked;
+        self.transfers().set_blocked(is_blocked, Instant::now());
+    }
+
+    fn transfers(&self) -> MutexGuard<'_, TransferClock> {
+        self.transfers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn signs(&self) -> MutexGuard<'_, Signs> {
         self.signs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -229,7 +247,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if buffer.filled().len() > before {
-            self.liveness.signs().heard(Instant::now());
+            let now = Instant::now();
+            self.liveness.signs().heard(now);
+            self.liveness.transfers().received(&buffer.filled()[before..], now);
         }
         read
     }
@@ -240,7 +260,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         let was_blocked = std::mem::replace(&mut self.is_blocked, written.is_pending());
         if was_blocked != self.is_blocked {
-            self.liveness.signs().is_blocked = self.is_blocked || self.is_flushing;
+            self.liveness.note_blocked(self.is_blocked || self.is_flushing);
         }
         if let Poll::Ready(Ok(1..)) = written {
             if was_blocked {
@@ -256,7 +276,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let was_flushing = std::mem::replace(&mut self.is_flushing, flushed.is_pending());
         if was_flushing != self.is_flushing {
-            self.liveness.signs().is_blocked = self.is_blocked || self.is_flushing;
+            self.liveness.note_blocked(self.is_blocked || self.is_flushing);
         }
         if was_flushing && let Poll::Ready(Ok(())) = flushed {
             self.liveness.signs().heard(Instant::now());

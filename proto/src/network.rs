@@ -23,6 +23,10 @@ const BACKLOG: u32 = 4096;
 /// acceptor of a dead connection holds for it. The side that makes calls notices sooner (`liveness.rs`).
 #[cfg(target_os = "linux")]
 const DEAD_AFTER: Duration = Duration::from_secs(20);
+/// The kernel takes no more than this of a message before it can send it. With its default of some megabytes, a caller would
+/// not see the progress of an upload (`transfer_clock.rs`).
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 256 << 10;
 /// An idle connection is probed after this time, and then this often.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The next address of a host is tried if one has not answered for this long.
@@ -85,7 +89,10 @@ impl Network for Tcp {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         async move {
             let hosts: Vec<SocketAddr> = lookup_host(address).await.map_err(unknown_host)?.collect();
-            with_options(connect_to_first(&hosts, TcpStream::connect).await?)
+            let stream = connect_to_first(&hosts, TcpStream::connect).await?;
+            #[cfg(target_os = "linux")]
+            SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
+            with_options(stream)
         }
         .boxed()
     }
