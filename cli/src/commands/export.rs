@@ -6,7 +6,7 @@
 //! complete: it may be the only copy.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, BufWriter, Seek as _, SeekFrom, Write};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -103,7 +103,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let resumed_after = partial.after.clone().map(Blob);
     let file = partial.file.try_clone().map_err(|error| writing(&error))?;
     let sink = Sink { to: BufWriter::new(file), totals: partial.totals, after: partial.after.clone() };
-    let totals = export(&args, &session, sink, writing).await.map_err(|failure| can_continue(failure, path))?;
+    let totals = export(&args, &session, sink, writing).await.map_err(|failure| partial.give_up(failure))?;
     let bytes = partial.finish(path)?;
     let elapsed_ms = millis(began.elapsed());
     let (Totals { keys, values }, file) = (totals, path.display().to_string());
@@ -112,12 +112,6 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     out.print(&ExportReport { bucket: args.bucket.to_string(), file, keys, values, bytes, resumed_after, elapsed_ms })?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn can_continue(failure: Failure, path: &Path) -> Failure {
-    let hint = failure.hint.clone().map(|hint| format!("{hint}; ")).unwrap_or_default();
-    let partial = partial_path(path);
-    failure.hint(format!("{hint}the same command continues from {} within an hour", partial.display()))
 }
 
 /// Exports the keys after the last one in the sink.
@@ -234,6 +228,16 @@ impl PartialFile {
         // Siblings of the last key may be missing, so it is exported again.
         file.set_len(left.end).and_then(|()| file.seek(SeekFrom::Start(left.end))).map_err(|error| failed(&error))?;
         Ok(PartialFile { path, file, totals: left.totals, after: left.after, discarded: None, _replaced: None })
+    }
+
+    /// Keeps the file for the next attempt, unless it has nothing but its header.
+    fn give_up(&self, failure: Failure) -> Failure {
+        let has_only_header = File::open(&self.path).is_ok_and(|file| BufReader::new(file).lines().nth(1).is_none());
+        if has_only_header && fs::remove_file(&self.path).is_ok() {
+            return failure;
+        }
+        let hint = failure.hint.clone().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        failure.hint(format!("{hint}the same command continues from {} within an hour", self.path.display()))
     }
 
     /// Syncs the file, gives it its final name, and removes the data that it replaces. Returns its length.

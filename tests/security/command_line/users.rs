@@ -163,3 +163,18 @@ async fn a_token_that_is_given_in_place_of_its_file_is_not_repeated() {
     let refused = Starling::of(&cluster).error(2, &["whoami", "--token-file", "stl_1_hush"]).to_string();
     assert!(refused.contains("the file of --token-file") && !refused.contains("hush"), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_command_leaves_no_file_behind() {
+    let cluster = Cluster::start_secure(1).await;
+    let (root, directory) = (Starling::of(&cluster), tempfile::tempdir().unwrap());
+    root.json(0, &["put", "carts", "bob", "apples"]);
+    cluster.add_user("alice", &["list:carts"], None).await;
+    root.json(0, &["certs", "client", "alice"]);
+    let file = directory.path().join("result");
+    for command in [&["export", "carts"][..], &["export", "names"], &["bench", "--histogram"]] {
+        let ran = root.run(&[command, &[file.to_str().unwrap(), "--user", "alice"]].concat());
+        assert!(ran.stderr.contains("denied") && !ran.stderr.contains(".partial"), "{command:?}: {}", ran.stderr);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "{command:?}");
+    }
+}

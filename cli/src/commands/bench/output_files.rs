@@ -1,6 +1,6 @@
 //! The files of `--histogram` and `--chart`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -17,6 +17,8 @@ pub struct OutputFiles {
 struct OutputFile {
     path: PathBuf,
     file: BufWriter<File>,
+    /// It was created for this run, and has no result yet.
+    is_placeholder: bool,
 }
 
 impl OutputFiles {
@@ -44,13 +46,15 @@ impl OutputFiles {
 
 impl OutputFile {
     fn create(path: &Path) -> Result<OutputFile, Failure> {
+        let is_placeholder = fs::symlink_metadata(path).is_err();
         let opened = File::options().create(true).write(true).truncate(false).open(path);
         let file = opened.map_err(|error| cannot_write(path, &error))?;
-        Ok(OutputFile { path: path.to_owned(), file: BufWriter::new(file) })
+        Ok(OutputFile { path: path.to_owned(), file: BufWriter::new(file), is_placeholder })
     }
 
     fn write(mut self, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> Result<(), Failure> {
         let written = self.replace(write);
+        self.is_placeholder &= written.is_err();
         written.map_err(|error| cannot_write(&self.path, &error))
     }
 
@@ -61,6 +65,14 @@ impl OutputFile {
         }
         write(&mut self.file)?;
         self.file.flush()
+    }
+}
+
+impl Drop for OutputFile {
+    fn drop(&mut self) {
+        if self.is_placeholder {
+            drop(fs::remove_file(&self.path));
+        }
     }
 }
 
