@@ -18,6 +18,7 @@ mod exports;
 mod figures;
 mod forced_removal;
 mod forgotten_connections;
+mod full_disks;
 mod handoff;
 mod http;
 mod listings;

@@ -29,7 +29,7 @@ use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::layout::Layout;
 use crate::name::ObjectKey;
-use crate::object::{GcReason, Object, SiblingMode};
+use crate::object::{GcReason, Object, Sibling, SiblingMode, Value};
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
 use crate::token::Partition;
@@ -106,9 +106,20 @@ pub struct BatchContext<'a> {
     /// False once this node has left. It accepts nothing then: after it has reported that it is empty, nobody would look for
     /// a copy there.
     pub is_member: bool,
-    pub disk_is_full: bool,
+    pub room: DiskRoom,
+    /// Bytes of stored values that [`Replica::maintain`] may still write again. The last record may exceed it.
+    pub rewrite_budget: u64,
     pub hints: HintQuota,
     pub fences: &'a GcFences,
+}
+
+/// What the free space on the disk allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskRoom {
+    Enough,
+    /// The disk is full for new values. It takes tombstones, so that deleting can free it.
+    ForDeletes,
+    None,
 }
 
 /// How many hints this node holds for each primary, kept up to date while a batch is applied. Copies that a ring change has
@@ -218,7 +229,7 @@ pub struct Finished {
 }
 
 /// A record while the requests of a batch are applied to it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Replica {
     owners: Ownership,
     record: Record,
@@ -285,7 +296,7 @@ impl Replica {
         }
         let is_repeated = self.record.object.traces_of(write.request).next().is_some();
         if !is_repeated {
-            self.check_intake(batch, &self.owners.confirmers)?;
+            self.check_intake(batch, &self.owners.confirmers, || write.value != Value::Tombstone)?;
         }
         #[cfg(debug_assertions)]
         if fault::is_on(Fault::BatchFromOneBase) {
@@ -313,11 +324,15 @@ impl Replica {
         if !batch.fences.admit(self.owners.epoch, self.owners.partition, gc_fence) {
             return Err(Refusal::Reaped.into());
         }
+        let is_new = |sibling: &Sibling| !sibling.is_tombstone() && !self.record.object.clock().covers(&sibling.dot);
+        let adds_values = || object.siblings().iter().any(is_new);
         match role {
             // Sender and receiver have to agree that this node is a primary.
             Role::Primary if !self.owners.is_primary => return Err(Refusal::OtherLayout.into()),
-            Role::Primary => self.check_intake(batch, &BTreeSet::new())?,
-            Role::Fallback { stands_in_for } => self.check_intake(batch, &BTreeSet::from([stands_in_for]))?,
+            Role::Primary => self.check_intake(batch, &BTreeSet::new(), adds_values)?,
+            Role::Fallback { stands_in_for } => {
+                self.check_intake(batch, &BTreeSet::from([stands_in_for]), adds_values)?
+            }
         }
         if self.take_in(batch, object)? || self.was_only_copied() {
             self.renew_hints(batch);
@@ -334,12 +349,35 @@ impl Replica {
         if !self.owners.is_primary {
             return Err(Refusal::OtherLayout.into());
         }
-        self.check_intake(batch, &BTreeSet::new())?;
+        self.check_intake(batch, &BTreeSet::new(), || true)?;
         if self.take_in(batch, object)? && self.record.hinted_in.is_some() {
             // It holds a write that was counted here as well, and that copy has changed now.
             self.renew_hints(batch);
         }
         Ok(())
+    }
+
+    /// Applies a request that changes only the hints or the mark of the record. The record is then stored again with all its
+    /// values, so a ring change or the removal of expired values could fill a disk. Requests that change nothing, or that
+    /// leave no values, need no room.
+    ///
+    /// # Errors
+    /// [`Refusal::DiskFull`] if the batch has used up its budget. Nothing has changed then.
+    pub fn maintain<T>(
+        &mut self,
+        batch: &mut BatchContext,
+        request: impl FnOnce(&mut Replica, &mut BatchContext) -> T,
+    ) -> Result<T, Rejected> {
+        let had_changed = self.has_changed;
+        let undo = (batch.rewrite_budget == 0).then(|| (self.clone(), batch.hints.clone()));
+        let answer = request(self, batch);
+        let rewritten = if self.has_changed && !had_changed { self.record.object.value_bytes() as u64 } else { 0 };
+        if let Some(before) = undo.filter(|_| rewritten > 0) {
+            (*self, batch.hints) = before;
+            return Err(Refusal::DiskFull.into());
+        }
+        batch.rewrite_budget = batch.rewrite_budget.saturating_sub(rewritten);
+        Ok(answer)
     }
 
     /// A primary has stored what has this clock.
@@ -425,12 +463,19 @@ impl Replica {
 
     /// Full disks and full quotas refuse new copies; what is held stays (R10). `accepted_for` are the primaries in whose
     /// place this node would accept the copy.
-    fn check_intake(&self, batch: &BatchContext, accepted_for: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+    fn check_intake(
+        &self,
+        batch: &BatchContext,
+        accepted_for: &BTreeSet<NodeId>,
+        adds_values: impl FnOnce() -> bool,
+    ) -> Result<(), Refusal> {
         if !batch.is_member {
             return Err(Refusal::NotAMember);
         }
-        if batch.disk_is_full {
-            return Err(Refusal::DiskFull);
+        match batch.room {
+            DiskRoom::Enough => {}
+            DiskRoom::ForDeletes if !adds_values() => {}
+            DiskRoom::ForDeletes | DiskRoom::None => return Err(Refusal::DiskFull),
         }
         let mut added = self.missing_hints().into_iter();
         if added.any(|target| accepted_for.contains(&target) && batch.hints.is_full(target)) {

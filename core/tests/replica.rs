@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::ids::{DirectoryId, NodeId};
-use starling_core::replica::{BatchContext, GcStep, HintQuota, Ownership, Rejected, Replica};
+use starling_core::replica::{BatchContext, DiskRoom, GcStep, HintQuota, Ownership, Rejected, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
@@ -63,7 +63,7 @@ fn hints_that_a_ring_change_has_moved_to_another_primary_do_not_count() {
 #[test]
 fn a_new_primary_with_a_full_disk_copies_nothing() {
     let fences = GcFences::default();
-    let mut batch = BatchContext { disk_is_full: true, ..batch(MINTER, &fences) };
+    let mut batch = BatchContext { room: DiskRoom::ForDeletes, ..batch(MINTER, &fences) };
     let mut replica = Replica::missing(owned_by([7, 8, 9], 1), None);
     assert_eq!(replica.copy(&mut batch, &version(1)), Err(Rejected::Refused(Refusal::DiskFull)));
 }

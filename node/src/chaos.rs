@@ -219,6 +219,10 @@ impl Engine for FaultyEngine {
         self.engine.used_bytes()
     }
 
+    fn working_space(&self) -> u64 {
+        self.engine.working_space()
+    }
+
     fn stats(&self) -> EngineStats {
         self.engine.stats()
     }

@@ -1,7 +1,8 @@
 //! The free space that a node leaves on its disk, unless `disk_reserve` sets it.
 //!
-//! Compactions, write buffers and logs need room after clients' writes are refused. What they need does not grow with
-//! the disk, so the reserve has an upper limit. On a small disk there is less data to compact.
+//! Deletes, compactions, memtables and the WAL need room after new values are refused. What they need does not grow with
+//! the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs more
+//! ([`starling_storage::DiskSpace`]); that part follows `write_buffer`.
 
 use std::iter;
 use std::path::Path;

@@ -14,7 +14,11 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_client::{Bucket, Client, ClientOptions, ControlClient};
-use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::coordinate::Write;
+use starling_core::hlc::Hlc;
+use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
+use starling_core::name::ObjectKey;
+use starling_core::object::{CausalContext, SiblingMode, Value};
 use starling_core::quorum::ReplicaCount;
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
@@ -471,6 +475,36 @@ async fn a_node_with_a_full_disk_reads_from_a_peer_whose_restart_it_cannot_recor
     tokio::time::timeout(TIMEOUT, wait_until(is_ready)).await.unwrap();
     let cart = cluster.client().await.bucket("carts").unwrap().get("alice").await.unwrap();
     assert_eq!(cart.values().count(), 1);
+}
+
+/// Otherwise an old copy of the directory could mint the same dots again, and no peer would notice (R3).
+#[tokio::test]
+async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_restart() {
+    let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
+    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
+    tokio::time::timeout(TIMEOUT, cluster.init(2, &members)).await.unwrap();
+    let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
+    let histories_after_write = async |member: &Started, number: u64| {
+        let write = Write {
+            value: Value::Live("apples".into()),
+            seen: CausalContext::default(),
+            request: RequestId(number.into()),
+            condition: None,
+            mode: SiblingMode::Keep,
+            wall: Hlc::from_millis(number),
+            fresh_birth: Birth(number),
+        };
+        let store: &Store = &member.node.cluster.store;
+        let minted = store.coordinate(store.ring().unwrap().epoch(), key.clone(), write, None).await.unwrap();
+        minted.object.clock().entries().count()
+    };
+    assert_eq!(histories_after_write(&members[1], 1).await, 1);
+    join_all(members.map(stop)).await;
+    disks[0].refuse_writes(true);
+    let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
+    let is_connected = || members[1].node.cluster.links.connected() == [NodeId(1)];
+    tokio::time::timeout(TIMEOUT, wait_until(is_connected)).await.unwrap();
+    assert_eq!(histories_after_write(&members[1], 2).await, 2);
 }
 
 #[tokio::test]

@@ -109,6 +109,15 @@ impl Features {
     /// All features of this build.
     pub const ALL: Features = Features((1 << 23) - 1);
 
+    /// Not an ability, so it is not in [`Features::ALL`]. In a [`Hello`]: the dialer understands this bit in the answer. In a
+    /// [`ServerHello`]: the acceptor's disk is full, and it has not stored the dialer's run (R3).
+    pub const UNRECORDED_RUN: Features = Features(1 << 63);
+
+    #[must_use]
+    pub fn with(self, others: Features) -> Features {
+        Features(self.0 | others.0)
+    }
+
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
     }

@@ -71,6 +71,10 @@ impl Engine for DamageDetector {
         self.engine.used_bytes()
     }
 
+    fn working_space(&self) -> u64 {
+        self.engine.working_space()
+    }
+
     fn stats(&self) -> EngineStats {
         self.engine.stats()
     }

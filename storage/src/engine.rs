@@ -85,6 +85,8 @@ impl EngineError {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     changes: Vec<Change>,
+    /// Bytes by space and [`key_prefix`].
+    garbage: Vec<(Space, u16, u64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +106,15 @@ impl Batch {
         self.changes.push(Change { space, key: key.into(), value: None });
     }
 
+    /// Says that the batch replaces or deletes a value of this size, so that the engine can plan to free its space.
+    pub fn note_garbage(&mut self, space: Space, key: &[u8], bytes: usize) {
+        self.garbage.push((space, key_prefix(key), bytes as u64));
+    }
+
+    pub fn garbage(&self) -> &[(Space, u16, u64)] {
+        &self.garbage
+    }
+
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
@@ -111,6 +122,11 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
+}
+
+/// The first two bytes of a key, padded with zeros.
+pub(crate) fn key_prefix(key: &[u8]) -> u16 {
+    u16::from_be_bytes([0, 1].map(|at| key.get(at).copied().unwrap_or(0)))
 }
 
 /// What can be said of a key without a read of the disk.
@@ -170,6 +186,11 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Approximate bytes used on disk.
     fn used_bytes(&self) -> u64;
+
+    /// Free bytes that the engine needs for its own work, such as its next compaction.
+    fn working_space(&self) -> u64 {
+        0
+    }
 
     fn stats(&self) -> EngineStats {
         EngineStats::default()

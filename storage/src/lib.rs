@@ -18,11 +18,13 @@
 //! | the key-value store below | [`engine`], with `rocks.rs` for production and `memory.rs` for simulations |
 //! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `meta.rs` |
 //! | files of a node | [`directory`] |
+//! | a full disk | `disk_space.rs`, `rocks/working_space.rs`, `rocks/reclaimer.rs` |
 //! | damage | `wal_check.rs`, `damage_detector.rs`, `salvage.rs`, `store/verify.rs` |
 //! | reading an engine without a store | [`inspect`] |
 
 mod damage_detector;
 pub mod directory;
+mod disk_space;
 pub mod engine;
 mod error;
 mod gc_index;
@@ -39,6 +41,7 @@ mod record_batch;
 mod rocks;
 mod salvage;
 mod shared;
+mod stall_watch;
 pub mod store;
 mod trees;
 #[cfg(feature = "rocksdb")]
@@ -46,6 +49,7 @@ mod wal_check;
 mod writer;
 
 pub use directory::{DataDirectory, DirectoryError, Identity, Inheritance};
+pub use disk_space::DiskSpace;
 pub use engine::{Batch, Engine, EngineError, EngineStats, InMemory, Space};
 pub use error::StoreError;
 pub use hint_index::HintBacklog;

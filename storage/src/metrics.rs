@@ -1,13 +1,15 @@
 //! What the store measures of itself. Writers update it without a lock.
 
-use prometheus::{Histogram, HistogramOpts, exponential_buckets};
+use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 
-/// Histograms since the store was opened.
+/// Figures since the store was opened.
 pub struct StoreMetrics {
     /// Changes in each committed batch of a writer.
     pub batch_changes: Histogram,
     /// The time of its commit, which is mostly the sync.
     pub sync_seconds: Histogram,
+    /// Commits that took a second or more.
+    pub write_stalls: IntCounter,
 }
 
 impl Default for StoreMetrics {
@@ -24,6 +26,8 @@ impl Default for StoreMetrics {
                 125e-6,
                 17,
             ),
+            write_stalls: IntCounter::new("starling_store_write_stalls_total", "Commits that took a second or more")
+                .expect("the name is valid"),
         }
     }
 }

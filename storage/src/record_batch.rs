@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::replica::{BatchContext, Finished, IndexEntries, Ownership, Rejected, Replica};
+use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
@@ -40,6 +40,8 @@ pub(crate) struct Changes {
 struct Loaded<'a> {
     key: &'a RecordKey,
     name: &'a ObjectKey,
+    /// Size of the stored record; 0 without one.
+    bytes: usize,
     replica: Result<Replica, StoreError>,
 }
 
@@ -73,11 +75,18 @@ impl<'a> RecordBatch<'a> {
             Ok(found) => keys
                 .into_iter()
                 .zip(found)
-                .map(|((key, name), found)| Loaded { key, name, replica: open(name, found) })
+                .map(|((key, name), found)| Loaded {
+                    key,
+                    name,
+                    bytes: found.as_ref().map_or(0, Bytes::len),
+                    replica: open(name, found),
+                })
                 .collect(),
             Err(error) => {
                 let error = StoreError::from(error);
-                keys.into_iter().map(|(key, name)| Loaded { key, name, replica: Err(error.clone()) }).collect()
+                keys.into_iter()
+                    .map(|(key, name)| Loaded { key, name, bytes: 0, replica: Err(error.clone()) })
+                    .collect()
             }
         };
         RecordBatch { ring, context, records }
@@ -98,14 +107,32 @@ impl<'a> RecordBatch<'a> {
         Ok(request(replica, &mut self.context)?)
     }
 
+    /// Applies a request of handoff or tombstone GC ([`Replica::maintain`]).
+    ///
+    /// # Errors
+    /// As for [`RecordBatch::apply`].
+    pub fn maintain<T>(
+        &mut self,
+        key: &RecordKey,
+        request: impl FnOnce(&mut Replica, &mut BatchContext) -> T,
+    ) -> Result<T, StoreError> {
+        self.apply(key, |replica, batch| replica.maintain(batch, request))
+    }
+
     pub fn finish(self) -> Changes {
         let Changes { mut batch, mut trees, mut hints, mut has_metadata } = Changes::default();
-        for Loaded { key, name, replica } in self.records {
+        for Loaded { key, name, bytes, replica } in self.records {
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
             has_metadata |= record.as_ref().is_some_and(|record| record.object.has_metadata());
-            match record {
-                Some(record) => batch.put(Space::Objects, key.as_bytes(), record::encode(record)),
+            let encoded = record.as_ref().map(record::encode);
+            // Compactions keep up with records that are overwritten by as much. On a full disk there is no room to wait.
+            let has_shrunk = encoded.as_ref().is_none_or(|encoded| encoded.len() <= bytes / 2);
+            if bytes > 0 && (has_shrunk || self.context.room != DiskRoom::Enough) {
+                batch.note_garbage(Space::Objects, key.as_bytes(), bytes);
+            }
+            match encoded {
+                Some(encoded) => batch.put(Space::Objects, key.as_bytes(), encoded),
                 None => batch.delete(Space::Objects, key.as_bytes()),
             }
             let position = Position::of(name, self.ring.read().partitions());

@@ -17,23 +17,25 @@
 //!
 //! RocksDB looks at the free space only after a write has failed, and a failed write stops the store (R13). So:
 //!
-//! - Compactions are small, because a compaction needs room for all that it writes before it can delete anything.
+//! - The store keeps room for the next compaction, which writes before it can delete anything (`working_space.rs`).
 //! - With less than [`RocksOptions::min_free`] free, commits are refused before they reach RocksDB. The rest is for
 //!   write buffers that still have to become tables.
 //! - A store that is opened with less than that is opened for reads only, and nothing is written.
 //! - A disk without free inodes counts as full.
-//! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`).
+//! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`). If it would wait for a
+//!   compaction that has no room, it is refused at once.
+//! - The space of deleted data returns without further writes (`reclaimer.rs`).
 
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use rocksdb::properties::ESTIMATE_PENDING_COMPACTION_BYTES;
+use rocksdb::properties::{ESTIMATE_PENDING_COMPACTION_BYTES, PropName};
 use rocksdb::{
     ColumnFamily, DBPinnableSlice, DBWithThreadMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions,
     ReadTier, SingleThreaded, WriteBatch, WriteOptions,
@@ -41,25 +43,31 @@ use rocksdb::{
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{database, families};
+use self::options::{MAX_NEW_TABLES, database, families};
 use self::parallel_reads::ParallelReads;
+pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
 use self::synced_mark::SyncedMark;
+use self::working_space::CompactionRoom;
 use self::write_stall::WriteStall;
 use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 use crate::shared::lock;
 use crate::trees;
 use crate::wal_check::{self, WalDamage};
 
+mod garbage;
 mod log_padding;
 mod miss_streak;
 mod options;
 mod parallel_reads;
+mod reclaimer;
 mod record_cache;
 mod synced_mark;
+mod working_space;
 mod write_stall;
 
 /// "Single-threaded" means only that spaces cannot be added or removed while it is open.
@@ -95,6 +103,11 @@ pub struct RocksEngine {
     padding: Mutex<LogPadding>,
     lost: Option<String>,
     min_free: u64,
+    write_buffer: u64,
+    /// Bytes of all commits since the engine was opened.
+    committed: AtomicU64,
+    room: CompactionRoom,
+    garbage: Mutex<Garbage>,
     is_read_only: bool,
     /// Set by the first failed commit. RocksDB itself would accept later ones as soon as a full disk has room again.
     failed: AtomicBool,
@@ -135,6 +148,7 @@ impl RocksEngine {
             .map(|expected| format!("the end of its log is missing: of {expected} synced changes, {found} are there"));
         let directory = File::open(path).map_err(|error| refused(path, &error))?;
         let padding = Mutex::new(LogPadding::new(path));
+        let garbage = Mutex::new(Garbage::load(path));
         let (path, failed) = (path.to_owned(), AtomicBool::new(false));
         Ok(RocksEngine {
             db,
@@ -150,6 +164,10 @@ impl RocksEngine {
             padding,
             lost,
             min_free,
+            write_buffer: options.write_buffer as u64,
+            committed: AtomicU64::new(0),
+            room: CompactionRoom::default(),
+            garbage,
             is_read_only,
             failed,
         })
@@ -158,8 +176,13 @@ impl RocksEngine {
     fn make_durable(&self, batch: &Batch) -> Result<(), EngineError> {
         let began = Instant::now();
         while !self.try_commit(batch)? {
+            let lacks_room = || self.free_bytes().is_some_and(|free| free < self.compaction_room());
+            if self.new_tables() >= MAX_NEW_TABLES as u64 && lacks_room() {
+                return Err(EngineError::DiskFull);
+            }
             self.stall.pause(began)?;
         }
+        lock(&self.garbage).add(batch);
         // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
         self.mark.write(self.db.latest_sequence_number());
         Ok(())
@@ -179,6 +202,7 @@ impl RocksEngine {
         let bytes = writes.size_in_bytes();
         match self.db.write_opt(writes, &self.synced) {
             Ok(()) => {
+                self.committed.fetch_add(bytes as u64, Ordering::Relaxed);
                 if let Some(delay) = self.stall.slowdown(bytes, || self.new_tables()) {
                     std::thread::sleep(delay);
                 }
@@ -212,6 +236,18 @@ impl RocksEngine {
             return Err(EngineError::DiskFull);
         }
         Ok(())
+    }
+
+    fn property(&self, space: Space, name: &PropName) -> u64 {
+        self.db.property_int_value_cf(self.family(space), name).ok().flatten().unwrap_or(0)
+    }
+
+    /// The size of the store's files whose names pass the filter.
+    fn file_bytes(&self, filter: impl Fn(&Path) -> bool) -> u64 {
+        // RocksDB may delete a file between the two calls.
+        let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
+        let files = files.filter(|file| filter(file.file_name().as_ref()));
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
     }
 
     fn family(&self, space: Space) -> &ColumnFamily {
@@ -380,15 +416,18 @@ impl Engine for RocksEngine {
     }
 
     fn used_bytes(&self) -> u64 {
-        // RocksDB may delete a file between the two calls.
-        let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
-        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+        self.file_bytes(|_| true)
+    }
+
+    /// Half of `min_free` is for rounds of tombstone GC and the node's own state, after deletes have stopped.
+    fn working_space(&self) -> u64 {
+        self.compaction_room() + self.min_free + self.min_free / 2
     }
 
     fn stats(&self) -> EngineStats {
-        let debt = |space| self.db.property_int_value_cf(self.family(space), ESTIMATE_PENDING_COMPACTION_BYTES).ok()?;
+        let debt = |space| self.property(space, ESTIMATE_PENDING_COMPACTION_BYTES);
         let (cache_hits, cache_misses) = self.cache.hits_and_misses();
-        EngineStats { compaction_debt: Space::ALL.into_iter().filter_map(debt).sum(), cache_hits, cache_misses }
+        EngineStats { compaction_debt: Space::ALL.into_iter().map(debt).sum(), cache_hits, cache_misses }
     }
 }
 

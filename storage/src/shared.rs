@@ -4,23 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::layout::LayoutVersion;
 use starling_core::rebuild::Rebuild;
+use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::directory::Identity;
+use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Engine, EngineError};
 use crate::error::StoreError;
 use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::metrics::StoreMetrics;
+use crate::stall_watch::{STALL, StallWatch};
 use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
 use crate::trees::SumCache;
 use crate::writer::EndedHistories;
@@ -32,6 +36,8 @@ pub(crate) struct PeerRuns {
     /// Directories that were copied, and used both as the original and as the copy. Nobody can tell which of the two a
     /// later run belongs to.
     pub forked: BTreeSet<DirectoryId>,
+    /// Directories whose last run is only in memory, because the disk was full.
+    pub unrecorded: BTreeSet<DirectoryId>,
 }
 
 pub(crate) struct Shared {
@@ -71,6 +77,7 @@ pub(crate) struct Shared {
     /// Earlier releases refuse this store.
     pub has_metadata: AtomicBool,
     pub metrics: StoreMetrics,
+    pub stalls: Mutex<StallWatch>,
     /// See [`Store::answer_on`](crate::Store::answer_on).
     pub runtime: OnceLock<Handle>,
 }
@@ -115,12 +122,12 @@ impl Shared {
         DotGenerator { directory: self.identity.directory, run: self.run.counter, trusted }
     }
 
-    pub fn disk_is_full(&self) -> bool {
-        self.is_read_only || self.is_below_reserve()
+    pub fn disk_space(&self) -> DiskSpace {
+        DiskSpace::of(&*self.engine, self.limits.disk_reserve)
     }
 
-    pub fn is_below_reserve(&self) -> bool {
-        self.engine.free_bytes().is_some_and(|free| free < self.limits.disk_reserve)
+    pub fn room_in(&self, space: DiskSpace) -> DiskRoom {
+        if self.is_read_only { DiskRoom::None } else { space.room() }
     }
 
     pub fn check_health(&self) -> Result<(), Refusal> {
@@ -133,10 +140,33 @@ impl Shared {
 
     /// Commits a batch. If that fails, the store stops. A batch for which the disk has no room is refused.
     pub fn commit(&self, batch: Batch) -> Result<(), StoreError> {
+        self.record_runs()?;
+        self.commit_alone(batch)
+    }
+
+    /// Stores the runs that peers have begun while the disk was full. This comes before any other commit, so a node that holds
+    /// a write or a vote from some run also recognizes copies from before that run (R3).
+    fn record_runs(&self) -> Result<(), StoreError> {
+        if lock(&self.peer_runs).unrecorded.is_empty() {
+            return Ok(());
+        }
+        let _one_at_a_time = lock(&self.judging_run);
+        let (mut batch, runs) = (Batch::default(), lock(&self.peer_runs));
+        runs.unrecorded.iter().filter_map(|of| runs.last.get(of)).for_each(|run| meta::write_peer_run(&mut batch, run));
+        drop(runs);
+        if !batch.is_empty() {
+            self.commit_alone(batch)?;
+        }
+        lock(&self.peer_runs).unrecorded.clear();
+        Ok(())
+    }
+
+    /// [`Shared::commit`] for a caller that holds `judging_run`.
+    pub fn commit_alone(&self, batch: Batch) -> Result<(), StoreError> {
         if self.is_read_only {
             return Err(StoreError::Refused(Refusal::DiskFull));
         }
-        self.engine.commit(batch).map_err(|error| match error {
+        self.commit_watched(batch).map_err(|error| match error {
             EngineError::DiskFull => StoreError::Refused(Refusal::DiskFull),
             EngineError::Stalled => StoreError::Refused(Refusal::Overloaded),
             EngineError::OutOfSpace(_) => {
@@ -152,6 +182,18 @@ impl Shared {
                 StoreError::Unknown
             }
         })
+    }
+
+    fn commit_watched(&self, batch: Batch) -> Result<(), EngineError> {
+        let began = Instant::now();
+        lock(&self.stalls).begin(began);
+        let committed = self.engine.commit(batch);
+        let (ended, is_given_up) = (Instant::now(), matches!(committed, Err(EngineError::Stalled)));
+        lock(&self.stalls).end(ended, is_given_up);
+        if is_given_up || ended - began >= STALL {
+            self.metrics.write_stalls.inc();
+        }
+        committed
     }
 
     /// Marks the store, so that earlier releases refuse to open it. Call it before a record with metadata is committed.

@@ -20,16 +20,19 @@
 
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use starling_core::coordinate::ObjectLimits;
 use starling_core::ids::Run;
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
+use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::directory::{DataDirectory, DirectoryError, Identity};
+use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, EngineStats};
 use crate::error::StoreError;
 use crate::meta::OwnRun;
@@ -76,7 +79,7 @@ pub struct StoreLimits {
     pub hints_per_target: u64,
     /// Jobs that wait for one writer; more are refused as overload.
     pub queue: usize,
-    /// Free bytes on the disk below which writes are refused.
+    /// Free bytes on the disk below which new values are refused. [`DiskSpace::reserve`] can be higher.
     pub disk_reserve: u64,
     /// Number of writers, at least 1. With two, one can apply a batch while the other syncs. One makes larger batches, which
     /// is faster if the writers have no processor for themselves.
@@ -121,6 +124,9 @@ pub struct Store {
     damage: watch::Receiver<Option<String>>,
     /// Those of the writers; none if the store is driven.
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Ends before the directory is unlocked.
+    #[cfg(feature = "rocksdb")]
+    _reclaimer: Option<crate::rocks::Reclaimer>,
     /// Keeps the directory locked.
     directory: Option<DataDirectory>,
 }
@@ -177,9 +183,18 @@ impl Store {
         self.shared.engine.free_bytes()
     }
 
-    /// Whether writes are refused because less is free than the reserve, or was when the store was opened.
+    pub fn disk_space(&self) -> DiskSpace {
+        self.shared.disk_space()
+    }
+
+    /// Whether new values are refused, because less is free than the reserve or the store only reads.
     pub fn disk_is_full(&self) -> bool {
-        self.shared.disk_is_full()
+        self.shared.room_in(self.disk_space()) != DiskRoom::Enough
+    }
+
+    /// How long commits have been waiting while none has got through; zero if none waits. It reads only memory.
+    pub fn stalled_for(&self) -> Duration {
+        lock(&self.shared.stalls).stalled_for(Instant::now())
     }
 
     /// Lets the next start use the name that the cluster has given to this node, besides the present one. Blocks on the
@@ -201,9 +216,9 @@ impl Store {
         self.shared.is_read_only
     }
 
-    /// Whether the reserve is free, and the disk takes new data. Blocks on the disk.
+    /// Whether the disk takes new data, and has room at least for deletes and compactions. Blocks on the disk.
     pub fn has_room(&self) -> bool {
-        !self.shared.is_below_reserve() && self.shared.engine.can_write()
+        self.disk_space().allows_rescue() && self.shared.engine.can_write()
     }
 
     /// Stops serving for good: this directory is an old copy, or was copied.

@@ -157,10 +157,12 @@ impl Writer {
     fn apply(&self, ring: &Ring, jobs: Vec<Job>) -> Prepared {
         let (gc, settings) = (self.shared.gc.load_full(), self.shared.settings.load_full());
         let (node, limits) = (self.shared.identity.node, self.shared.limits);
+        let space = self.shared.disk_space();
         let context = BatchContext {
             minter: self.shared.minter(),
             is_member: ring.is_member(node),
-            disk_is_full: self.shared.disk_is_full(),
+            room: self.shared.room_in(space),
+            rewrite_budget: space.rewrite_budget(),
             hints: HintQuota { held: self.shared.accepted_hints(), limit: limits.hints_per_target },
             fences: &gc.fences,
         };

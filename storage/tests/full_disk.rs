@@ -7,7 +7,7 @@ mod support;
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use starling_core::coordinate::Write;
 use starling_core::object::Value;
@@ -15,7 +15,7 @@ use starling_core::report::Refusal;
 use starling_storage::{Health, RocksOptions, Store, StoreError, StoreLimits};
 use support::machine::SMALL;
 use support::small_disk::SmallDisk;
-use support::{EPOCH, adopt_alone, block_on, key, put, set, stored};
+use support::{EPOCH, adopt_alone, block_on, delete_after, key, put, set, stored};
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 32 * MIB;
@@ -23,8 +23,12 @@ const RESERVE: u64 = 32 * MIB;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn open(disk: &Path) -> Store {
-    let options = RocksOptions { min_free: RESERVE / 4, ..SMALL };
-    let limits = StoreLimits { disk_reserve: RESERVE, ..StoreLimits::default() };
+    open_with_reserve(disk, RESERVE)
+}
+
+fn open_with_reserve(disk: &Path, disk_reserve: u64) -> Store {
+    let options = RocksOptions { min_free: disk_reserve / 4, ..SMALL };
+    let limits = StoreLimits { disk_reserve, ..StoreLimits::default() };
     let store = Store::open_directory(&disk.join("data"), &"n1".parse().unwrap(), options, limits).unwrap();
     adopt_alone(&store);
     store
@@ -56,6 +60,80 @@ fn clients_can_fill_a_disk_up_to_the_reserve_without_stopping_the_store() {
     for name in written {
         assert!(store.get(&key("b", &name)).unwrap().is_some());
     }
+}
+
+/// A reserve of eight write buffers is smaller than the compactions of level 0.
+#[test]
+fn a_store_with_a_small_reserve_keeps_room_for_compactions_and_deletes() {
+    let Some(disk) = SmallDisk::mount(96 * MIB) else { return };
+    let store = open_with_reserve(disk.path(), 8 * MIB);
+    let (value, mut written) = (incompressible(), 0);
+    wait_until("the disk is full of values", || {
+        let refused = loop {
+            match write(&store, &format!("k{written}"), Write { value: value.clone(), ..put(written, "") }) {
+                Ok(()) => written += 1,
+                refused => break refused,
+            }
+        };
+        assert_eq!(refused, FULL, "after {written} writes");
+        written > 1_000
+    });
+    assert!(store.disk_space().reserve() > 8 * MIB);
+    for n in 0..written {
+        // A compaction can take the room for a moment.
+        wait_until("a delete is taken", || delete(&store, n) != FULL);
+    }
+    wait_until("the space is back", || store.used_bytes() < 8 * MIB && !store.disk_is_full());
+    assert_eq!(*store.health().borrow(), Health::Serving);
+}
+
+#[test]
+fn the_space_of_deleted_values_returns_without_further_writes_also_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, value) = (open(directory.path()), incompressible());
+    for n in 0..200 {
+        write(&store, &format!("k{n}"), Write { value: value.clone(), ..put(n, "") }).unwrap();
+    }
+    (10..200).for_each(|n| delete(&store, n).unwrap());
+    drop(store);
+    let store = open(directory.path());
+    wait_until("the space is back", || store.used_bytes() < 3 * MIB);
+    assert!((0..10).all(|n| store.get(&key("b", format!("k{n}"))).unwrap().unwrap().value_bytes() == 64 << 10));
+}
+
+fn incompressible() -> Value {
+    Value::Live(rand::random_iter().take(64 << 10).collect::<Vec<u8>>().into())
+}
+
+fn delete(store: &Store, n: u64) -> Result<(), StoreError> {
+    let name = format!("k{n}");
+    let seen = store.get(&key("b", &name)).unwrap().unwrap().seen();
+    write(store, &name, delete_after(&seen, 1_000_000 + n))
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn the_restart_of_a_peer_on_a_full_disk_is_stored_before_the_next_write() {
+    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let store = open(disk.path());
+    let run = starling_core::ids::Run { directory: support::OUR_DIRECTORY, counter: 1, nonce: 1 };
+    disk.fill();
+    for _ in 0..2 {
+        assert_eq!(store.judge_run(&run).map(drop), FULL);
+        assert!(store.has_unrecorded_run(run.directory));
+    }
+    disk.free();
+    write(&store, "alice", put(1, "apples")).unwrap();
+    assert!(!store.has_unrecorded_run(run.directory));
+    drop(store);
+    assert_eq!(open(disk.path()).last_run_of(run.directory), Some(run));
 }
 
 #[test]

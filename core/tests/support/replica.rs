@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_core::dot_generator::DotGenerator;
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
-use starling_core::replica::{BatchContext, HintQuota, Ownership, Record, Replica};
+use starling_core::replica::{BatchContext, DiskRoom, HintQuota, Ownership, Record, Replica};
 use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFences;
@@ -35,7 +35,7 @@ pub fn apply<T>(
 /// The batch of a member with a free disk and no limit on hints.
 pub fn batch(minter: DotGenerator, fences: &GcFences) -> BatchContext<'_> {
     let hints = HintQuota { held: BTreeMap::new(), limit: u64::MAX };
-    BatchContext { minter, is_member: true, disk_is_full: false, hints, fences }
+    BatchContext { minter, is_member: true, room: DiskRoom::Enough, rewrite_budget: u64::MAX, hints, fences }
 }
 
 /// Who owns the key while a single layout is in effect.

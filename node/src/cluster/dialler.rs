@@ -143,7 +143,7 @@ impl Cluster {
             protocols: PROTOCOLS,
             cluster,
             from: Some(self.node_identity()),
-            features: Features::ALL,
+            features: Features::ALL.with(Features::UNRECORDED_RUN),
             build: BUILD.to_owned(),
         };
         let dialled = tokio::select! {
@@ -157,7 +157,9 @@ impl Cluster {
         if !self.is_expected_peer(link, &welcome).await {
             return Ok(None);
         }
-        self.note_run_recorded(link.node);
+        if !welcome.features.include(Features::UNRECORDED_RUN) {
+            self.note_run_recorded(link.node);
+        }
         tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, "connected");
         Ok(Some(Connection::new(stream, link.class, &welcome, cluster)))
     }
@@ -207,9 +209,7 @@ impl Cluster {
                 false
             }
             // Reads have to go on. This is safe: a peer counts its run as recorded only if it has dialled itself (R3).
-            Err(StoreError::Refused(Refusal::DiskFull)) => {
-                run.judge(self.store.last_run_of(run.directory).as_ref()) == RunVerdict::Newer
-            }
+            Err(StoreError::Refused(Refusal::DiskFull)) => self.store.last_run_of(run.directory) == Some(run),
             Err(error) => {
                 tracing::warn!(peer = %self.name_of(link.node), %error, "cannot record a peer's run");
                 false
@@ -328,7 +328,7 @@ impl Cluster {
         }
     }
 
-    /// A peer records this run before it welcomes the connection. Once most peers have, the counters of earlier runs
+    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once most peers have, the counters of earlier runs
     /// are safe to continue (R3).
     fn note_run_recorded(&self, by: NodeId) {
         let others = self.store.layout().map_or(0, |layout| layout.members().len().saturating_sub(1));

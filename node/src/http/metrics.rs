@@ -181,8 +181,9 @@ impl Scrape {
         self.0.extend(
             [&metrics.batch_changes, &metrics.sync_seconds].into_iter().flat_map(|histogram| histogram.collect()),
         );
-        let reserve = node.cluster.config.store.disk_reserve as f64;
-        self.gauge("starling_disk_reserve_bytes", "Free space below which writes are refused", reserve);
+        self.0.extend(metrics.write_stalls.collect());
+        let stalled = node.cluster.store.stalled_for().as_secs_f64();
+        self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
     }
 
     /// An open node has each series too, with the value 0.
@@ -212,8 +213,12 @@ impl Scrape {
     }
 
     async fn disk(&mut self, node: &Node) {
-        let read = node.cluster.store.read(|store| Ok((store.used_bytes(), store.free_bytes(), store.engine_stats())));
-        let Ok((used, free, engine)) = read.await else { return };
+        let read = node
+            .cluster
+            .store
+            .read(|store| Ok((store.used_bytes(), store.free_bytes(), store.disk_space(), store.engine_stats())));
+        let Ok((used, free, space, engine)) = read.await else { return };
+        self.gauge("starling_disk_reserve_bytes", "Free space below which writes are refused", space.reserve() as f64);
         self.gauge("starling_store_size_bytes", "Size of the store's files", used as f64);
         self.gauges::<0, &str>(
             "starling_disk_free_bytes",

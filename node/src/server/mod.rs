@@ -218,11 +218,13 @@ impl Server {
                 return Ok(None);
             }
         };
+        let store = &self.node.cluster.store;
+        let is_unrecorded = hello.from.as_ref().is_some_and(|from| store.has_unrecorded_run(from.run.directory));
         let welcome = ServerHello {
             protocol: PROTOCOLS.common(hello.protocols).unwrap_or(PROTOCOLS.newest),
-            cluster: self.node.cluster.store.cluster(),
+            cluster: store.cluster(),
             node: self.node.cluster.node_identity(),
-            features: Features::ALL,
+            features: if is_unrecorded { Features::ALL.with(Features::UNRECORDED_RUN) } else { Features::ALL },
             build: BUILD.to_owned(),
         };
         hello::answer(&mut stream, &Ok(welcome)).await?;
@@ -279,15 +281,15 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
             Some(HelloRefused::OtherCluster(ours))
         }
         Class::Peer | Class::Bulk => match &hello.from {
-            Some(from) => peer_refusal(cluster, from).await,
+            Some(from) => peer_refusal(cluster, from, hello.features).await,
             None => Some(HelloRefused::NotAMember),
         },
     }
 }
 
 /// A peer has to be a member with its registered directory, in a run that is not older than the last known one. The run
-/// is recorded durably before the peer is accepted (R3).
-async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity) -> Option<HelloRefused> {
+/// is recorded durably before the peer is accepted (R3). On a full disk, the welcome tells the peer that it is not.
+async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, features: Features) -> Option<HelloRefused> {
     if matches!(cluster.standing(), NodeStanding::Excluded(_) | NodeStanding::Failed(_)) {
         return Some(HelloRefused::Retired);
     }
@@ -304,6 +306,12 @@ async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity) -> Option<HelloRef
         Ok(RunVerdict::OldCopy) => {
             tracing::warn!(peer = %from.node, name = %from.name, "refused a peer on an old copy of its directory");
             Some(HelloRefused::OldCopy { remembered: cluster.store.last_run_of(run.directory).unwrap_or(run) })
+        }
+        // A node of an earlier release would count any welcome as a record of its run.
+        Err(StoreError::Refused(Refusal::DiskFull))
+            if features.include(Features::UNRECORDED_RUN) && cluster.store.last_run_of(run.directory) == Some(run) =>
+        {
+            None
         }
         Err(StoreError::Refused(Refusal::DiskFull | Refusal::Overloaded)) => Some(HelloRefused::Busy),
         Err(_) => Some(HelloRefused::Retired),

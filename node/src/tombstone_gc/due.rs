@@ -18,6 +18,9 @@ use super::first_seen::FirstSeen;
 const MAX_KEYS: usize = 256;
 /// A round takes no further tombstone once those it has are this large when encoded.
 const MAX_BYTES: usize = 64 << 10;
+/// Marking an expired object writes its values again. On a full disk, a round takes no further object once its
+/// values have this size, so that it ends and frees space before it needs more.
+const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
 /// Entries of the index that are read at once.
 const PAGE: usize = 1024;
 /// Most pages that are read in one search for a round. The next search continues after them.
@@ -117,6 +120,7 @@ pub fn collect_due(
     due: Due,
 ) -> Result<BTreeMap<ObjectKey, Object>, StoreError> {
     let (mut tombstones, mut bytes) = (BTreeMap::new(), 0);
+    let mut value_budget = if store.disk_is_full() { FULL_DISK_VALUE_BYTES } else { usize::MAX };
     let Place { cursor, first_seen } = place;
     for _ in 0..MAX_PAGES {
         let page = cursor.get_or_insert(Cursor::Deleted(None)).page(store, partition, due)?;
@@ -145,10 +149,12 @@ pub fn collect_due(
             // client may still repeat the delete, which only the tombstone recognizes (R7).
             let since = object.as_ref().and_then(Object::greatest_stamp);
             let is_old = since.is_some_and(|since| due.is_old(&key, since, first_seen));
-            let Some(object) = object.filter(|_| is_old).map(|object| object.outline()) else { continue };
+            let Some(object) = object.filter(|_| is_old) else { continue };
+            value_budget = value_budget.saturating_sub(object.value_bytes());
+            let object = object.outline();
             bytes += starling_core::codec::encode(&(&key, &object)).len();
             tombstones.insert(key, object);
-            if tombstones.len() >= MAX_KEYS || bytes >= MAX_BYTES {
+            if tombstones.len() >= MAX_KEYS || bytes >= MAX_BYTES || value_budget == 0 {
                 return Ok(tombstones);
             }
         }

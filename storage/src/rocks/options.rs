@@ -2,7 +2,7 @@
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    LruCacheOptions, Options,
+    DEFAULT_COLUMN_FAMILY_NAME, LruCacheOptions, Options,
 };
 
 use super::OpenMode;
@@ -31,12 +31,12 @@ impl Default for RocksOptions {
     }
 }
 
-/// A compaction may write as much as this many write buffers. The limit of RocksDB's own is approximate.
-const MAX_COMPACTION_BUFFERS: usize = 8;
+/// A compaction may read about as much as this many write buffers, unless it starts at level 0.
+pub(super) const MAX_COMPACTION_BUFFERS: usize = 8;
 /// The first level below the write buffers has as many tables as one compaction merges into it.
 const FIRST_LEVEL_BUFFERS: usize = 4;
 /// Compactions of new tables take all of them at once. Commits wait while there are more.
-const MAX_NEW_TABLES: i32 = 12;
+pub(super) const MAX_NEW_TABLES: i32 = 12;
 
 /// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
 /// record by record, and they take space on the disk. RocksDB writes larger ones to tables.
@@ -62,12 +62,17 @@ pub(super) fn database(expect: OpenMode, sizes: RocksOptions) -> Options {
     options
 }
 
-pub(super) fn families(sizes: RocksOptions) -> [ColumnFamilyDescriptor; 4] {
+pub(super) fn families(sizes: RocksOptions) -> Vec<ColumnFamilyDescriptor> {
     let mut cache = LruCacheOptions::default();
     cache.set_capacity(sizes.block_cache - sizes.record_cache());
     cache.set_num_shard_bits(CACHE_SHARD_BITS);
     let cache = Cache::new_lru_cache_opts(&cache);
-    Space::ALL.map(|space| ColumnFamilyDescriptor::new(space.name(), family(space, &cache, sizes)))
+    let spaces = Space::ALL.map(|space| ColumnFamilyDescriptor::new(space.name(), family(space, &cache, sizes)));
+    // Nothing is stored in the default family. But RocksDB allocates its first WAL file by the largest write buffer of any
+    // family, and wants as much free space before it recovers from a full disk.
+    let mut unused = Options::default();
+    unused.set_write_buffer_size(sizes.write_buffer);
+    spaces.into_iter().chain([ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, unused)]).collect()
 }
 
 fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {

@@ -1,5 +1,6 @@
 //! Opening a store: whose it is, and whether it may serve.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -40,7 +41,7 @@ pub enum OpenError {
          counts as lost: start the node on an empty data directory, and it gets its data back from the other nodes"
     )]
     Lost(String),
-    #[error("cannot start a writer thread: {0}")]
+    #[error("cannot start a thread of the store: {0}")]
     Thread(std::io::Error),
     #[error(
         "the new store cannot take over the data in {path}: {reason}; nothing is lost, and the next start tries again; first \
@@ -129,6 +130,7 @@ impl Store {
             peer_runs: Mutex::new(PeerRuns {
                 last: meta::read_peer_runs(&*engine)?,
                 forked: meta::read_forked(&*engine)?,
+                unrecorded: BTreeSet::new(),
             }),
             judging_run: Mutex::new(()),
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
@@ -136,6 +138,7 @@ impl Store {
             runtime: OnceLock::new(),
             has_metadata: AtomicBool::new(meta::read_has_metadata(&*engine)?),
             metrics: StoreMetrics::default(),
+            stalls: Mutex::default(),
             sums,
             engine,
             identity,
@@ -150,7 +153,17 @@ impl Store {
         });
         let (queues, shards) = shards.unzip();
         let (queues, threads) = (Mutex::new(queues), Mutex::default());
-        Ok((Store { shared, queues, running, damage, threads, directory }, shards))
+        let store = Store {
+            shared,
+            queues,
+            running,
+            damage,
+            threads,
+            #[cfg(feature = "rocksdb")]
+            _reclaimer: None,
+            directory,
+        };
+        Ok((store, shards))
     }
 
     pub(super) fn with_threads(self, writers: Vec<Writer>) -> Result<Store, OpenError> {

@@ -12,7 +12,7 @@ use super::{OpenError, Store, StoreLimits};
 use crate::directory::{DataDirectory, DirectoryError, Identity, NewStore};
 use crate::engine::{Batch, Engine, EngineError};
 use crate::meta;
-use crate::rocks::{OpenMode, RocksEngine, RocksOptions};
+use crate::rocks::{OpenMode, Reclaimer, RocksEngine, RocksOptions};
 use crate::salvage::{begin_restored, salvage};
 
 impl Store {
@@ -47,7 +47,9 @@ impl Store {
             directory.set_node(node)?;
         }
         let identity = directory.identity().clone();
-        let (store, writers) = Store::open(through(Arc::new(engine)), identity, limits, Some(directory))?;
+        let engine = Arc::new(engine);
+        let (mut store, writers) = Store::open(through(engine.clone()), identity, limits, Some(directory))?;
+        store._reclaimer = Reclaimer::start(engine, limits.disk_reserve).map_err(OpenError::Thread)?;
         store.with_threads(writers)
     }
 }

@@ -7,7 +7,7 @@ use starling_core::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
-use starling_core::replica::{Confirmed, GcStep, Minted};
+use starling_core::replica::{Confirmed, GcStep, Minted, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
@@ -100,16 +100,14 @@ impl Job {
                 reply,
             ),
             Change::Confirm { by, clock, reply } => {
-                Outcome::Confirmed(records.apply(at, |replica, batch| Ok(replica.confirm(batch, by, &clock))), reply)
+                Outcome::Confirmed(records.maintain(at, |replica, batch| replica.confirm(batch, by, &clock)), reply)
             }
-            Change::RetargetHints { reply } => {
-                Outcome::Done(records.apply(at, |replica, batch| Ok(replica.retarget_hints(batch))), reply)
-            }
+            Change::RetargetHints { reply } => Outcome::Done(records.maintain(at, Replica::retarget_hints), reply),
             Change::Copy { object, reply } => {
                 Outcome::Merged(records.apply(at, |replica, batch| replica.copy(batch, &object)), reply)
             }
             Change::Collect { step, reply } => {
-                Outcome::Done(records.apply(at, |replica, _batch| Ok(replica.collect(&step))), reply)
+                Outcome::Done(records.maintain(at, |replica, _batch| replica.collect(&step)), reply)
             }
         }
     }

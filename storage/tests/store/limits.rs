@@ -9,8 +9,8 @@ use starling_storage::{StoreError, StoreLimits};
 use crate::support::gate::Gate;
 use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
 use crate::support::{
-    EPOCH, NONE_OVER, Peer, assert_hints_agree, block_on, foreign_keys, open_with, our_keys, primaries, put, put_after,
-    queue, set, stored,
+    EPOCH, NONE_OVER, Peer, assert_hints_agree, block_on, delete_after, foreign_keys, open_with, our_keys, primaries,
+    put, put_after, queue, set, stored,
 };
 
 on_every_machine![
@@ -154,6 +154,59 @@ fn on_a_full_disk_writes_are_refused_and_confirmations_accepted() {
     machine.disk.set_free_bytes(RESERVE);
     block_on(store.coordinate(EPOCH, ours.clone(), put(4, "d"), None)).unwrap();
     assert_eq!(stored(&store, &ours), Some(set(["b", "d"])));
+}
+
+#[test]
+fn a_full_disk_takes_tombstones_from_clients_and_peers_until_its_room_for_deletes_is_used_up() {
+    let (machine, limits) = nearly_full();
+    let store = open_with(machine.engine(), limits);
+    let [ours, merged] = our_keys();
+    let seen = block_on(store.coordinate(EPOCH, ours.clone(), put(1, "a"), None)).unwrap().object.seen();
+    let mut peer = Peer::with(201, 2, "x");
+    block_on(store.merge(EPOCH, NONE_OVER, merged.clone(), peer.object.clone(), Role::Primary)).unwrap();
+    let tombstone = peer.write(delete_after(&peer.object.seen(), 3)).clone();
+    let delete = || block_on(store.coordinate(EPOCH, ours.clone(), delete_after(&seen, 4), None)).map(drop);
+    let merge = |object| block_on(store.merge(EPOCH, NONE_OVER, merged.clone(), object, Role::Primary));
+    let full = Err(StoreError::Refused(Refusal::DiskFull));
+
+    machine.disk.set_free_bytes(0);
+    assert_eq!([delete(), merge(tombstone.clone())], [full.clone(), full.clone()]);
+    machine.disk.set_free_bytes(1);
+    assert_eq!([delete(), merge(tombstone)], [Ok(()), Ok(())]);
+    assert_eq!(merge(peer.write(put(5, "y")).clone()), full, "a new value beside the tombstone");
+    assert_eq!([stored(&store, &ours), stored(&store, &merged)], [Some(set([])), Some(set([]))]);
+}
+
+#[test]
+fn without_any_room_a_hint_is_not_rewritten_but_its_last_confirmation_deletes_it() {
+    let (machine, limits) = nearly_full();
+    let engine = machine.engine();
+    let store = open_with(engine.clone(), limits);
+    let [key] = foreign_keys();
+    let held = block_on(store.coordinate(EPOCH, key.clone(), put(1, "a"), None)).unwrap().object;
+    let confirm = |primary: usize, free| {
+        machine.disk.set_free_bytes(free);
+        block_on(store.confirm(EPOCH, key.clone(), primaries(&key)[primary], held.clock().clone()))
+    };
+    assert_eq!(confirm(0, 0), Err(StoreError::Refused(Refusal::DiskFull)));
+    assert_eq!([confirm(0, 1), confirm(1, 1)], [Ok(Confirmed::HintRemoved), Ok(Confirmed::HintRemoved)]);
+    assert_eq!([confirm(0, 0), confirm(2, 0)], [Ok(Confirmed::NoHint), Ok(Confirmed::CopyDeleted)]);
+    assert_hints_agree(&store, &*engine);
+}
+
+#[test]
+fn a_commit_that_does_not_end_shows_as_a_stall_and_a_refused_one_is_counted() {
+    let machine = MemoryMachine::default();
+    let gate = Gate::before(machine.engine());
+    let store = open_with(gate.clone(), StoreLimits::default());
+    let [key] = our_keys();
+    let write = |n| block_on(store.coordinate(EPOCH, key.clone(), put(n, "a"), None)).map(drop);
+    assert_eq!(gate.during_commit(|| write(1).unwrap(), || store.stalled_for().is_zero()), Some(false));
+    assert!(store.stalled_for().is_zero());
+    let before = store.metrics().write_stalls.get();
+    machine.disk.stall(true);
+    assert_eq!(write(2), Err(StoreError::Refused(Refusal::Overloaded)));
+    assert_eq!(store.metrics().write_stalls.get(), before + 1);
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! What a store may do with the free space of its disk. As the space shrinks, the store stops in this order:
+//!
+//! | free space | what stops |
+//! | --- | --- |
+//! | below the reserve | new values |
+//! | down to the engine's working space | deletes, and changes that rewrite stored values |
+//! | below the engine's own minimum | everything else, such as rounds of tombstone GC |
+
+use starling_core::replica::DiskRoom;
+
+/// At least this part of the configured reserve is kept for deletes.
+const DELETES_DIVISOR: u64 = 4;
+/// A batch may rewrite this part of the spare bytes: there are two writers, and each byte goes to the WAL and to a table.
+const REWRITE_DIVISOR: u64 = 4;
+
+/// Sizes in bytes, at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// `u64::MAX` if it is unknown.
+    free: u64,
+    /// See [`Engine::working_space`](crate::Engine::working_space).
+    working: u64,
+    configured_reserve: u64,
+}
+
+impl DiskSpace {
+    pub(crate) fn of(engine: &dyn crate::Engine, configured_reserve: u64) -> DiskSpace {
+        DiskSpace { working: engine.working_space(), free: engine.free_bytes().unwrap_or(u64::MAX), configured_reserve }
+    }
+
+    /// Free bytes below which new values are refused. It exceeds the configured reserve if compactions need that.
+    pub fn reserve(self) -> u64 {
+        self.configured_reserve.max(self.reserve_for_rescue())
+    }
+
+    /// Whether less than twice the reserve is free.
+    pub fn is_low(self) -> bool {
+        self.free < self.reserve().saturating_mul(2)
+    }
+
+    pub(crate) fn room(self) -> DiskRoom {
+        match self.free {
+            free if free >= self.reserve() => DiskRoom::Enough,
+            free if free > self.working => DiskRoom::ForDeletes,
+            _ => DiskRoom::None,
+        }
+    }
+
+    /// Whether compactions and deletes have all the room that is kept for them.
+    pub(crate) fn allows_rescue(self) -> bool {
+        self.free >= self.reserve_for_rescue()
+    }
+
+    /// Bytes of stored values that one batch may write again.
+    pub(crate) fn rewrite_budget(self) -> u64 {
+        self.free.saturating_sub(self.working).div_ceil(REWRITE_DIVISOR)
+    }
+
+    fn reserve_for_rescue(self) -> u64 {
+        self.working.saturating_add(self.configured_reserve / DELETES_DIVISOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn space(free: u64, working: u64) -> DiskSpace {
+        DiskSpace { free, working, configured_reserve: 100 }
+    }
+
+    #[test]
+    fn new_values_stop_before_deletes_and_deletes_before_compactions() {
+        let rooms = [100, 99, 31, 30].map(|free| space(free, 30).room());
+        assert_eq!(rooms, [DiskRoom::Enough, DiskRoom::ForDeletes, DiskRoom::ForDeletes, DiskRoom::None]);
+        assert_eq!([70, 31, 30].map(|free| space(free, 30).rewrite_budget()), [10, 1, 0]);
+    }
+
+    #[test]
+    fn the_reserve_grows_with_the_next_compaction() {
+        assert_eq!([0, 75, 400].map(|working| space(0, working).reserve()), [100, 100, 425]);
+        assert_eq!(space(424, 400).room(), DiskRoom::ForDeletes);
+        assert!(space(849, 400).is_low() && !space(850, 400).is_low());
+    }
+}

@@ -1,0 +1,197 @@
+//! A thread that gives the space of deleted data back to the disk.
+//!
+//! RocksDB flushes and compacts only when new writes push it to. An idle or full node has none, so deleted values would stay
+//! in its WAL and SST files for good. `garbage.rs` decides what is compacted.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use rocksdb::properties::LIVE_SST_FILES_SIZE;
+use rocksdb::{CompactOptions, Range};
+use starling_core::replica::DiskRoom;
+
+use super::RocksEngine;
+use super::garbage::{Extent, Garbage, Span, spans, worth_compacting};
+use super::options::MAX_COMPACTION_BUFFERS;
+use crate::disk_space::DiskSpace;
+use crate::engine::{Engine as _, Space};
+use crate::shared::lock;
+
+/// Between two passes on a full disk.
+const TICK: Duration = Duration::from_millis(500);
+/// Between two passes on any other disk, so that one compaction covers many deletes.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// After a compaction has found no room, RocksDB cancels others until it looks at the disk again, which it does every 5 s.
+const RECOVERY: Duration = Duration::from_secs(6);
+/// On a full disk, memtables are flushed after commits of this part of a write buffer. That frees their WAL files.
+const FLUSH_DIVISOR: u64 = 4;
+/// Most data is in the last of RocksDB's seven levels.
+const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
+
+/// Dropping this ends the thread, and all flushes and compactions of the engine.
+pub(crate) struct Reclaimer {
+    engine: Arc<RocksEngine>,
+    running: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Reclaimer {
+    /// None for an engine that only reads.
+    pub fn start(engine: Arc<RocksEngine>, disk_reserve: u64) -> io::Result<Option<Reclaimer>> {
+        if engine.is_read_only {
+            return Ok(None);
+        }
+        let (stop, stopped) = mpsc::channel();
+        let (saved, now) = (lock(&engine.garbage).clone(), Instant::now());
+        let worker = Worker {
+            engine: Arc::clone(&engine),
+            disk_reserve,
+            stopped,
+            saved,
+            flushed: 0,
+            last_pass: now,
+            not_before: now,
+        };
+        let thread = thread::Builder::new().name("reclaimer".to_owned()).spawn(move || worker.run())?;
+        Ok(Some(Reclaimer { engine, running: Some((stop, thread)) }))
+    }
+}
+
+impl Drop for Reclaimer {
+    fn drop(&mut self) {
+        let Some((stop, thread)) = self.running.take() else { return };
+        drop(stop);
+        self.engine.db.cancel_all_background_work(false);
+        // A panic has been logged already.
+        drop(thread.join());
+    }
+}
+
+struct Worker {
+    engine: Arc<RocksEngine>,
+    disk_reserve: u64,
+    /// Never gets a message. It is disconnected to end the thread.
+    stopped: mpsc::Receiver<()>,
+    /// The counts in the file.
+    saved: Garbage,
+    /// The engine's committed bytes at the last flush.
+    flushed: u64,
+    last_pass: Instant,
+    /// No compaction begins before this time.
+    not_before: Instant,
+}
+
+impl Worker {
+    fn run(mut self) {
+        while self.stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            self.save();
+            let is_full = DiskSpace::of(&*self.engine, self.disk_reserve).room() != DiskRoom::Enough;
+            if is_full || self.last_pass.elapsed() >= INTERVAL {
+                if let Err(error) = self.pass(is_full) {
+                    tracing::debug!(%error, "cannot give space back to the disk yet");
+                }
+                self.last_pass = Instant::now();
+            }
+        }
+        self.save();
+    }
+
+    fn pass(&mut self, is_full: bool) -> Result<(), rocksdb::Error> {
+        let unflushed = self.engine.committed.load(Ordering::Relaxed) - self.flushed;
+        if is_full && unflushed >= self.engine.write_buffer / FLUSH_DIVISOR {
+            self.flush()?;
+        }
+        if !self.may_compact() {
+            return Ok(());
+        }
+        let garbage = lock(&self.engine.garbage).clone();
+        let spans = Space::ALL.into_iter().flat_map(|space| self.spans_of(space, &garbage)).collect();
+        let spans = worth_compacting(spans, self.engine.write_buffer, is_full);
+        if spans.is_empty() || !self.flush()? {
+            return Ok(());
+        }
+        for span in spans {
+            self.compact(&span);
+            // The binding does not report a compaction that was cancelled or found no room.
+            if !self.may_compact() {
+                break;
+            }
+            lock(&self.engine.garbage).remove(&span, &garbage);
+            self.save();
+        }
+        Ok(())
+    }
+
+    /// Flushes every space, because a WAL file stays while any of them needs it. False if there is no room for that: a flush
+    /// that fails would stop the store.
+    fn flush(&mut self) -> Result<bool, rocksdb::Error> {
+        let engine = &self.engine;
+        if engine.free_bytes().is_some_and(|free| free < engine.min_free + engine.memtable_bytes()) {
+            return Ok(false);
+        }
+        self.flushed = engine.committed.load(Ordering::Relaxed);
+        Space::ALL.into_iter().try_for_each(|space| engine.db.flush_cf(engine.family(space)))?;
+        Ok(true)
+    }
+
+    fn may_compact(&mut self) -> bool {
+        let (engine, now) = (&self.engine, Instant::now());
+        if engine.free_bytes().is_some_and(|free| free < engine.compaction_room() + engine.min_free / 2) {
+            self.not_before = now + RECOVERY;
+        }
+        now >= self.not_before && self.stopped.try_recv() == Err(TryRecvError::Empty)
+    }
+
+    fn spans_of(&self, space: Space, garbage: &Garbage) -> Vec<Span> {
+        let (engine, family) = (&self.engine, self.engine.family(space));
+        let bounds: Vec<Vec<u8>> =
+            garbage.of(space).flat_map(|(prefix, _)| [prefix.to_be_bytes().to_vec(), key_after(prefix)]).collect();
+        if bounds.is_empty() {
+            return Vec::new();
+        }
+        // The keys of each prefix alternate with those between two prefixes.
+        let ranges: Vec<Range> = bounds.windows(2).map(|pair| Range::new(&pair[0], &pair[1])).collect();
+        let sizes = engine.db.get_approximate_sizes_cf(family, &ranges);
+        let mut next = 0;
+        let extent = |((prefix, garbage), sizes): ((u16, u64), &[u64])| {
+            let start = next;
+            next += sizes.iter().sum::<u64>();
+            Extent { prefix, garbage, start, end: start + sizes[0] }
+        };
+        let extents: Vec<Extent> = garbage.of(space).zip(sizes.chunks(2)).map(extent).collect();
+        let unit = engine.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS as u64);
+        let spans = spans(space, &extents, unit.min(engine.property(space, LIVE_SST_FILES_SIZE)));
+        // Garbage is counted before compression.
+        let ratio = engine.db.property_value_cf(family, COMPRESSION_RATIO).ok().flatten();
+        let ratio = ratio.and_then(|ratio| ratio.parse::<f64>().ok()).unwrap_or(1.0).max(1.0);
+        spans.into_iter().map(|span| Span { cost: (span.cost as f64 * ratio) as u64, ..span }).collect()
+    }
+
+    /// RocksDB does this in steps of the size of its own compactions, and runs those in between.
+    fn compact(&self, span: &Span) {
+        tracing::debug!(?span, "compacting a range with deleted data");
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        let (from, to) = (span.first.to_be_bytes(), key_after(span.last));
+        self.engine.db.compact_range_cf_opt(self.engine.family(span.space), Some(from), Some(to), &options);
+    }
+
+    fn save(&mut self) {
+        let garbage = lock(&self.engine.garbage).clone();
+        if garbage != self.saved {
+            match garbage.save(&self.engine.path) {
+                Ok(()) => self.saved = garbage,
+                Err(error) => tracing::debug!(%error, "cannot save the counts of deleted bytes"),
+            }
+        }
+    }
+}
+
+/// A bound above the keys with this prefix. After the last prefix, a record key continues with text, and a hint key with the
+/// rest of a random id.
+fn key_after(prefix: u16) -> Vec<u8> {
+    prefix.checked_add(1).map_or_else(|| vec![u8::MAX; 9], |next| next.to_be_bytes().to_vec())
+}

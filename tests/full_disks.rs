@@ -1,0 +1,149 @@
+//! Nodes on small disks that really fill up. Deletes, expiry and new nodes each make room again, without a restart.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use starling_client::Bucket;
+use starling_core::change::Change;
+use starling_tests::{Cluster, PATIENT_NODES, SmallDisk, eventually, level};
+
+const MIB: usize = 1 << 20;
+const DISK: usize = 72 * MIB;
+/// What is left of a disk beside the reserve of [`FLAGS`].
+const ROOM: usize = 52 * MIB;
+const FLAGS: [&str; 6] = ["--disk-reserve", "20MiB", "--write-buffer", "512KiB", "--expiry-margin", "1s"];
+const VALUE: usize = 128 << 10;
+/// Fewer values are refused only until compactions have caught up. RocksDB's other files take some of the room.
+const MIN_VALUES: usize = (ROOM - 12 * MIB) / VALUE;
+
+fn flags(reap_after: &'static str) -> Vec<&'static str> {
+    [&FLAGS[..], &PATIENT_NODES, &["--reap-after", reap_after]].concat()
+}
+
+/// Each member has a small disk, and the other nodes have the usual one. None where mounts are not permitted.
+async fn start(members: usize, nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
+    let disks: Vec<SmallDisk> = (0..members).map(|_| SmallDisk::mount(DISK as u64)).collect::<Option<_>>()?;
+    let mut cluster = Cluster::builder(nodes).members(members).flags(&flags("1h")).create();
+    for (index, disk) in (1..).zip(&disks) {
+        let (link, data) = (cluster.data_dir(index), disk.path().join("data"));
+        std::fs::create_dir_all(link.parent().unwrap()).unwrap();
+        std::fs::create_dir(&data).unwrap();
+        std::os::unix::fs::symlink(data, link).unwrap();
+    }
+    cluster.start_all().await;
+    cluster.init(BTreeMap::new()).await;
+    Some((cluster, disks))
+}
+
+/// Writes incompressible values to all replicas, under the keys `k0`, `k1` and so on.
+struct Writer {
+    bucket: Bucket,
+    ttl: Option<Duration>,
+    value: Vec<u8>,
+    written: AtomicUsize,
+}
+
+impl Writer {
+    async fn new(cluster: &Cluster, ttl: Option<Duration>) -> Writer {
+        let bucket = cluster.patient_client().await.bucket("files").unwrap();
+        let mut value = vec![0; VALUE];
+        aws_lc_rs::rand::fill(&mut value).unwrap();
+        Writer { bucket, ttl, value, written: AtomicUsize::new(0) }
+    }
+
+    /// Writes until a value is refused, and returns the number of all values.
+    async fn fill(&self) -> usize {
+        eventually("the disks are full", || async {
+            let refusal = self.write_up_to(usize::MAX).await.unwrap_err();
+            Some(self.written.load(Ordering::Relaxed)).filter(|written| *written >= MIN_VALUES).ok_or(refusal)
+        })
+        .await
+    }
+
+    async fn write_up_to(&self, count: usize) -> Result<(), String> {
+        for number in self.written.load(Ordering::Relaxed)..count {
+            let put = self.bucket.put(format!("k{number}"), self.value.clone()).w(level("all"));
+            let put = match self.ttl {
+                Some(ttl) => put.ttl(ttl),
+                None => put,
+            };
+            if let Err(refused) = put.await {
+                assert!(refused.to_string().contains("disk full"), "a write is taken or refused as full: {refused}");
+                return Err(format!("k{number}: {refused}"));
+            }
+            self.written.store(number + 1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+async fn wait_until_smaller(cluster: &Cluster, index: usize, bytes: usize) {
+    eventually("the store has given space back", || async {
+        let used = cluster.status(index).await?.disk_used_bytes;
+        if used < bytes as u64 { Ok(()) } else { Err(format!("n{index} uses {used} bytes")) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_cluster_takes_deletes_and_then_writes_again() {
+    let Some((mut cluster, _disks)) = start(3, 3).await else { return };
+    let writer = Writer::new(&cluster, None).await;
+    let full = writer.fill().await;
+    for number in (0..full).step_by(2) {
+        writer.bucket.delete(format!("k{number}")).r(level("all")).w(level("all")).await.unwrap();
+    }
+    cluster.kill(2);
+    cluster.restart(2).await;
+
+    let count = full + full * 3 / 8;
+    assert!(count * VALUE > ROOM, "without the space of the deleted values, these would not fit");
+    let writer = Writer { written: AtomicUsize::new(full), value: writer.value, ..Writer::new(&cluster, None).await };
+    eventually("the cluster takes new values", || writer.write_up_to(count)).await;
+    for number in 0..count {
+        let got = writer.bucket.get(format!("k{number}")).await.unwrap();
+        let is_kept = number >= full || number % 2 == 1;
+        assert_eq!(got.values().next().map(|value| value[..] == writer.value), is_kept.then_some(true), "k{number}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_on_a_disk_full_of_expired_values_frees_it() {
+    let Some((mut cluster, _disks)) = start(1, 1).await else { return };
+    Writer::new(&cluster, Some(Duration::from_secs(1))).await.fill().await;
+    cluster.kill(1);
+    cluster.set_flags(&flags("1s"));
+    cluster.restart(1).await;
+    wait_until_smaller(&cluster, 1, ROOM / 8).await;
+    let writer = Writer::new(&cluster, None).await;
+    writer.write_up_to(10).await.unwrap();
+}
+
+/// Each member hands over two fifths of its data.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_nodes_free_the_disks_of_a_full_cluster() {
+    let Some((cluster, _disks)) = start(3, 5).await else { return };
+    let writer = Writer::new(&cluster, None).await;
+    let full = writer.fill().await;
+    cluster.change(1, [4, 5].map(|index| Change::Join { name: Cluster::name(index), weight: 1 }).into()).await;
+    for index in 1..=3 {
+        wait_until_smaller(&cluster, index, full * VALUE * 9 / 10).await;
+    }
+    eventually("the cluster takes new values", || writer.write_up_to(full + 10)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_member_reads_from_a_node_whose_disk_is_full_to_the_last_byte() {
+    let Some((mut cluster, disks)) = start(2, 2).await else { return };
+    cluster.client().await.bucket("carts").unwrap().put("alice", "1 apple").w(level("all")).await.unwrap();
+    disks[0].fill();
+    cluster.stop(2);
+    cluster.restart(2).await;
+    let cart = eventually("n2 reads both replicas", || async {
+        let reply = cluster.http(2).get("/buckets/carts/keys/alice?pr=all").await;
+        if reply.status == 200 { Ok(reply.text()) } else { Err(reply.text()) }
+    })
+    .await;
+    assert_eq!(cart, "1 apple");
+}
