@@ -16,8 +16,8 @@ from contextlib import closing
 from starling import AsyncClient, Client
 
 BUCKET, KEY, VALUE = "python-benchmark", "k", bytes(1024)
-ROUNDS = 7
-GETS = 5000
+ROUNDS = 5
+GETS = 3000
 
 
 def bare(node: str) -> None:

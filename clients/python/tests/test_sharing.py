@@ -74,10 +74,14 @@ def in_children(work):
     assert [child.exitcode for child in children] == [0] * len(USERS)
 
 
-def test_forked_children_read_their_own_keys(node):
-    with Client(node, **PATIENT) as client:
+def test_forked_children_read_their_own_keys_on_connections_of_their_own(proxy):
+    # The proxy has one thread for each connection.
+    connections = set()
+    proxy.change_request = lambda _: connections.add(threading.current_thread())
+    with Client(proxy.url, **PATIENT) as client:
         read_own_session(client, "ann")
         in_children(lambda user: read_own_session(client, user))
+    assert len(connections) >= 1 + len(USERS)
 
 
 def test_forked_children_share_an_async_client(node):
@@ -227,13 +231,21 @@ def test_event_loops_share_a_client_in_turn_and_at_once(node):
     asyncio.run(client.aclose())
 
 
-@pytest.mark.parametrize("http", [lambda: None, httpx.AsyncClient], ids=["default", "httpx"])
-def test_a_thousand_tasks_succeed_on_few_connections(node, http):
+def test_an_httpx_client_replaces_the_connections_of_an_earlier_event_loop(node):
+    with_http = AsyncClient(node, http=httpx.AsyncClient(), **PATIENT)
+    for _ in range(2):
+        asyncio.run(read_all_sessions(with_http))
+    del with_http
+    gc.collect()
+
+
+@pytest.mark.parametrize(("http", "tasks", "connections"), [(lambda: None, 1000, 64), (httpx.AsyncClient, 200, 16)])
+def test_many_tasks_succeed_on_few_connections(node, http, tasks, connections):
     async def use():
         async with AsyncClient(node, http=http(), **PATIENT) as client:
             before = open_sockets()
-            await read_all_sessions(client, times=250)
-            assert len(open_sockets() - before) <= 64
+            await read_all_sessions(client, times=tasks // len(USERS))
+            assert len(open_sockets() - before) <= connections
 
     asyncio.run(use())
 
@@ -249,6 +261,22 @@ def test_a_request_that_gets_no_turn_blames_the_client_and_has_written_nothing()
 
     with socket.create_server(("127.0.0.1", 0)) as paused:
         asyncio.run(use(f"127.0.0.1:{paused.getsockname()[1]}"))
+
+
+def test_tasks_that_wait_for_a_silent_node_leave_it_together(node):
+    async def use(url):
+        async with AsyncClient([node, url], timeout=60) as client:
+            await read_all_sessions(client, times=100)
+
+    with socket.create_server(("127.0.0.1", 0), backlog=400) as paused:
+        asyncio.run(use(f"127.0.0.1:{paused.getsockname()[1]}"))
+        paused.settimeout(0)
+        connections = 0
+        with suppress(BlockingIOError):
+            while not paused.accept()[0].close():
+                connections += 1
+    # Of the 200 requests that chose it.
+    assert 64 <= connections < 200
 
 
 def test_a_blocked_event_loop_does_not_blame_the_node(proxy):

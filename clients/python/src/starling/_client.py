@@ -17,7 +17,7 @@ from starling._operations import Key, Operations, list_buckets
 from starling._own_http import AsyncHttp, BlockingHttp
 from starling._retry import Router
 from starling._security import Security
-from starling._steps import BUSY, AwaitToken, Failure, Response, Send, Sleep, Steps
+from starling._steps import AwaitToken, Failure, Response, Send, Sleep, Steps
 from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
 
 P = ParamSpec("P")
@@ -193,10 +193,13 @@ class AsyncClient:
 
     async def _send(self, step: Send) -> Response | Failure:
         slots = self._slots.of(step.node)
-        if not await slots.acquire(step.queue_patience):
-            return BUSY
+        if failure := await slots.acquire(step.queue_patience):
+            return failure
         try:
-            return await (self._own.send(step) if self._own else run_async(self._pool.exchange(step)))
+            answer = await (self._own.send(step) if self._own else run_async(self._pool.exchange(step)))
+            if isinstance(answer, Failure) and answer.kind in {"silent", "unreachable"}:
+                slots.dismiss_waiting(answer)
+            return answer
         finally:
             slots.release()
 

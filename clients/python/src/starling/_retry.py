@@ -116,7 +116,7 @@ class Router:
             checked = [*headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
             wait = left if len(self.nodes) == 1 else min(left, patience)
             # An attempt that starts just before the deadline would blame the node, and leave a write's outcome unknown.
-            waits = (wait, _answer_patience(request, wait, left), min(wait, left - deadline.patience))
+            waits = (wait, _answer_patience(request, wait, left), left - deadline.patience)
             answer = yield Send(node, request.method, target, checked, request.body, *waits, deadline.at)
             if request.method == "DELETE" and any(earlier.kind not in NOT_APPLIED for _, earlier in tried):
                 parse = _as_deleted(parse)

@@ -9,6 +9,7 @@ from contextlib import closing
 from typing import Any, TypeVar, cast
 
 from starling._connections import Lookup, Wait, Waits
+from starling._steps import BUSY, Failure
 
 T = TypeVar("T")
 
@@ -50,24 +51,25 @@ async def within(seconds: float, work: Awaitable[T], otherwise: Any) -> Any:
 
 
 class Slots:
-    """A semaphore with a timeout, for the tasks of one event loop."""
+    """Limits the requests of one event loop to one node. The others wait in order."""
 
     def __init__(self, count: int) -> None:
         self._free = count
-        self._waiting: deque[asyncio.Future[bool]] = deque()
+        self._waiting: deque[asyncio.Future[Failure | None]] = deque()
 
-    async def acquire(self, seconds: float) -> bool:
+    async def acquire(self, seconds: float) -> Failure | None:
+        """None if the caller has got a slot."""
         if self._free:
             self._free -= 1
-            return True
+            return None
         loop = asyncio.get_running_loop()
-        turn: asyncio.Future[bool] = loop.create_future()
+        turn: asyncio.Future[Failure | None] = loop.create_future()
         self._waiting.append(turn)
-        timer = loop.call_later(seconds, _settle, turn, False)
+        timer = loop.call_later(seconds, _settle, turn, BUSY)
         try:
             return await turn
         except asyncio.CancelledError:
-            if not turn.cancelled() and turn.result():
+            if not turn.cancelled() and turn.result() is None:
                 self.release()
             raise
         finally:
@@ -75,9 +77,14 @@ class Slots:
 
     def release(self) -> None:
         while self._waiting:
-            if _settle(self._waiting.popleft(), True):
+            if _settle(self._waiting.popleft(), None):
                 return
         self._free += 1
+
+    def dismiss_waiting(self, failure: Failure) -> None:
+        """Lets the waiting requests choose another node, so that they do not all wait for a failed node in turn."""
+        while self._waiting:
+            _settle(self._waiting.popleft(), Failure("unreachable", f"another request failed: {failure.reason}"))
 
 
 class SlotsOfNodes(threading.local):
@@ -124,7 +131,7 @@ async def _is_ready(step: Wait) -> bool:
             loop.remove_writer(step.descriptor)
 
 
-def _settle(future: asyncio.Future[bool], result: bool) -> bool:
+def _settle(future: asyncio.Future[T], result: T) -> bool:
     """False if the future has ended already."""
     if future.done():
         return False
