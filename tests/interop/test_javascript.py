@@ -19,6 +19,16 @@ def test_the_client_follows_the_rules_for_retries():
     run("node", "--test", "--test-reporter=spec", "test/retries.test.js")
 
 
+def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials():
+    run("node", "--test", "--test-reporter=spec", "test/transport.test.js", "test/credentials.test.js")
+
+
+def test_the_client_notices_altered_requests_and_answers():
+    with Cluster(1) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": cluster.urls[0]}
+        run("node", "--test", "--test-reporter=spec", "test/alterations.test.js", env=env)
+
+
 def test_the_client_works_with_a_cluster_in_which_nodes_fail():
     with Cluster(3) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}

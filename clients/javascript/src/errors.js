@@ -28,6 +28,10 @@ export class QuorumNotMet extends Unavailable {
   name = "QuorumNotMet";
 }
 
+export class UnexpectedAnswer extends Unavailable {
+  name = "UnexpectedAnswer";
+}
+
 export class OutcomeUnknown extends StarlingError {
   name = "OutcomeUnknown";
 

@@ -22,21 +22,28 @@ export class Client {
 }
 
 export interface ClientOptions {
-  /** The path of the PEM certificate of the authority that has signed the nodes. Default: the usual public ones. */
+  /** The path of the PEM certificate of the nodes' CA, a root or an intermediate. Default: the CAs that Node trusts. */
   authorityFile?: string | undefined;
-  /** The path of the PEM certificate to log in with. Files are read once, when the client is made. */
+  /** The path of the PEM certificate to log in with. All files are read again when they change. */
   certificateFile?: string | undefined;
   /** The path of its private key. */
   keyFile?: string | undefined;
-  /** The user to log in as, with `password`. */
+  /** The user to log in as, with `password` or `passwordFile`. */
   user?: string | undefined;
   /** Sent over https://, or to a loopback address, and nowhere else. */
   password?: string | undefined;
-  /** A token of Starling, or a JWT of its OpenID Connect issuer, instead of a password. */
-  token?: string | undefined;
+  /** The path of a file whose only line is the password. */
+  passwordFile?: string | undefined;
+  /**
+   * A token of Starling, or a JWT of its OpenID Connect issuer, instead of a password. A function is called for each
+   * request, and once more if a node refuses its token, so it should cache. What it throws reaches the caller.
+   */
+  token?: string | (() => string | Promise<string>) | undefined;
+  /** The path of a file whose only line is the token. */
+  tokenFile?: string | undefined;
   /** The milliseconds for an operation with all its attempts. Default: 5000. */
   timeout?: number;
-  /** The milliseconds after which a silent node is left for another one. Default: 1000. */
+  /** The milliseconds after which a silent node is left for another one. A transfer is no silence. Default: 1000. */
   patience?: number;
   /** Returns the W3C `traceparent` for the request that is about to be sent. */
   traceparent?: () => string | undefined;
@@ -156,6 +163,8 @@ export class UnresolvedSiblings extends StarlingError {}
 export class Unavailable extends StarlingError {}
 /** Too few replicas answered a read. Try again when more nodes are up, or ask for fewer. */
 export class QuorumNotMet extends Unavailable {}
+/** A proxy has altered the answer to a read, or the URL is not that of a node. Fix the proxy or the URL. */
+export class UnexpectedAnswer extends Unavailable {}
 /** A write may have been applied. Repeating it with `idempotencyKey` is safe. */
 export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);

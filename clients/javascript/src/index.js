@@ -7,7 +7,8 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { ConditionNotMet, InvalidRequest } from "./errors.js";
-import { CONTEXT, METADATA_PREFIX, bytesOf, fetchedOf, writtenOf } from "./objects.js";
+import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
+import { bucketsOf, contextOf, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
 import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
 import { Security } from "./security.js";
 
@@ -19,11 +20,12 @@ const FIRST_CONFLICT_PAUSE = 5;
 export class Client {
   #router;
 
-  constructor(nodes, { timeout, patience, traceparent, fetch, ...rest } = {}) {
-    const { authorityFile, certificateFile, keyFile, user, password, token, ...unknown } = rest;
+  constructor(nodes, { timeout, patience, traceparent, fetch, authorityFile, certificateFile, keyFile, ...rest } = {}) {
+    const { user, password, passwordFile, token, tokenFile, ...unknown } = rest;
     refuse(unknown);
-    const security = new Security({ authorityFile, certificateFile, keyFile, user, password, token });
-    this.#router = new Router(nodes, security, { timeout, patience, traceparent, fetch: security.fetch(fetch) });
+    const login = { user, password, passwordFile, token, tokenFile };
+    const security = new Security({ authorityFile, certificateFile, keyFile, fetch }, login);
+    this.#router = new Router(nodes, security, { timeout, patience, traceparent });
   }
 
   bucket(name, { resolve, ...unknown } = {}) {
@@ -33,7 +35,7 @@ export class Client {
 
   async buckets() {
     const request = { method: "GET", path: "/buckets", query: { buckets: "true" } };
-    return JSON.parse((await this.#router.send(request, this.#router.deadline())).body).buckets;
+    return this.#router.send(request, this.#router.deadline(), bucketsOf);
   }
 }
 
@@ -64,7 +66,7 @@ class Bucket {
       "content-encoding": contentEncoding,
     };
     const request = this.#request("PUT", key, { w, pw, ttl: secondsOf(ttl) }, headers, bytesOf(value));
-    return writtenOf(await this.#router.send(request, this.#router.deadline(timeout)));
+    return this.#router.send(request, this.#router.deadline(timeout), writtenOf);
   }
 
   async update(key, change, { ttl = "keep", contentType, metadata, r, w, timeout, ...unknown } = {}) {
@@ -86,7 +88,7 @@ class Bucket {
       };
       const request = this.#request("PUT", key, { r, w, ttl: secondsOf(ttl) }, headers, bytesOf(value));
       try {
-        return writtenOf(await this.#router.send(request, deadline));
+        return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {
         // A write that begins just before the deadline would end with an unknown outcome.
         if (!(error instanceof ConditionNotMet) || pause + deadline.patience >= deadline.left()) throw error;
@@ -101,12 +103,12 @@ class Bucket {
     if (!context && !ifUnchanged) {
       // Without a context, an attempt that waits in a paused node would delete values that are written later.
       // The condition leaves out the value. HEAD would also leave out the text of an error.
-      const read = await this.#router.send(this.#request("GET", key, {}, { "if-none-match": "*" }), deadline);
-      context = read.headers[CONTEXT];
+      const read = this.#request("GET", key, {}, { "if-none-match": "*" });
+      context = await this.#router.send(read, deadline, (response) => contextOf(response, [200, 300, 304, 404]));
       if (!context) return false;
     }
     const request = this.#request("DELETE", key, { w, pw }, writeHeaders({ context, ifUnchanged, idempotencyKey }));
-    return (await this.#router.send(request, deadline)).status !== 404;
+    return this.#router.send(request, deadline, wasDeleted);
   }
 
   async *keys({ prefix = "", after, pageSize, ...unknown } = {}) {
@@ -115,16 +117,15 @@ class Bucket {
     do {
       const start = after ? nameBytes(after) : undefined;
       const query = { bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
-      const response = await this.#router.send({ method: "GET", path: "/v1/keys", query }, this.#router.deadline());
-      const page = JSON.parse(response.body);
-      yield* page.keys.map(keyOf);
-      after = page.next && keyOf(page.next);
+      const page = await this.#router.send({ method: "GET", path: "/v1/keys", query }, this.#router.deadline(), pageOf);
+      yield* page.keys;
+      after = page.next;
     } while (after);
   }
 
   async #read(key, query, deadline) {
     const request = this.#request("GET", key, query, { accept: "multipart/mixed, */*" });
-    return fetchedOf(await this.#router.send(request, deadline), this.#resolve);
+    return this.#router.send(request, deadline, (response) => fetchedOf(response, this.#resolve));
   }
 
   #request(method, key, query, headers, body) {
@@ -142,7 +143,8 @@ function refuse(unknown) {
 function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
   return {
     [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
-    [ifUnchanged ? "x-riak-if-not-modified" : CONTEXT]: context ?? "",
+    "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
+    [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
   };
 }
 
@@ -162,8 +164,4 @@ function nameBytes(name) {
     throw new InvalidRequest("a key or a bucket name has a lone surrogate: pass binary keys as a Uint8Array");
   }
   return bytesOf(name);
-}
-
-function keyOf(blob) {
-  return blob.utf8 ?? bytesOf(Buffer.from(blob.base64, "base64"));
 }

@@ -1,21 +1,13 @@
 // The results of reads and writes, and how responses state them.
 
-import { promisify } from "node:util";
-import zlib from "node:zlib";
-
-import { UnresolvedSiblings } from "./errors.js";
+import { Misunderstood } from "./check.js";
+import { canDecompress, decompress } from "./compression.js";
+import { InvalidRequest, UnresolvedSiblings } from "./errors.js";
 
 export const CONTEXT = "x-riak-vclock";
 export const METADATA_PREFIX = "x-riak-meta-";
+export const BAD_ENCODING = "the value does not match its Content-Encoding: check any proxy, or delete the key";
 
-// fetch removes these from a response, and cannot be told not to. So they are removed from its parts too.
-const DECOMPRESSORS = new Map([
-  ["gzip", promisify(zlib.gunzip)],
-  ["x-gzip", promisify(zlib.gunzip)],
-  ["deflate", promisify(zlib.inflate)],
-  ["br", promisify(zlib.brotliDecompress)],
-]);
-const ZSTD_MAGIC = Buffer.from([0x28, 0xb5, 0x2f, 0xfd]);
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 class Sibling {
@@ -27,6 +19,9 @@ class Sibling {
     this.metadata = Object.fromEntries(fields.map(([name, text]) => [name.slice(METADATA_PREFIX.length), text]));
     this.lastModified = new Date(headers["last-modified"]);
     this.expiresAt = expiryOf(headers);
+    if (!this.contentType || Number.isNaN(this.lastModified.getTime())) {
+      throw new Misunderstood("a value has lost its Content-Type or its Last-Modified");
+    }
   }
 
   get text() {
@@ -72,56 +67,96 @@ export function headersOf(fields) {
 }
 
 export async function fetchedOf(response, resolve) {
-  const { status, headers, body } = response;
-  const siblings = status === 200 ? [new Sibling(headers, leftByFetch(body, headers["content-encoding"]))] : [];
-  for (const part of status === 300 ? partsOf(response) : []) {
-    if (part.headers["x-riak-deleted"]) continue;
-    siblings.push(new Sibling(part.headers, await decompress(part.body, part.headers["content-encoding"])));
+  const context = contextOf(response, [200, 300, 404]);
+  if (response.status === 404) return new Fetched([], context, resolve);
+  if (response.status === 200) return new Fetched([await onlyValueOf(response)], context, resolve);
+  const siblings = [];
+  for (const { headers, body } of partsOf(response)) {
+    if (headers["x-riak-deleted"]) continue;
+    const value = await decompress(body, headers["content-encoding"]);
+    const asStored = { value: body, contentEncoding: headers["content-encoding"] };
+    siblings.push(new Sibling(headers, value ? { value } : asStored));
   }
-  return new Fetched(siblings, headers[CONTEXT], resolve);
+  if (siblings.length < 2) throw new Misunderstood("an answer with siblings has fewer than two values");
+  return new Fetched(siblings, context, resolve);
 }
 
-export function writtenOf({ headers }) {
+/** The context of a read. Only a key without a value may have none. */
+export function contextOf(response, statuses) {
+  expectStatus(response, statuses);
+  const context = response.headers[CONTEXT];
+  if (!context && (response.status !== 404 || response.headers["x-riak-deleted"])) {
+    throw new Misunderstood(`an answer with status ${response.status} has no X-Riak-Vclock`);
+  }
+  return context;
+}
+
+export function writtenOf(response) {
+  expectStatus(response, [204]);
+  const { headers } = response;
   const siblingCount = Number(headers["x-starling-siblings"] ?? 1);
   return { context: headers[CONTEXT], siblingCount, expiresAt: expiryOf(headers) };
 }
 
+export function wasDeleted(response) {
+  expectStatus(response, [204, 404]);
+  return response.status === 204;
+}
+
+export function bucketsOf(response) {
+  const buckets = jsonOf(response)?.buckets;
+  if (Array.isArray(buckets) && buckets.every((name) => typeof name === "string")) return buckets;
+  throw new Misunderstood("the answer is not a list of buckets");
+}
+
+export function pageOf(response) {
+  const page = jsonOf(response);
+  if (!Array.isArray(page?.keys)) throw new Misunderstood("the answer is not a list of keys");
+  return { keys: page.keys.map(keyOf), next: page.next && keyOf(page.next) };
+}
+
+function expectStatus({ status }, statuses) {
+  if (!statuses.includes(status)) throw new Misunderstood(`no node answers this request with status ${status}`);
+}
+
+async function onlyValueOf({ headers, body, encoding }) {
+  if (!canDecompress(encoding)) return new Sibling(headers, { value: body, contentEncoding: encoding });
+  const value = body.length === 0 ? body : await decompress(body, encoding);
+  if (!value) throw new InvalidRequest(BAD_ENCODING);
+  return new Sibling(headers, { value });
+}
+
 function* partsOf({ headers, body }) {
-  const delimiter = `\r\n--${headers["content-type"].split("boundary=")[1]}`;
-  let start = body.indexOf(delimiter) + delimiter.length;
-  for (let end; (end = body.indexOf(delimiter, start)) >= 0; start = end + delimiter.length) {
+  const [, boundary] = headers["content-type"]?.match(/^multipart\/mixed\s*;.*?boundary="?([^";\s]+)/i) ?? [];
+  const delimiter = `\r\n--${boundary}`;
+  const malformed = () => new Misunderstood("an answer with siblings is cut off, or is not multipart/mixed");
+  if (!boundary || body.indexOf(delimiter) !== 0) throw malformed();
+  for (let start = delimiter.length; body.toString("latin1", start, start + 2) !== "--"; ) {
+    const end = body.indexOf(delimiter, start);
     const blankLine = body.indexOf("\r\n\r\n", start);
+    if (blankLine < 0 || blankLine + 4 > end) throw malformed();
     const lines = body.toString("latin1", start, blankLine).split("\r\n").slice(1);
-    const fields = lines.map((line) => line.match(/^(.*?): ?(.*)$/).slice(1));
+    const fields = lines.map((line) => line.match(/^(.*?): ?(.*)$/)?.slice(1));
+    if (fields.includes(undefined)) throw malformed();
     yield { headers: headersOf(fields), body: body.subarray(blankLine + 4, end) };
+    start = end + delimiter.length;
   }
 }
 
-/** The value of a whole response, and the encoding that it still has. Only newer releases of Node remove zstd. */
-function leftByFetch(value, encoding) {
-  const isRemoved =
-    encoding === "zstd" ? !ZSTD_MAGIC.equals(value.subarray(0, ZSTD_MAGIC.length)) : canDecompress(encoding);
-  return { value, contentEncoding: isRemoved ? undefined : encoding };
-}
-
-export function canDecompress(encoding) {
-  return codingsOf(encoding).every((coding) => DECOMPRESSORS.has(coding));
-}
-
-/** The value of a part, and the encoding that it still has. */
-export async function decompress(stored, encoding) {
-  const unchanged = { value: stored, contentEncoding: encoding };
-  let value = stored;
-  for (const coding of codingsOf(encoding).reverse()) {
-    value = await DECOMPRESSORS.get(coding)?.(value).catch(() => undefined);
-    if (!value) return unchanged;
+/** Undefined if it is not JSON. The error of the parser would quote the body. */
+function jsonOf(response) {
+  expectStatus(response, [200]);
+  try {
+    return JSON.parse(UTF8.decode(response.body));
+  } catch {
+    return undefined;
   }
-  return { value, contentEncoding: undefined };
 }
 
-function codingsOf(encoding = "identity") {
-  const codings = encoding.toLowerCase().split(",");
-  return codings.join() === "identity" ? [] : codings.map((coding) => coding.trim());
+function keyOf(blob) {
+  if (typeof blob?.utf8 === "string") return blob.utf8;
+  if (typeof blob?.base64 === "string") return bytesOf(Buffer.from(blob.base64, "base64"));
+  throw new Misunderstood("the answer is not a list of keys");
 }
 
 function expiryOf(headers) {

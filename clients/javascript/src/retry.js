@@ -1,17 +1,22 @@
 // Decides which node gets a request, when it is repeated, and when it fails.
 //
 // - A request tries each node once, pauses, and begins another round. The pauses double. All share one deadline.
-// - A paused process keeps its connections open and says nothing, so an attempt ends after the patience. The patience
-//   doubles with each silent node, so that a cluster that is only slow is not flooded with repetitions.
+// - A paused process keeps its connections open and says nothing, so an attempt ends after the patience without
+//   progress. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 // - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
-// - A refused login or right ends the request. A refused certificate may be one node's fault, so each is tried once.
+// - A refused login or right ends the request, unless the token or password was renewed meanwhile. A refused
+//   certificate may be one node's fault, so each is tried once.
+// - An answer that is not fully understood ends the request. The write behind such an answer may have been applied.
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable } from "./errors.js";
-import { bytesOf, headersOf } from "./objects.js";
-import { refusalOf } from "./security.js";
+import { attempt } from "./attempt.js";
+import { ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
+import { QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
+import { bytesOf } from "./objects.js";
+import { QUEUED, Slots } from "./slots.js";
+import { Watchdog } from "./watchdog.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
 
@@ -23,15 +28,15 @@ const MAX_TIMEOUT = 86_400_000;
 const PENALTY = 5000;
 const MAX_MISSED_QUORUMS = 3;
 
-// The kind of a failure is `unreachable`, `untrusted`, `silent`, `disconnected`, or a value of X-Starling-Error.
-const FINAL_ERRORS = new Map([
+// attempt.js lists the kinds of failures.
+const REFUSALS = [
   ["invalid", InvalidRequest],
   ["condition_not_met", ConditionNotMet],
   ["denied", Denied],
-]);
-/** These mean the same from a node and from a proxy. */
-const KINDS_OF_STATUSES = { 401: "denied", 403: "denied", 429: "overloaded" };
-const NOT_APPLIED = [...FINAL_ERRORS.keys(), "unreachable", "untrusted", "unavailable", "overloaded", "quorum_not_met"];
+];
+const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
+const UNSENT = ["unreachable", "untrusted", "queued"];
+const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, "unavailable", "overloaded", "quorum_not_met"];
 const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
 
 const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
@@ -43,16 +48,16 @@ export class Router {
   #security;
   #options;
   #avoidedUntil = new Map();
-  #turn;
+  #slots;
 
-  constructor(nodes, security, { timeout = 5000, patience = 1000, traceparent, fetch }) {
+  constructor(nodes, security, { timeout = 5000, patience = 1000, traceparent }) {
     this.#security = security;
     this.#nodes = [nodes].flat().map((node) => urlOf(node, security));
     if (this.#nodes.length === 0) {
       throw new InvalidRequest("there is no node: name at least one, such as http://127.0.0.1:7480");
     }
-    this.#options = { timeout, patience, traceparent, fetch };
-    this.#turn = Math.floor(Math.random() * this.#nodes.length);
+    this.#options = { timeout, patience, traceparent };
+    this.#slots = new Slots(this.#nodes);
   }
 
   deadline(timeout = this.#options.timeout) {
@@ -64,24 +69,24 @@ export class Router {
     return { left: () => at - performance.now(), patience: Math.min(this.#options.patience, timeout / 3) };
   }
 
-  /** Returns a success or the 404 of a key, and throws for anything else. */
-  async send({ method, path, query, headers, body }, deadline) {
-    const traceparent = this.#options.traceparent?.() ?? undefined;
-    const { authorization } = this.#security;
-    const encoded = encodeHeaders({ ...headers, traceparent, authorization });
-    const init = { method, headers: encoded, body, redirect: "manual" };
+  /** Returns what `interpret` makes of a success or of the 404 of a key, and throws for anything else. */
+  async send({ method, path, query, headers, body }, deadline, interpret) {
+    const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
+    const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret };
     const [failures, pauses] = [[], backOff()];
-    for (let left, { patience } = deadline; (left = deadline.left()) > 0; ) {
-      const node = this.#choose(failures);
-      // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
-      const url = `${node}${path}?${encodeQuery({ ...query, timeout: Math.ceil(left * 0.9) })}`;
-      const wait = this.#nodes.length === 1 ? left : Math.min(left, patience);
-      const { response, failure } = await attempt(this.#options.fetch, url, init, Math.ceil(wait));
-      if (!failure) return method === "DELETE" && failures.some(mayBeApplied) ? { ...response, status: 204 } : response;
-      failures.push({ node, ...failure });
-      if (NODE_FAILURES.includes(failure.kind)) {
-        this.#avoidedUntil.set(node, performance.now() + (failure.retryAfter || PENALTY));
+    let authorization = await this.#security.authorization(deadline);
+    for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
+      // A request that begins just before its deadline would blame the node, or end with an unknown outcome.
+      const slot = await this.#slots.take(() => this.#preferred(failures), deadline.left() - deadline.patience);
+      if (!slot) throw errorOf([...failures, QUEUED], headers?.[IDEMPOTENCY_KEY]);
+      const { result, failure } = await this.#attempt(slot, request, authorization, patience, deadline);
+      if (!failure) return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
+      if (failure.status === 401 && mayRenew) {
+        const refused = authorization;
+        [authorization, mayRenew] = [await this.#security.authorization(deadline).catch(() => refused), false];
+        if (authorization !== refused) continue;
       }
+      failures.push({ node: slot.node, ...failure });
       if (failure.kind === "silent") patience *= 2;
       const pause = pauseAfter(failures, this.#nodes.length, pauses);
       if (pause >= deadline.left()) break;
@@ -90,12 +95,31 @@ export class Router {
     throw errorOf(failures, headers?.[IDEMPOTENCY_KEY]);
   }
 
-  /** Takes turns among the nodes that this request has tried least, and prefers those that have not failed. */
-  #choose(failures) {
+  /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
+  async #attempt({ node, noteConnected, free }, { path, query, ...request }, authorization, patience, deadline) {
+    const left = Math.max(deadline.left(), 1);
+    const watchdog = new Watchdog(this.#nodes.length === 1 ? left : patience, left);
+    let outcome;
+    try {
+      // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
+      const url = `${node}${path}?${query}&timeout=${Math.ceil(left * 0.9)}`;
+      const headers = authorization ? [...request.headers, ["authorization", authorization]] : request.headers;
+      outcome = await attempt(this.#security.transport, url, { ...request, headers, noteConnected }, watchdog);
+      if (NODE_FAILURES.includes(outcome.failure?.kind)) {
+        this.#avoidedUntil.set(node, performance.now() + (outcome.failure.retryAfter || PENALTY));
+      }
+      return outcome;
+    } finally {
+      watchdog.stop();
+      free(!NODE_FAILURES.includes(outcome?.failure?.kind));
+    }
+  }
+
+  /** The nodes that this request has tried least, and of these the ones that have not failed. */
+  #preferred(failures) {
     const now = performance.now();
     const leastTried = lowest(this.#nodes, (node) => failures.filter((failure) => failure.node === node).length);
-    const best = lowest(leastTried, (node) => Math.max(this.#avoidedUntil.get(node) ?? 0, now));
-    return best[this.#turn++ % best.length];
+    return lowest(leastTried, (node) => Math.max(this.#avoidedUntil.get(node) ?? 0, now));
   }
 }
 
@@ -110,7 +134,7 @@ function urlOf(node, security) {
     throw new InvalidRequest("a node is a URL without credentials or a query, such as http://127.0.0.1:7480");
   }
   security.checkUrl(url);
-  return url.replace(/\/$/, "");
+  return url.replace(/\/+$/, "");
 }
 
 function lowest(items, rankOf) {
@@ -144,48 +168,6 @@ function encodeQuery(query) {
 
 function definedEntries(object) {
   return Object.entries(object).filter(([, value]) => value !== undefined && value !== null);
-}
-
-async function attempt(fetch, url, init, wait) {
-  const abort = new AbortController();
-  const timer = setTimeout(() => abort.abort(), wait);
-  try {
-    const answer = await fetch(url, { ...init, signal: abort.signal });
-    const body = Buffer.from(await answer.arrayBuffer());
-    const response = { status: answer.status, headers: headersOf(answer.headers), body };
-    return { response, failure: failureOfResponse(response) };
-  } catch (error) {
-    const silence = { kind: "silent", reason: `no answer within ${wait} ms` };
-    return { failure: abort.signal.aborted ? silence : failureOfError(error.cause ?? error) };
-  } finally {
-    clearTimeout(timer);
-  }
-}
-
-function failureOfResponse({ status, headers, body }) {
-  const [kind, retryAfter] = [headers["x-starling-error"], Number(headers["retry-after"]) * 1000];
-  if (kind === "not_found" || (!kind && [200, 204, 300, 304].includes(status))) return undefined;
-  // The body of a proxy's answer may quote the request.
-  const reason = kind
-    ? body.toString().trim().replaceAll("\n", "; ")
-    : `status ${status} is not an answer of Starling: check the URL, and any proxy`;
-  const ofProxy = status < 500 ? "invalid" : "disconnected";
-  return { kind: KINDS_OF_STATUSES[status] ?? (kind || ofProxy), reason, retryAfter };
-}
-
-function failureOfError(error) {
-  const code = String(error.code ?? error.message);
-  const refusal = refusalOf(code);
-  if (refusal) return { kind: "untrusted", reason: refusal };
-  // A name with several addresses fails with one error for each.
-  const isUnsent = (error.errors ?? [error]).every(({ syscall }) => ["connect", "getaddrinfo"].includes(syscall));
-  if (isUnsent || ["UND_ERR_CONNECT_TIMEOUT", "bad port"].includes(code)) {
-    return { kind: "unreachable", reason: `cannot be reached (${code})` };
-  }
-  if (/^(Z_|ZSTD_|ERR__ERROR_)/.test(code)) {
-    return { kind: "invalid", reason: "the stored value does not match its Content-Encoding: delete the key" };
-  }
-  return { kind: "disconnected", reason: `the connection failed (${code})` };
 }
 
 /** The time until the next attempt. Infinity if there is none. */

@@ -159,6 +159,20 @@ test("a value that cannot be decompressed is not updated, and can be deleted", a
   assert.equal(await bucket.delete("gzip"), true);
 });
 
+test("a value that was stored cut off is not returned in part", async (t) => {
+  const bucket = client.bucket(t.name);
+  const whole = zlib.gzipSync(Array.from({ length: 20_000 }, (_, number) => number).join());
+  await bucket.put("k", whole.subarray(0, whole.length / 2), { contentEncoding: "gzip" });
+  await assert.rejects(bucket.get("k"), { name: "InvalidRequest", message: /does not match its Content-Encoding/ });
+});
+
+test("a large value keeps metadata that is not ASCII", async (t) => {
+  const bucket = client.bucket(t.name);
+  await bucket.put("k", new Uint8Array(1 << 20), { metadata: { city: "Zürich 東京" } });
+  const [{ value, metadata }] = (await bucket.get("k")).siblings;
+  assert.deepEqual([value.length, metadata], [1 << 20, { city: "Zürich 東京" }]);
+});
+
 test("any bytes are a key and are listed", async () => {
   const bucket = client.bucket("../a js+ü");
   const longest = Uint8Array.from({ length: 2048 }, (_, index) => index);

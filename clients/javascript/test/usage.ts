@@ -5,6 +5,8 @@ import { Client, Denied, OutcomeUnknown, type Key, type Resolve, type Written } 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
 export const secure = new Client("localhost:7480", { authorityFile: "nodes-authority.crt", token: "stl_0" });
+export const renewing = new Client("localhost:7480", { token: async () => "stl_0" });
+export const fromFile = new Client("localhost:7480", { user: "alice", passwordFile: "password" });
 const bucket = client.bucket("carts", { resolve: longest });
 
 export async function use(): Promise<Key[]> {

@@ -1,0 +1,138 @@
+// One attempt of a request at one node: its result, or the kind of its failure. retry.js decides what follows.
+
+import { CHECK, Misunderstood, checkOf, verifyBody, verifyHeaders } from "./check.js";
+import { decompress } from "./compression.js";
+import { InvalidRequest } from "./errors.js";
+import { BAD_ENCODING, CONTEXT, headersOf } from "./objects.js";
+import { refusalOf } from "./security.js";
+
+const ERROR_KIND = "x-starling-error";
+/** These mean the same from a node and from a proxy. */
+const KINDS_OF_STATUSES = new Map([
+  [401, "denied"],
+  [403, "denied"],
+  [429, "overloaded"],
+]);
+
+/**
+ * @typedef {import("./transport.js").Answer} Answer
+ * @typedef {object} Failure
+ * @property {string} kind `unreachable`, `untrusted`, `silent`, `slow`, `disconnected`, `misunderstood`, or a value of
+ * X-Starling-Error.
+ * @property {string} reason
+ * @property {number} [status]
+ * @property {number} [retryAfter] Milliseconds.
+ * @typedef {object} Verified An answer as the node has sent it.
+ * @property {number} status
+ * @property {Record<string, string>} headers
+ * @property {Buffer} body
+ * @property {string | undefined} encoding The stored encoding, if the body still has it.
+ */
+
+/**
+ * @template T
+ * @param {import("./transport.js").Transport} transport
+ * @param {string} url
+ * @param {import("./transport.js").Request & { interpret: (response: Verified) => T | Promise<T> }} request
+ * @param {import("./watchdog.js").Watchdog} watchdog
+ * @returns {Promise<{ result: T } | { failure: Failure }>}
+ */
+export async function attempt(transport, url, { interpret, ...request }, watchdog) {
+  const { method, headers } = request;
+  const check = checkOf(url, headers);
+  let answer;
+  try {
+    answer = await transport(url, { ...request, headers: [...headers, [CHECK, check]] }, watchdog);
+  } catch (error) {
+    return { failure: watchdog.failure ?? failureOfError(error, method) };
+  }
+  try {
+    const kind = answer.headers.get(ERROR_KIND);
+    const isResult = kind ? kind === "not_found" && answer.status === 404 : isSuccess(answer.status);
+    if (isResult) return { result: await interpret(await verified(check, answer)) };
+    if (kind === "condition_not_met") verifyHeaders(check, answer.headers);
+    return { failure: await failureOfAnswer(answer) };
+  } catch (error) {
+    if (error instanceof Misunderstood) return { failure: failureOfError(error, method) };
+    if (error instanceof InvalidRequest) return { failure: { kind: "invalid", reason: error.message } };
+    throw error;
+  }
+}
+
+/** @param {number} status */
+function isSuccess(status) {
+  return (status >= 200 && status <= 300) || status === 304;
+}
+
+/**
+ * @param {string} check
+ * @param {Answer} answer
+ * @returns {Promise<Verified>}
+ */
+async function verified(check, { status, headers, body, isDecoded }) {
+  const { stored, added } = verifyHeaders(check, headers) ?? guessEncodings(status, headers);
+  const sent = isDecoded || body.length === 0 ? body : await decompress(body, added);
+  if (!sent) throw new Misunderstood("the compression of the answer is unknown, damaged or cut off");
+  if (!(isDecoded && stored)) verifyBody(headers, sent);
+  return { status, headers: headersOf(headers), body: sent, encoding: (!isDecoded && stored) || undefined };
+}
+
+/**
+ * An older node does not say whose encoding it is. Only a single value can have a stored one.
+ * @param {number} status
+ * @param {Answer["headers"]} headers
+ */
+function guessEncodings(status, headers) {
+  const encoding = headers.get("content-encoding") ?? "";
+  return status === 200 && headers.has(CONTEXT) ? { stored: encoding, added: "" } : { stored: "", added: encoding };
+}
+
+/**
+ * @param {Answer} answer
+ * @returns {Promise<Failure>}
+ */
+async function failureOfAnswer({ status, headers, body, isDecoded }) {
+  const [kind, retryAfter] = [headers.get(ERROR_KIND), Number(headers.get("retry-after")) * 1000];
+  if (!kind) {
+    const ofProxy = KINDS_OF_STATUSES.get(status) ?? (status < 500 ? "invalid" : "disconnected");
+    return { kind: ofProxy, reason: reasonOfProxy(status), status, retryAfter };
+  }
+  if (kind === "not_found") throw new Misunderstood(`the status of an answer was changed to ${status}`);
+  const text = isDecoded ? body : await decompress(body, headers.get("content-encoding"));
+  const reason = text?.toString().trim().replaceAll("\n", "; ") || `status ${status}, ${kind}`;
+  return { kind: KINDS_OF_STATUSES.get(status) ?? kind, reason, status, retryAfter };
+}
+
+/**
+ * Leaves out the body, which may quote the request.
+ * @param {number} status
+ */
+function reasonOfProxy(status) {
+  if ([413, 414, 431].includes(status)) {
+    return `status ${status}: the request is too large for a proxy. Raise its limit (docs/proxies.md)`;
+  }
+  const finding = status < 400 ? "a redirect, which the client does not follow" : "not an answer of Starling";
+  return `status ${status} is ${finding}: check the URL, and any proxy`;
+}
+
+/**
+ * @param {any} thrown An application's `fetch` may throw anything.
+ * @param {string} method
+ * @returns {Failure}
+ */
+function failureOfError(thrown, method) {
+  if (thrown instanceof Misunderstood) return { kind: "misunderstood", reason: thrown.message };
+  const error = thrown.cause ?? thrown;
+  const code = String(error.code ?? error.message);
+  const refusal = refusalOf(code);
+  if (refusal) return { kind: "untrusted", reason: refusal };
+  /** @type {{ syscall: string }[]} A name with several addresses fails with one error for each. */
+  const errors = error.errors ?? [error];
+  const isUnsent = errors.every(({ syscall }) => ["connect", "getaddrinfo"].includes(syscall));
+  if (isUnsent || ["UND_ERR_CONNECT_TIMEOUT", "bad port"].includes(code)) {
+    return { kind: "unreachable", reason: `cannot be reached (${code})` };
+  }
+  // Only `fetch` decompresses while it reads.
+  if (method === "GET" && /^(Z_|ZSTD_|ERR__ERROR_)/.test(code)) return { kind: "invalid", reason: BAD_ENCODING };
+  return { kind: "disconnected", reason: `the connection failed (${code})` };
+}

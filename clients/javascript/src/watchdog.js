@@ -1,0 +1,82 @@
+// Ends an attempt when its node is silent, or at the deadline. A node that is sending or receiving is not silent.
+//
+// All times are in milliseconds.
+
+/** The slowest upload that a node accepts, in bytes per millisecond. */
+const MIN_UPLOAD_RATE = 32.768;
+
+export class Watchdog {
+  /**
+   * Why the attempt was ended. Only a silent node is to blame.
+   * @type {{ kind: "silent" | "slow", reason: string } | undefined}
+   */
+  failure;
+
+  #abort = new AbortController();
+  #patience;
+  #deadline;
+  #silentAt;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+  #isStopped = false;
+  #isTransferring = false;
+
+  /**
+   * @param {number} patience
+   * @param {number} left The time until the deadline.
+   */
+  constructor(patience, left) {
+    const now = performance.now();
+    this.#patience = Math.min(patience, left);
+    this.#deadline = now + left;
+    this.#silentAt = now + this.#patience;
+    this.#watch();
+  }
+
+  get signal() {
+    return this.#abort.signal;
+  }
+
+  /** A step of setting up the connection has ended. The kernel of a paused node accepts connections too. */
+  noteConnection = () => {
+    this.#silentAt = performance.now() + this.#patience;
+  };
+
+  noteTransfer() {
+    this.noteConnection();
+    this.#isTransferring = true;
+  }
+
+  /**
+   * Adds the time for a body of this length. Unless the node has confirmed that it reads the body, half of the
+   * remaining time is kept for another node.
+   * @param {number} bytes
+   * @param {{ isConfirmed: boolean }} options
+   */
+  allowUpload(bytes, { isConfirmed }) {
+    if (isConfirmed) this.noteTransfer();
+    this.#silentAt += Math.min(bytes / MIN_UPLOAD_RATE, isConfirmed ? Infinity : (this.#deadline - this.#silentAt) / 2);
+  }
+
+  stop() {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+  }
+
+  #watch() {
+    const wait = Math.min(this.#silentAt, this.#deadline, performance.now() + this.#patience) - performance.now();
+    // After a busy spell of this process, timers run first. The answers that have arrived meanwhile must be seen.
+    this.#timer = setTimeout(() => setImmediate(() => this.#judge()), Math.ceil(wait));
+  }
+
+  #judge() {
+    if (this.#isStopped) return;
+    const now = performance.now();
+    if (now < Math.min(this.#silentAt, this.#deadline)) return this.#watch();
+    this.failure =
+      this.#isTransferring && this.#silentAt > this.#deadline
+        ? { kind: "slow", reason: "the transfer had not ended at the deadline: raise the timeout" }
+        : { kind: "silent", reason: `no answer within ${Math.ceil(this.#patience)} ms` };
+    this.#abort.abort();
+  }
+}
