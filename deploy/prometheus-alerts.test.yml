@@ -61,6 +61,52 @@ tests:
         exp_samples:
           - { labels: '{alertname="StarlingNodeNotReady", instance="a"}', value: 1 }
 
+  - name: a lasting problem fires by its impact, unlike a brief one or a pause
+    interval: 1m
+    input_series:
+      - series: 'starling_problem{job="starling", instance="a", problem="would_not_start", impact="critical"}'
+        values: 1x30
+      - series: 'starling_problem{job="starling", instance="b", problem="certificate_invalid", impact="down"}'
+        values: 1x30
+      - series: 'starling_problem{job="starling", instance="c", problem="key_rotation_unfinished", impact="warning"}'
+        values: 1x30
+      - series: 'starling_problem{job="starling", instance="d", problem="cut_off", impact="down"}'
+        values: 1 1 0x30
+      - series: 'starling_problem{job="starling", instance="d", problem="drained", impact="paused"}'
+        values: 1x30
+    promql_expr_test:
+      - { expr: *firing, eval_time: 1m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeProblem", instance="a", problem="would_not_start", impact="critical"}', value: 1 }
+          - { labels: '{alertname="StarlingNodeProblem", instance="b", problem="certificate_invalid", impact="down"}', value: 1 }
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeProblem", instance="a", problem="would_not_start", impact="critical"}', value: 1 }
+          - { labels: '{alertname="StarlingNodeProblem", instance="b", problem="certificate_invalid", impact="down"}', value: 1 }
+          - { labels: '{alertname="StarlingNodeWarning", instance="c", problem="key_rotation_unfinished", impact="warning"}', value: 1 }
+
+  - name: a problem with a rule of its own fires that rule only, and once
+    interval: 1m
+    input_series:
+      - series: 'starling_problem{job="starling", instance="a", problem="disk_full", impact="critical"}'
+        values: 1x30
+      - series: 'starling_problem{job="starling", instance="b", problem="disk_full", impact="critical"}'
+        values: 1x30
+      - { series: 'starling_disk_free_bytes{job="starling", instance="b"}', values: 900x30 }
+      - { series: 'starling_disk_reserve_bytes{job="starling", instance="b"}', values: 1000x30 }
+      - series: 'starling_problem{job="starling", instance="c", problem="disk_not_answering", impact="down"}'
+        values: 1x30
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="StarlingDiskFull", instance="a"}', value: 1 }
+          - { labels: '{alertname="StarlingDiskFull", instance="b"}', value: 1 }
+          - { labels: '{alertname="StarlingDiskNotAnswering", instance="c"}', value: 1 }
+
   - name: a lasting conflict of identities fires
     interval: 1m
     input_series:
@@ -300,7 +346,26 @@ tests:
         exp_samples:
           - { labels: '{alertname="StarlingSyncsSlow", instance="a"}', value: 1 }
 
-  - name: a certificate fires from 30 days before its end, and a node without TLS does not
+  - name: a certificate for one day is quiet until its node calls the renewal overdue, and then urgent
+    interval: 1m
+    input_series:
+      - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="a"}', values: 86400x1440 }
+      - series: 'starling_problem{job="starling", instance="a", problem="certificate_overdue", impact="warning"}'
+        values: 0x1079 1x215 0x144
+      - series: 'starling_problem{job="starling", instance="a", problem="certificate_expiring", impact="critical"}'
+        values: 0x1295 1x144
+    promql_expr_test:
+      - { expr: *firing, eval_time: 17h, exp_samples: [] }
+      - expr: *firing
+        eval_time: 19h
+        exp_samples:
+          - { labels: '{alertname="StarlingCertificateExpiring", instance="a"}', value: 1 }
+      - expr: *firing
+        eval_time: 22h
+        exp_samples:
+          - { labels: '{alertname="StarlingNodeProblem", instance="a", problem="certificate_expiring", impact="critical"}', value: 1 }
+
+  - name: the certificate of an earlier build fires from 30 days before its end, and a node without TLS does not
     interval: 1m
     input_series:
       # 30 days and 10 minutes after the start of the test.

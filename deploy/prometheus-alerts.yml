@@ -32,6 +32,23 @@ groups:
             {{ $labels.instance }} runs and takes no requests. Read its /readyz for the reason. If it is still
             drained, run `starling node drain NODE --undo`.
 
+      # The nodes name their problems, so this rule and the next cover new ones too. Those left out have rules of their own.
+      - alert: StarlingNodeProblem
+        expr: starling_problem{impact=~"critical|down", problem!~"disk_full|disk_not_answering"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot serve, will soon stop serving, or would not start again: {{ $labels.problem }}.
+            Run `starling doctor` for the cause and the next step.
+
+      - alert: StarlingNodeWarning
+        expr: starling_problem{impact="warning", problem!="certificate_overdue"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.problem }}. Run `starling doctor` for the next step."
+
       - alert: StarlingIdentityConflict
         expr: max by (job) (starling_gossip_conflicts) > 0
         for: 5m
@@ -145,7 +162,9 @@ groups:
   - name: starling-store
     rules:
       - alert: StarlingDiskFull
-        expr: starling_disk_free_bytes <= starling_disk_reserve_bytes
+        expr: |
+          starling_disk_free_bytes <= starling_disk_reserve_bytes
+            or max without (problem, impact) (starling_problem{problem="disk_full"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -162,7 +181,9 @@ groups:
 
       # A scrape leaves out the size of the store if the disk does not answer in time.
       - alert: StarlingDiskNotAnswering
-        expr: starling_ready unless starling_store_size_bytes
+        expr: |
+          (starling_ready unless starling_store_size_bytes)
+            or max without (problem, impact) (starling_problem{problem="disk_not_answering"}) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -179,14 +200,19 @@ groups:
 
   - name: starling-security
     rules:
-      # A node without TLS reports 0.
+      # A node judges its certificates by their lifetimes. The second part is for earlier builds, which do not; 0 means no TLS.
       - alert: StarlingCertificateExpiring
-        expr: (starling_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
+        expr: |
+          max without (problem, impact) (starling_problem{problem="certificate_overdue"}) == 1
+            or (
+              (starling_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
+                unless on (job, instance) starling_problem
+            )
         labels: { severity: warning }
         annotations:
           summary: >-
-            A certificate that {{ $labels.instance }} uses expires in {{ $value | humanizeDuration }}. Run
-            `starling certs show` for its name, and `starling certs renew`.
+            The renewal of a certificate that {{ $labels.instance }} uses is overdue. Run `starling doctor` for its
+            name and its end, and renew it.
 
       - alert: StarlingNodeExposed
         expr: starling_protection{mode="exposed"} == 1

@@ -20,6 +20,7 @@ mod forced_removal;
 mod forgotten_connections;
 mod full_disks;
 mod handoff;
+mod health;
 mod http;
 mod listings;
 mod local_clusters;

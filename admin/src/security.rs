@@ -8,8 +8,17 @@ use starling_proto::control::NodeStatus;
 
 use crate::units::{age, moment};
 
+/// The problems with which a node asks for a new certificate.
+const RENEWAL_DUE: [&str; 2] = ["certificate_overdue", "certificate_expiring"];
+
 /// What an operator should know about the security of these nodes, in sentences.
 pub fn warnings(statuses: &[&NodeStatus], now: WallTime) -> Vec<String> {
+    let of_certificates = statuses.iter().flat_map(|status| certificate_warnings(status, now));
+    open_nodes(statuses).into_iter().chain(of_certificates).collect()
+}
+
+/// Names the nodes that anybody can use.
+pub fn open_nodes(statuses: &[&NodeStatus]) -> Vec<String> {
     let with = |protection: Protection| {
         let nodes = statuses.iter().filter(|status| status.security().is_some_and(|own| own.protection == protection));
         let names: Vec<&str> = nodes.map(|status| status.name.as_str()).collect();
@@ -27,11 +36,14 @@ pub fn warnings(statuses: &[&NodeStatus], now: WallTime) -> Vec<String> {
              restart them with `tls = \"require\"`"
         )
     });
-    let of_certificates = statuses.iter().flat_map(|status| [failed_reload(status), expiry(status, now)]);
-    [exposed, prefer].into_iter().chain(of_certificates).flatten().collect()
+    [exposed, prefer].into_iter().flatten().collect()
 }
 
-fn failed_reload(status: &NodeStatus) -> Option<String> {
+fn certificate_warnings(status: &NodeStatus, now: WallTime) -> impl Iterator<Item = String> {
+    [failed_reload(status), expiry(status, now)].into_iter().flatten()
+}
+
+pub fn failed_reload(status: &NodeStatus) -> Option<String> {
     status.security()?.has_failed_reload.then(|| {
         format!(
             "{} cannot load its changed certificate files, and would not start with them. It still uses the previous \
@@ -41,11 +53,16 @@ fn failed_reload(status: &NodeStatus) -> Option<String> {
     })
 }
 
-fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
+/// Earlier builds do not judge their certificates, and do not report the lifetimes. A fixed time applies to them.
+pub fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
     let expires = status.security()?.certificate_expires?;
     let left = Duration::from_millis(expires.0.saturating_sub(now.0));
     let when = if left.is_zero() { "has expired".to_owned() } else { format!("expires in {}", age(left)) };
-    (left <= EXPIRY_WARNING).then(|| {
+    let is_due = match status.problems() {
+        Some(problems) => problems.iter().any(|problem| RENEWAL_DUE.contains(problem)),
+        None => left <= EXPIRY_WARNING,
+    };
+    is_due.then(|| {
         format!(
             "the certificate of {}, or of one of its authorities, {when} ({}): `starling certs show` says which, and \
              `starling certs renew` renews it",
@@ -89,7 +106,16 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_warned_of_from_thirty_days_before_its_end() {
+    fn a_node_that_judges_its_certificate_is_believed() {
+        let mut status = node(1, Protection::Require, Some(101));
+        status.counters.extend(starling_proto::problems::counters([]));
+        assert_eq!(warnings(&[&status], NOW), [""; 0]);
+        status.counters.extend(starling_proto::problems::counters(["certificate_overdue"]));
+        assert!(warnings(&[&status], NOW)[0].contains("expires in 1d 0h"));
+    }
+
+    #[test]
+    fn the_certificate_of_an_earlier_build_is_warned_of_from_thirty_days_before_its_end() {
         let found = warnings(&[&node(1, Protection::Require, Some(130)), &node(2, Protection::Require, Some(99))], NOW);
         let [soon, over] = &found[..] else { panic!("{found:?}") };
         assert!(soon.contains("n1") && soon.contains("expires in 30d 0h"), "{soon}");

@@ -84,6 +84,8 @@ pub struct Node {
     pub protection: Option<&'static str>,
     /// The earliest end of its certificate and its authorities.
     pub certificate_expires: Option<String>,
+    /// The names of the problems that it finds in itself. Earlier builds report none.
+    pub problems: Option<Vec<String>>,
 }
 
 /// The hints that all nodes together hold for one node.
@@ -203,6 +205,7 @@ impl Node {
             other_cluster: None,
             protection: security.map(|security| security.protection.as_str()),
             certificate_expires: security.and_then(|security| security.certificate_expires).map(moment),
+            problems: status.and_then(NodeStatus::problems).map(|names| names.into_iter().map(str::to_owned).collect()),
         }
     }
 
@@ -282,6 +285,12 @@ impl StatusReport {
             remarks.extend(others.map(|others| {
                 format!("requests of {node} do not reach {}: `starling doctor` says why", others.join(", "))
             }));
+        }
+        // The other states are problems themselves, and the table shows them.
+        for Node { node, problems, .. } in own().filter(|node| matches!(node.state, State::Serving | State::Filling)) {
+            let problems = problems.as_ref().filter(|problems| !problems.is_empty());
+            remarks
+                .extend(problems.map(|all| format!("{node} reports {}: `starling doctor` says why", all.join(", "))));
         }
         let builds = own().filter_map(|node| Some((node.build.as_deref()?, node.node.as_str())));
         remarks.extend(mixed_builds(builds));

@@ -22,6 +22,7 @@ use starling_proto::control::{
 };
 use starling_proto::hello::Features;
 use starling_proto::network::{Network, Tcp};
+use starling_proto::problems::NodeProblem;
 use starling_proto::trace::{Span, Trace};
 use starling_proto::{RpcError, call_within, deadline_in};
 
@@ -300,6 +301,15 @@ impl ControlClient {
     pub async fn refused_writes(&self, within: Duration) -> Result<Vec<RefusedWrites>, ClientError> {
         self.require(Features::REFUSED_WRITES)?;
         self.answer(self.service.refused_writes(call_within(within)).await)
+    }
+
+    /// Why this node cannot serve, will soon stop serving, or would not start again.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the node is too old for this.
+    pub async fn problems(&self, within: Duration) -> Result<Vec<NodeProblem>, ClientError> {
+        self.require(Features::PROBLEMS)?;
+        self.answer(self.service.problems(call_within(within)).await)
     }
 
     /// The CPU time, context switches and memory of this node's process since its start.

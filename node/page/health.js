@@ -3,14 +3,13 @@
 import { list, percent, plural } from "./format.js";
 
 const TONES = { serving: "good", filling: "busy", uninitialised: "idle", left: "idle", excluded: "bad", failed: "bad" };
-const EXPIRY_WARNING_MS = 30 * 24 * 3600 * 1000;
 
 /** A member that holds a part of the ring, and does not serve it. */
 export const isDown = (node) => node.member && stateOf(node).tone === "bad";
 
-/** Anybody on its network can use it, or its certificate expires soon. A remark of the report says which. */
-export const isAtRisk = ({ protection, certificate_expires }) =>
-  ["exposed", "prefer"].includes(protection) || Date.parse(certificate_expires) - Date.now() <= EXPIRY_WARNING_MS;
+/** Anybody on its network can use it, or it reports a problem. A remark of the report says which. */
+export const isAtRisk = ({ protection, problems }) =>
+  ["exposed", "prefer"].includes(protection) || problems?.length > 0;
 
 export function stateOf(node) {
   if (node.other_cluster) return { tone: "idle", word: "other cluster" };

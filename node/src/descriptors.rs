@@ -1,6 +1,7 @@
 //! File descriptors: raises the process's limit to what the node may need, before anything is opened. Otherwise the
 //! store could fail to open a file in the middle of its work.
 
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
@@ -12,6 +13,9 @@ const OF_STORE: usize = 640;
 const OF_PEERS: usize = 256;
 /// A node that accepts fewer clients is not useful.
 const MIN_CONNECTIONS: usize = 16;
+
+/// With this part of the limit in use, the node reports a shortage.
+const SHORTAGE_PERCENT: u64 = 90;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -46,6 +50,18 @@ pub fn provide(config: &mut Config) -> Result<(), TooFew> {
         http.max_connections = connections;
     }
     Ok(())
+}
+
+/// Says so if nearly all descriptors are in use. The limit may have been lowered since the start.
+pub fn shortage() -> Option<String> {
+    let limit = getrlimit(Resource::Nofile).current?;
+    let open = match std::fs::read_dir("/dev/fd") {
+        Ok(descriptors) => descriptors.count() as u64,
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => limit,
+        Err(_) => return None,
+    };
+    (open * 100 >= limit.saturating_mul(SHORTAGE_PERCENT))
+        .then(|| format!("it has {open} files and connections open, and its limit is {limit}"))
 }
 
 fn besides_clients() -> usize {

@@ -12,7 +12,7 @@
 //! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log), [`telemetry`] (metrics and
 //!    traces) and [`security`] (logins, rights, audit), which several services use.
 //! 5. The services, side by side: [`coordinator`], [`replica`], `hinted_handoff`, `anti_entropy`, `disk_check`,
-//!    `tombstone_gc`, [`ring_change`], [`disk_recovery`], `bucket_settings`, `stats`.
+//!    `tombstone_gc`, [`ring_change`], [`disk_recovery`], `bucket_settings`, [`health`], `stats`.
 //! 6. [`node`] puts them together, `server` and `http` make them available to clients, peers and operators,
 //!    [`lifecycle`] starts and stops them, `run` makes a process of it, and `program` is its command line.
 //!
@@ -37,9 +37,12 @@ pub mod disk_recovery;
 mod disk_reserve;
 pub mod environment;
 mod failing_peers;
+pub mod health;
 mod hinted_handoff;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "rocksdb")]
+mod inspection;
 mod joining;
 mod latency;
 pub mod lifecycle;
@@ -66,6 +69,3 @@ mod threads;
 mod tombstone_gc;
 mod transfer_pace;
 mod tree_sync;
-
-#[cfg(feature = "rocksdb")]
-pub use run::run;

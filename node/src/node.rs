@@ -26,6 +26,7 @@ use crate::disk_recovery::DiskReplacement;
 use crate::disk_recovery::rebuild::Rebuild;
 use crate::disk_recovery::restore_copies::Restoration;
 use crate::environment::Environment;
+use crate::health::Health;
 use crate::hinted_handoff::HintedHandoff;
 use crate::joining::Joining;
 use crate::local_store::LocalStore;
@@ -64,6 +65,7 @@ pub struct Node {
     pub restoration: Arc<Restoration>,
     pub rebuild: Arc<Rebuild>,
     pub settings: Arc<SettingsSync>,
+    pub health: Arc<Health>,
     pub stats: Stats,
     pub telemetry: Arc<Telemetry>,
     pub security: Arc<Security>,
@@ -100,7 +102,7 @@ impl Node {
             None => Arc::new(named),
         };
         let network = secured.as_ref().map_or_else(|| below_tls.clone(), |secured| secured.network(below_tls.clone()));
-        let store = LocalStore::new(store, environment, config.handoff_rate);
+        let store = LocalStore::new(store, environment.clone(), config.handoff_rate);
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
@@ -121,7 +123,9 @@ impl Node {
         let streaming = Streaming::new(cluster.clone(), tree_sync.clone(), counters.clone());
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
+        let health = Health::new(cluster.clone(), coordinator.clone(), security.clone(), environment);
         let stats = Stats {
+            health: health.clone(),
             cluster: cluster.clone(),
             admission: admission.clone(),
             coordinator: coordinator.clone(),
@@ -154,6 +158,7 @@ impl Node {
             proposer,
             phases,
             streaming,
+            health,
             stats,
             telemetry,
             security,

@@ -15,9 +15,11 @@ use starling_proto::BUILD;
 use starling_proto::names::MAX_LOOKUPS;
 
 use crate::config::{Config, KEYS, Key, Settings};
+use crate::inspection::NextStart;
 use crate::lifecycle::Ended;
+use crate::logging;
+use crate::run::run;
 use crate::threads::Threads;
-use crate::{logging, run};
 
 /// Threads for blocking work: the disk, and name lookups. They start when needed, and end when idle.
 const MAX_BLOCKING_THREADS: usize = 40 + MAX_LOOKUPS;
@@ -153,13 +155,22 @@ fn serve(matches: &ArgMatches) -> anyhow::Result<()> {
         .max_blocking_threads(MAX_BLOCKING_THREADS)
         .build()
         .context("cannot start the runtime")?;
-    let ended = runtime.block_on(run(config));
+    let next_start = next_start(matches, &config, program.as_ref().ok().cloned());
+    let ended = runtime.block_on(run(config, next_start));
     // Remaining work is not needed any more, and a hanging disk must not delay the end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match ended? {
         Ended::Stopped => Ok(()),
         Ended::MustRestart(_) => restart(&program.context("cannot find this program to restart it")?),
     }
+}
+
+fn next_start(matches: &ArgMatches, running: &Config, program: Option<PathBuf>) -> NextStart {
+    // A pipe, such as a shell makes of `<(command)`, can be read only once.
+    let is_pipe = matches.get_one::<String>("config").is_some_and(|path| !Path::new(path).is_file());
+    let (matches, running) = (matches.clone(), running.clone());
+    let read = move || if is_pipe { Ok(running.clone()) } else { config(&settings(&matches)?) };
+    NextStart { program, config: Box::new(read) }
 }
 
 /// Replaces this process with a new one of the same id. All open files are closed, and no supervisor is needed.

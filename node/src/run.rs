@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::disk_recovery::RestartAs;
 use crate::environment::Environment;
 use crate::http::HttpListener;
+use crate::inspection::{NextStart, inspect};
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
 use crate::node::Node;
 use crate::security::SecurityParts;
@@ -35,12 +36,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Why the node could not start, or failed.
-pub fn run(config: Config) -> impl Future<Output = anyhow::Result<Ended>> + Send {
-    // rustc compiles the body of a public `async fn` into the unit tests' program, and with it the whole node.
-    run_until_stopped(config)
-}
-
-async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
+pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Result<Ended> {
     descriptors::provide(&mut config)?;
     disk_reserve::provide(&mut config);
     config.store.writers = Threads::of_this_machine().writers;
@@ -62,6 +58,7 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
     starling_admin::network::install(running.node().cluster.network());
     http.serve(running.node());
     export_traces(running.node());
+    watch_health(running.node(), next_start);
     let ended = match running.run_until(stop.as_mut()).await {
         Ok(Ended::MustRestart(restart)) => prepare_restart(path, restart, stop.as_mut()).await,
         ended => ended,
@@ -80,13 +77,7 @@ async fn run_until_stopped(mut config: Config) -> anyhow::Result<Ended> {
 
 fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
     let Some(files) = config.security.files.clone() else {
-        // A forgotten flag or an empty variable must not open the data to everybody.
-        anyhow::ensure!(
-            !(config.security.is_automatic && SecurityParts::exist_in(&config.data_dir)),
-            "{} belongs to a node with TLS, but no certificates are set: set `certs_dir`, or `tls = \"off\"` to open it to everybody",
-            config.data_dir.display()
-        );
-        return Ok(None);
+        return refuse_to_drop_tls(config).map(|()| None);
     };
     forbid_core_dumps();
     let has_client_authority = files.client_authority.is_some();
@@ -96,6 +87,16 @@ fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
         tracing::warn!("there is no authority for clients, so no user can log in here by certificate, not even root");
     }
     Ok(Some(tls))
+}
+
+/// For a configuration without certificates. A forgotten flag or an empty variable must not open the data to everybody.
+pub(crate) fn refuse_to_drop_tls(config: &Config) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !(config.security.is_automatic && SecurityParts::exist_in(&config.data_dir)),
+        "{} belongs to a node with TLS, but no certificates are set: set `certs_dir`, or `tls = \"off\"` to open it to everybody",
+        config.data_dir.display()
+    );
+    Ok(())
 }
 
 async fn start(
@@ -118,6 +119,12 @@ fn export_traces(node: &Node) {
     if let Some(collector) = node.cluster.config.tracing.collector.clone() {
         node.cluster.tasks.spawn_until_stopped(otlp::export(Arc::clone(&node.telemetry), collector));
     }
+}
+
+fn watch_health(node: &Node, next_start: NextStart) {
+    let running = node.cluster.config.clone();
+    let inspection = Box::new(move || inspect(&running, &next_start));
+    node.cluster.tasks.spawn_until_stopped(Arc::clone(&node.health).watch(inspection));
 }
 
 /// Prepares the data directory for a restart. If its disk does not answer, only a signal ends this.

@@ -8,13 +8,13 @@ use futures::{StreamExt, stream};
 use starling_core::ids::NodeId;
 use starling_core::layout::Layout;
 use starling_gossip::{Peer, Standing};
-use starling_proto::BUILD;
 use starling_proto::conditions::{ChaosMode, NodeConditions};
 use starling_proto::control::{
     ClusterView, HintBacklog, HintsFor, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView, ProcessUsage,
     Usage,
 };
 use starling_proto::hello::HelloError;
+use starling_proto::{BUILD, problems};
 use starling_storage::directory;
 use tokio::time::sleep;
 
@@ -24,6 +24,7 @@ use crate::chaos::Chaos;
 use crate::cluster::Cluster;
 use crate::coordinator::Coordinator;
 use crate::counters::Counters;
+use crate::health::Health;
 use crate::hinted_handoff::HintedHandoff;
 use crate::security::Security;
 
@@ -41,6 +42,7 @@ pub struct Stats {
     pub anti_entropy: Arc<AntiEntropy>,
     pub counters: Arc<Counters>,
     pub security: Arc<Security>,
+    pub health: Arc<Health>,
     pub chaos: Option<Arc<Chaos>>,
     pub started: Instant,
 }
@@ -77,11 +79,12 @@ impl Stats {
         index.and_then(|index| layout.shares().get(index).copied()).unwrap_or(0) as usize
     }
 
-    /// The counters since the start, the conditions, and the age of the oldest comparison.
+    /// The counters since the start, the conditions, the problems, and the age of the oldest comparison.
     fn all_counters(&self) -> BTreeMap<String, u64> {
         let mut counters = self.counters.snapshot();
         counters.extend(self.conditions().counters());
         counters.extend(self.security.conditions().counters());
+        counters.extend(problems::counters(self.health.problems().iter().map(|found| found.kind.declaration().name)));
         if let Some(age) = self.anti_entropy.oldest_comparison() {
             counters.insert("oldest_comparison_s".to_owned(), age.as_secs());
         }

@@ -33,7 +33,7 @@ pub enum ChaosMode {
     HasFaults,
 }
 
-/// A certificate is warned of for this long before it expires.
+/// A certificate is warned of for at most this long before it expires.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

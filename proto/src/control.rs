@@ -23,6 +23,7 @@ use starling_core::wall::ClockSkew;
 
 pub use self::faults::{InjectedFaults, LinkFault, LostTraffic, SilencedConnections};
 use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use crate::problems::NodeProblem;
 use crate::trace::Span;
 
 #[tarpc::service(derive = [Clone, serde::Serialize, serde::Deserialize])]
@@ -147,6 +148,11 @@ pub trait ControlService {
     ///
     /// [`Features::SECURITY`]: crate::hello::Features::SECURITY
     async fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError>;
+    /// Why this node cannot serve, will soon stop serving, or would not start again. It reads its files for that. Requires
+    /// [`Features::PROBLEMS`].
+    ///
+    /// [`Features::PROBLEMS`]: crate::hello::Features::PROBLEMS
+    async fn problems() -> Vec<NodeProblem>;
 }
 
 /// Names of the first release.

@@ -106,8 +106,10 @@ impl Features {
     pub const SECURITY: Features = Features(1 << 21);
     /// With [`Ttl::Keep`](crate::data::Ttl::Keep), takes the expiry time that the writer has read.
     pub const READ_EXPIRY: Features = Features(1 << 22);
+    /// Reports [its own problems](crate::problems).
+    pub const PROBLEMS: Features = Features(1 << 23);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 23) - 1);
+    pub const ALL: Features = Features((1 << 24) - 1);
 
     /// Not an ability, so it is not in [`Features::ALL`]. In a [`Hello`]: the dialer understands this bit in the answer. In a
     /// [`ServerHello`]: the acceptor's disk is full, and it has not stored the dialer's run (R3).

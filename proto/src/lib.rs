@@ -40,6 +40,7 @@ pub mod login;
 pub mod names;
 pub mod network;
 pub mod peer;
+pub mod problems;
 pub mod trace;
 mod transfer_clock;
 

@@ -78,6 +78,23 @@ impl Authority {
         first.expect("a file without certificates is refused").expires
     }
 
+    pub fn certificates(&self) -> &[Certificate] {
+        &self.certificates
+    }
+
+    /// The links of a chain that lead to this authority, and the certificate here that vouches for them the longest. Other
+    /// certificates of the two files may expire without harm.
+    pub fn path_of<'a>(&'a self, chain: &'a [Certificate]) -> (&'a [Certificate], Option<&'a Certificate>) {
+        for (index, link) in chain.iter().enumerate() {
+            let issuers = self.certificates.iter().filter(|issuer| link.is_signed_by(issuer));
+            if let Some(issuer) = issuers.max_by_key(|issuer| issuer.expires) {
+                return (&chain[..=index], Some(issuer));
+            }
+        }
+        // rustls verifies some algorithms that the parser does not.
+        (chain, self.certificates.iter().max_by_key(|certificate| certificate.expires))
+    }
+
     /// Whether the two have a key in common, or one has signed the other.
     pub fn overlaps(&self, other: &Authority) -> bool {
         let related = |a: &Certificate, b: &Certificate| {

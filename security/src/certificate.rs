@@ -1,4 +1,4 @@
-//! What a certificate says: its name, its hosts, its expiry.
+//! What a certificate says: its name, its hosts, its validity.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,10 @@ use starling_core::name::{NodeName, UserName};
 use starling_core::wall::WallTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
+use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
+
+use crate::Validity;
 
 /// Begins the URI that names a node exactly. A common name cannot, if the node's name has a dot.
 pub(crate) const NODE_URI: &str = "starling:node:";
@@ -16,14 +19,20 @@ pub(crate) const NODE_URI: &str = "starling:node:";
 #[derive(Debug, Clone)]
 pub(crate) struct Certificate {
     pub der: CertificateDer<'static>,
+    pub starts: WallTime,
     pub expires: WallTime,
 }
 
 impl Certificate {
     pub fn parse(der: CertificateDer<'static>) -> Option<Certificate> {
         let (_, x509) = x509_parser::parse_x509_certificate(&der).ok().filter(|(rest, _)| rest.is_empty())?;
-        let seconds = u64::try_from(x509.validity().not_after.timestamp()).unwrap_or(0);
-        Some(Certificate { der, expires: WallTime(seconds.saturating_mul(1000)) })
+        let time = |time: ASN1Time| WallTime(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000));
+        let (starts, expires) = (time(x509.validity().not_before), time(x509.validity().not_after));
+        Some(Certificate { der, starts, expires })
+    }
+
+    pub fn validity(&self) -> Validity {
+        Validity { starts: self.starts, expires: self.expires }
     }
 
     /// None if there are several, because tools disagree on which one counts.

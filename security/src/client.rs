@@ -20,6 +20,7 @@ use crate::authority::Authority;
 use crate::configs::{self, Identity};
 use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::pem::PemFile;
+use crate::validity::Validity;
 use crate::verifiers::Trust;
 use crate::{Folder, LoginSource, PlainText, SecurityError};
 
@@ -51,7 +52,8 @@ struct Shared {
 struct Loaded {
     contents: Contents,
     config: Arc<ClientConfig>,
-    expires: Option<WallTime>,
+    /// Of the certificate and its intermediates.
+    validities: Vec<Validity>,
 }
 
 /// What one connection shows to a node.
@@ -114,7 +116,12 @@ impl ClientTls {
 
     /// The earliest expiry of the client's certificate and its intermediates. None without a certificate.
     pub fn expires(&self) -> Option<WallTime> {
-        self.0.loaded.load().expires
+        self.0.loaded.load().validities.iter().map(|validity| validity.expires).min()
+    }
+
+    /// Whether the client's certificate or an intermediate is in the last quarter of its lifetime, and in its last 30 days.
+    pub fn is_renewal_due(&self, now: WallTime) -> bool {
+        self.0.loaded.load().validities.iter().any(|validity| validity.is_renewal_due(now))
     }
 
     /// Connects to a node's HTTP port, and offers the protocol `alpn`. It sends no login, and a refusal of the client's
@@ -221,7 +228,7 @@ impl Contents {
         let trust = Trust::new(Authority::parse(&self.authority)?, None);
         let identity =
             self.identity.as_ref().map(|(certificate, key)| Identity::parse(certificate, key)).transpose()?;
-        let expires = identity.iter().flat_map(|identity| &identity.chain).map(|link| link.expires).min();
-        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), expires, contents: self })
+        let validities = identity.iter().flat_map(|identity| &identity.chain).map(|link| link.validity()).collect();
+        Ok(Loaded { config: configs::client(&trust, identity.as_ref()), validities, contents: self })
     }
 }

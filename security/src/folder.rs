@@ -44,6 +44,7 @@ pub struct CertificateInfo {
     pub name: String,
     /// The DNS names and IP addresses that HTTPS clients accept it for.
     pub hosts: Vec<String>,
+    pub starts: WallTime,
     pub expires: WallTime,
     /// Whether its key is in the folder.
     pub has_key: bool,
@@ -174,6 +175,7 @@ impl Folder {
             kind,
             name: name.or_else(|| certificate.common_name()).unwrap_or_default(),
             hosts: certificate.hosts(),
+            starts: certificate.starts,
             expires: certificate.expires,
             has_key: self.key_path(stem).exists(),
         })

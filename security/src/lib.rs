@@ -28,6 +28,7 @@ mod pem;
 mod reasons;
 mod secret_file;
 mod sniff;
+mod validity;
 mod verifiers;
 
 pub use client::{ClientFiles, ClientTls};
@@ -35,7 +36,8 @@ pub use dialer::PlainText;
 pub use error::SecurityError;
 pub use folder::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, CertificateKind, Folder};
 pub use login_source::LoginSource;
-pub use node::{Handshake, NodeFiles, NodeTls, Port};
+pub use node::{CertificateInUse, CertificateRole, Handshake, NodeFiles, NodeTls, Port};
 pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes, write_secret};
 pub use sniff::sniff;
+pub use validity::{Urgency, Validity};
 pub use verifiers::{Certified, Subject};

@@ -1,6 +1,7 @@
 //! The TLS of a node: it accepts and dials with one certificate, and takes new files while it runs.
 
 mod files;
+mod in_use;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::authority::{Chain, Usage};
 use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::node::files::{Contents, Loaded};
+pub use crate::node::in_use::{CertificateInUse, CertificateRole};
 use crate::pem::PemFile;
 use crate::{Certified, PlainText, SecurityError, reasons};
 
@@ -93,6 +95,18 @@ impl NodeTls {
     /// The earliest expiry of the certificate, its intermediates and the authorities.
     pub fn expires(&self) -> WallTime {
         self.loaded.load().expires
+    }
+
+    /// The certificates on which the node depends. Bundles often keep CAs that have expired or are not valid yet, so such a CA
+    /// of clients counts only if there is no valid one.
+    pub fn certificates(&self, now: WallTime) -> Vec<CertificateInUse> {
+        let is_of_clients = |used: &CertificateInUse| used.role == CertificateRole::ClientsAuthority;
+        let is_valid = |used: &CertificateInUse| (used.validity.starts..=used.validity.expires).contains(&now);
+        let mut in_use = self.loaded.load().in_use.clone();
+        if in_use.iter().any(|used| is_of_clients(used) && is_valid(used)) {
+            in_use.retain(|used| !is_of_clients(used) || is_valid(used));
+        }
+        in_use
     }
 
     /// Performs the acceptor's side of the handshake. A caller need not show a certificate. There is no timeout here.

@@ -154,6 +154,18 @@ impl DataDirectory {
         Ok(DataDirectory { path: path.to_owned(), identity, allows_new_name, _lock: lock })
     }
 
+    /// Whether the node `name` could open this directory again, with its data. Takes no lock, and changes nothing.
+    ///
+    /// # Errors
+    /// What [`DataDirectory::open`] would refuse, and [`DirectoryError::Io`] if the identity or the store is gone.
+    pub fn check(path: &Path, name: &NodeName) -> Result<(), DirectoryError> {
+        check_contents(path).map_err(|refusal| access::explain(path, refusal))?;
+        access::check(path)?;
+        check_name(path, &IdentityFile::read(&path.join(IDENTITY))?, name)?;
+        let store = path.join(STORE);
+        fs::read_dir(&store).map(drop).map_err(|source| DirectoryError::Io { path: store, source })
+    }
+
     /// Lets the next start use this name or the present one. A start with the new name makes it the only one. With the present
     /// name, this withdraws a name that was allowed before.
     ///

@@ -203,6 +203,11 @@ impl Cluster {
         self.relay().lose_requests_to(index);
     }
 
+    /// Closes the new connections that the first node opens to the second. Gossip and the other way still work.
+    pub fn refuse_connections(&self, way: Option<(usize, usize)>) {
+        self.relay().refuse_connections(way);
+    }
+
     fn relay(&self) -> &Relay {
         self.relay.as_ref().expect("the cluster was started with a relay")
     }

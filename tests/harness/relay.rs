@@ -63,6 +63,8 @@ pub(crate) struct Relay {
     forgotten: watch::Sender<Option<Forgotten>>,
     /// The node to which most requests of other nodes are lost.
     lossy: watch::Sender<Option<usize>>,
+    /// The node that dials, and the node that it cannot connect to.
+    refused: watch::Sender<Option<(usize, usize)>>,
     /// Stopped on drop.
     _tasks: JoinSet<()>,
 }
@@ -76,13 +78,14 @@ struct Link {
     side: watch::Receiver<Side>,
     forgotten: watch::Receiver<Option<Forgotten>>,
     lossy: watch::Receiver<Option<usize>>,
+    refused: watch::Receiver<Option<(usize, usize)>>,
 }
 
 impl Relay {
     /// Starts a relay for the nodes at these addresses.
     pub async fn start(nodes: Vec<SocketAddr>) -> Relay {
         let (side, forgotten) = (watch::Sender::new(Side::new()), watch::Sender::new(None));
-        let lossy = watch::Sender::new(None);
+        let (lossy, refused) = (watch::Sender::new(None), watch::Sender::new(None));
         let (mut tasks, mut addresses, mut sockets, mut listeners) = (JoinSet::new(), vec![], vec![], vec![]);
         for _ in &nodes {
             let (listener, socket) = bind_port().await;
@@ -98,11 +101,12 @@ impl Relay {
                 side: side.subscribe(),
                 forgotten: forgotten.subscribe(),
                 lossy: lossy.subscribe(),
+                refused: refused.subscribe(),
             };
             tasks.spawn(accept(listener, nodes[index], link.clone()));
             tasks.spawn(pass_datagrams(Arc::clone(&nodes), Arc::clone(&sockets), link));
         }
-        Relay { addresses, side, forgotten, lossy, _tasks: tasks }
+        Relay { addresses, side, forgotten, lossy, refused, _tasks: tasks }
     }
 
     pub fn address(&self, index: usize) -> SocketAddr {
@@ -131,6 +135,10 @@ impl Relay {
     /// Loses most of the requests that other nodes send to this one from now on. Gossip and clients are not affected.
     pub fn lose_requests_to(&self, node: usize) {
         self.lossy.send_replace(Some(node));
+    }
+
+    pub fn refuse_connections(&self, way: Option<(usize, usize)>) {
+        self.refused.send_replace(way);
     }
 
     /// The network of a client that can reach only these nodes.
@@ -211,6 +219,9 @@ async fn pass_connection(mut dialler: TcpStream, node: SocketAddr, mut link: Lin
     let Ok(hello) = hello::accept(&mut copied).await else { return Ok(()) };
     let bytes = copied.bytes;
     link.from = hello.from.map(|from| number(from.name.as_str()));
+    if link.from.is_some_and(|from| *link.refused.borrow() == Some((from, link.to))) {
+        return Ok(());
+    }
     link.opened().await;
     let mut acceptor = TcpStream::connect(node).await?;
     dialler.set_nodelay(true)?;

@@ -70,11 +70,14 @@ async fn a_new_certificate_is_taken_while_connections_go_on_and_a_broken_one_is_
     native.whoami(WITHIN).await.unwrap();
     assert_eq!(cluster.pid(1), pid);
 
-    let doctor_warns = || words(&Starling::of(&cluster).run(&["doctor"]).text()).contains("n1 cannot load its changed");
-    assert!(doctor_warns());
+    let report = Starling::of(&cluster).json(1, &["doctor"]).to_string();
+    assert!(report.contains("n1: it cannot load its changed") && report.contains("damaged or cut off"), "{report}");
     fs::write(&file, &new).unwrap();
-    eventually("the warning has gone", || async { if doctor_warns() { Err("it warns".to_owned()) } else { Ok(()) } })
-        .await;
+    eventually("the problem has gone", || async {
+        let doctor = Starling::of(&cluster).run(&["doctor"]);
+        if doctor.code == Some(0) { Ok(()) } else { Err(doctor.text()) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,27 +133,30 @@ async fn an_expiring_certificate_is_warned_of_until_it_is_renewed() {
     let cluster = Cluster::start_secure(3).await;
     let starling = Starling::of(&cluster);
     let reports = || [&["doctor"][..], &["cluster", "status"]].map(|command| words(&starling.run(command).text()));
-    let warning = "the certificate of n2, or of one of its authorities, expires in 9d";
+    // A new certificate is valid since an hour ago, so this is less than a quarter of its lifetime.
+    let overdue = Duration::from_secs(15 * 60);
 
-    let expires = cluster.certs().renew("node-n2", 10 * DAY - DAY / 2).unwrap().expires;
+    let expires = cluster.certs().renew("node-n2", overdue).unwrap().expires;
     wait_expiry(&cluster, 2, expires).await;
-    wait_logged(&cluster, 2, "expires within 30 days").await;
-    assert!(!cluster.log_of(1).contains("expires within"));
+    wait_logged(&cluster, 2, "node-n2.crt expires in").await;
+    assert!(!cluster.log_of(1).contains("expires in"));
     assert_eq!(cluster.http(2).metric(EXPIRY).await, (expires.0 / 1000) as f64);
-    for report in reports() {
-        assert!(report.contains(warning) && !report.contains("the certificate of n1"), "{report}");
+    let warnings = ["n2: the certificate `n2` in", "the certificate of n2, or of one of its authorities, expires in"];
+    for (report, warning) in reports().iter().zip(warnings) {
+        assert!(report.contains(warning) && report.matches("expires in").count() == 1, "{report}");
     }
 
-    wait_expiry(&cluster, 2, cluster.certs().renew("node-n2", 31 * DAY).unwrap().expires).await;
+    wait_expiry(&cluster, 2, cluster.certs().renew("node-n2", DAY).unwrap().expires).await;
     for report in reports() {
-        assert!(!report.is_empty() && !report.contains("the certificate of n2"), "{report}");
+        assert!(!report.is_empty() && !report.contains("expires in"), "{report}");
     }
 
+    cluster.certs().renew("client-root", DAY).unwrap();
     assert_eq!(starling.run(&["whoami"]).stderr, "");
-    cluster.certs().renew("client-root", 10 * DAY - DAY / 2).unwrap();
+    cluster.certs().renew("client-root", overdue).unwrap();
     for command in [&["doctor"][..], &["cluster", "status"], &["whoami"]] {
         let note = words(&starling.run(command).stderr);
-        assert!(note.contains("the certificate of this login expires in 9d"), "{note}");
+        assert!(note.contains("the certificate of this login expires in"), "{note}");
     }
 }
 

@@ -16,9 +16,11 @@ use starling_core::name::NodeName;
 use starling_core::wall::WallTime;
 use starling_local::NodeState;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RefusedWrites};
+use starling_proto::problems::NodeProblem;
 
 use crate::analysis::peer_checks::{unanswered_requests, unseen_nodes};
 use crate::analysis::refused_writes::refused_writes;
+use crate::analysis::reported::reported_problems;
 use crate::analysis::security::{protection, security_problems};
 use crate::report::doctor::{Finding, Verdict};
 
@@ -34,6 +36,8 @@ pub struct NodeProbe {
     /// How it fares with the other members. Earlier builds report nothing.
     pub health: BTreeMap<NodeId, PeerHealth>,
     pub refused_writes: Vec<RefusedWrites>,
+    /// What it finds wrong with itself. Earlier builds report nothing.
+    pub problems: Result<Vec<NodeProblem>, String>,
     /// Its process, if it belongs to `starling local`.
     pub process: Option<NodeState>,
     /// Another node answers at its address. `answer` says which one.
@@ -50,6 +54,10 @@ pub struct Problem {
 impl NodeProbe {
     pub fn serves(&self) -> bool {
         self.answer.as_ref().is_ok_and(|stats| stats.status.standing == NodeStanding::Serving)
+    }
+
+    fn reports(&self, problem: &str) -> bool {
+        self.problems.iter().flatten().any(|reported| reported.name == problem)
     }
 
     fn is_excluded(&self) -> bool {
@@ -90,7 +98,7 @@ pub fn diagnose(
     let unanswered = taken_addresses(probes).into_iter().chain(silent_members(probes, layout)).collect();
     let displaced = displaced_nodes.iter().map(displaced).map(|(finding, advice)| Problem::failed(finding, advice));
     let states = states(probes, layout).into_iter().chain(displaced).chain(other_clusters(strangers)).collect();
-    let checks = [
+    let mut checks = [
         ("nodes", unanswered, format!("{nodes}, and all members answer")),
         ("state", states, "no node is excluded, failed or full".to_owned()),
         ("network", broken_connections(probes, names), connections(probes)),
@@ -100,10 +108,16 @@ pub fn diagnose(
         ("clocks", clocks(probes), "the clocks agree".to_owned()),
         ("disks", disks(probes), "every disk has free space".to_owned()),
         ("limits", limits(probes), "the limits for open files and connections are high enough".to_owned()),
+        ("restart", Vec::new(), "no node reports that it would not start again".to_owned()),
         ("versions", versions(probes), "all nodes run the same build".to_owned()),
         ("zones", zones(probes, layout), "the copies of an object are in different zones".to_owned()),
         ("security", security_problems(probes, now), protection(probes)),
     ];
+    for (check, problem) in probes.iter().flat_map(reported_problems) {
+        // A newer node may name a check that this build lacks.
+        let index = checks.iter().position(|(name, ..)| *name == check).unwrap_or(0);
+        checks[index].1.push(problem);
+    }
     checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine)).collect()
 }
 
@@ -223,17 +237,22 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
             NodeStanding::Excluded(_) => {
                 Some(Problem::failed(finding, "do what this reason says; if it names nothing to do, stop the node"))
             }
-            NodeStanding::Uninitialised if is_any_cluster_seen => Some(Problem::warning(
+            // A cluster that serves does not miss a node that has yet to join, or has left.
+            NodeStanding::Uninitialised if serving > 0 => Some(Problem::warning(
                 format!("{name} is new, and belongs to no cluster"),
-                if serving > 0 {
-                    format!("`starling cluster join {name}` lets it join")
-                } else {
-                    format!(
-                        "other nodes do: start the members that are down, then `starling cluster join {name}` lets it join"
-                    )
-                },
+                format!("`starling cluster join {name}` lets it join"),
             )),
-            NodeStanding::Uninitialised => Some(Problem::warning(
+            NodeStanding::Left => Some(Problem::warning(
+                format!("{name} has left the cluster, and still runs"),
+                "stop it once it has delivered its hints",
+            )),
+            NodeStanding::Uninitialised if is_any_cluster_seen => Some(Problem::failed(
+                format!("{name} is new, and belongs to no cluster"),
+                format!(
+                    "other nodes do: start the members that are down, then `starling cluster join {name}` lets it join"
+                ),
+            )),
+            NodeStanding::Uninitialised => Some(Problem::failed(
                 format!("{name} is new, and belongs to no cluster"),
                 "`starling cluster init` makes a cluster",
             )),
@@ -241,7 +260,7 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
                 Some(Problem::failed(finding, "make room on its disk, or add nodes: it goes on by itself"))
             }
             NodeStanding::Serving if state == State::Drained => {
-                Some(Problem::warning(finding, format!("`starling node drain {name} --undo` ends this")))
+                Some(Problem::failed(finding, format!("`starling node drain {name} --undo` ends this")))
             }
             NodeStanding::Serving if state == State::Filling => Some(Problem::warning(
                 finding,
@@ -250,7 +269,8 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
             NodeStanding::Serving if stats.status.conditions().has_earlier_store => {
                 Some(Problem::warning(finding, "its log names the cause: if that is damage, check its disk"))
             }
-            NodeStanding::Serving | NodeStanding::Stopping | NodeStanding::Left => None,
+            NodeStanding::Stopping => Some(Problem::failed(finding, "start it again when it has stopped")),
+            NodeStanding::Serving => None,
         }
     };
     answers(probes).filter_map(problem).collect()
@@ -344,7 +364,9 @@ fn clocks(probes: &[NodeProbe]) -> Vec<Problem> {
             )),
         }
     };
-    answers(probes).filter_map(problem).collect()
+    // Only the node knows its `max_clock_drift`, so its own finding replaces this one.
+    let others = probes.iter().filter(|probe| !probe.reports("clock_skew"));
+    others.filter_map(|probe| problem(probe.answer.as_ref().ok()?)).collect()
 }
 
 fn disks(probes: &[NodeProbe]) -> Vec<Problem> {
@@ -431,6 +453,7 @@ pub mod tests {
             reached: Ok(vec![of(number % 3 + 1)]),
             health: BTreeMap::new(),
             refused_writes: Vec::new(),
+            problems: Ok(Vec::new()),
             process: None,
             is_other_node: false,
         }
@@ -473,6 +496,21 @@ pub mod tests {
         assert!(text.starts_with(silent), "{text}");
         assert!(text.contains("warning: clocks: the clock of n3 is 2.00 s ahead\nnext: synchronise it"), "{text}");
         assert!(text.contains("ok: gossip:"), "a node that is down is rightly considered dead: {text}");
+    }
+
+    #[test]
+    fn a_member_that_takes_no_requests_fails_and_a_spare_node_does_not() {
+        let with = |status| {
+            let mut probes = healthy();
+            probes[1].answer = Ok(NodeStats { status, metrics: None });
+            examine(&probes).healthy
+        };
+        let drained = NodeStatus { counters: [("drained".to_owned(), 1)].into(), ..status(2, NodeStanding::Serving) };
+        assert!(!with(drained) && !with(status(2, NodeStanding::Stopping)));
+        assert!(with(status(7, NodeStanding::Uninitialised)) && with(status(7, NodeStanding::Left)));
+        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: None };
+        let alone = [NodeProbe { answer: Ok(new), ..probe(1, metrics()) }];
+        assert!(!DoctorReport::new(diagnose(&alone, &[], &[], None, &Names::default(), NOW)).healthy, "nothing serves");
     }
 
     #[test]

@@ -7,4 +7,5 @@ pub mod identity;
 pub mod impact;
 pub mod peer_checks;
 pub mod refused_writes;
+pub mod reported;
 pub mod security;

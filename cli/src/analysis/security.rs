@@ -1,7 +1,7 @@
 //! The check `security` of `starling doctor`.
 
 use starling_admin::probe::is_denial;
-use starling_admin::security::warnings;
+use starling_admin::security::{expiry, failed_reload, open_nodes};
 use starling_core::wall::WallTime;
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::control::NodeStatus;
@@ -9,8 +9,9 @@ use starling_proto::control::NodeStatus;
 use crate::analysis::diagnosis::{NodeProbe, Problem};
 use crate::report::certs::day;
 
+const ADVICE: &str = "docs/security.md has the steps, and none of them needs a stop";
+
 pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
-    let warning = |finding| Problem::warning(finding, "docs/security.md has the steps, and none of them needs a stop");
     let denied = probes.iter().filter_map(|probe| {
         let reason = probe.answer.as_ref().err().filter(|reason| is_denial(reason))?;
         Some(Problem::failed(
@@ -19,7 +20,15 @@ pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
              compare its settings `tls` and `certs_dir` with those of the others",
         ))
     });
-    denied.chain(warnings(&statuses(probes), now).into_iter().map(warning)).collect()
+    let statuses = statuses(probes);
+    let open = open_nodes(&statuses).into_iter().map(|finding| Problem::warning(finding, ADVICE));
+    // Later builds report the problems of their certificates themselves.
+    let earlier_builds = statuses.iter().filter(|status| status.problems().is_none());
+    let certificates = earlier_builds.flat_map(|status| {
+        let unusable = failed_reload(status).map(|finding| Problem::failed(finding, ADVICE));
+        unusable.into_iter().chain(expiry(status, now).map(|finding| Problem::warning(finding, ADVICE)))
+    });
+    denied.chain(open).chain(certificates).collect()
 }
 
 /// The finding if there is no problem.

@@ -12,6 +12,7 @@ use starling_admin::probe::{STATUS_LIMIT, ask_stats, reason};
 use starling_core::ids::NodeId;
 use starling_local::{ClusterView, LocalCluster, NodeState};
 use starling_proto::control::{PeerHealth, PeerProbe, PeerView, RefusedWrites};
+use starling_proto::problems::NodeProblem;
 
 use crate::admin::AdminSession;
 use crate::analysis::diagnosis::{NodeProbe, diagnose};
@@ -28,12 +29,15 @@ Examples:
   starling doctor --node 10.0.0.1:7401
   starling doctor -o json | jq '.findings[] | select(.verdict != \"ok\")'
 
-Exit code 1 if anything is wrong. Warnings do not count.";
+Exit code 1 if a node cannot serve, will soon stop serving, or would not start again, and if anything else is wrong.
+Warnings do not count.";
 
 /// A node connects to 32 others at once, and needs up to five seconds for each.
 const REACH_LIMIT: Duration = Duration::from_secs(60);
+/// A node needs up to five seconds to read its files.
+const PROBLEMS_LIMIT: Duration = Duration::from_secs(10);
 
-/// Check ports, connections and requests between nodes, clocks, disks, limits, versions and security, with advice for each problem
+/// Check ports, connections and requests between nodes, clocks, disks, limits, configuration files, versions and security, with advice for each problem
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DoctorArgs {}
@@ -67,12 +71,17 @@ async fn probe(peer: &PeerView, ids: &ClusterIds, processes: &BTreeMap<String, N
         tokio::join!(ask_stats(address), ask_reached(address), ask_health(address), ask_refused_writes(address));
     let (peer, process) = (peer.clone(), processes.get(address).copied());
     match answer.as_ref().ok().and_then(|stats| ids.check(&peer, &stats.status).err()) {
-        None => NodeProbe { peer, answer, reached, health, refused_writes, process, is_other_node: false },
+        None => {
+            // Only now: the test of its connections has given a node that has just started the time to make them.
+            let reports_problems = answer.as_ref().is_ok_and(|stats| stats.status.problems().is_some());
+            let problems = if reports_problems { ask_problems(address).await } else { Ok(Vec::new()) };
+            NodeProbe { peer, answer, reached, health, refused_writes, problems, process, is_other_node: false }
+        }
         // What the other node says about its peers belongs to its own probe.
         Some(other) => {
             let (answer, reached) = (Err(other.clone()), Err(other));
-            let (health, refused_writes) = (BTreeMap::new(), Vec::new());
-            NodeProbe { peer, answer, reached, health, refused_writes, process, is_other_node: true }
+            let (health, refused_writes, problems) = (BTreeMap::new(), Vec::new(), Ok(Vec::new()));
+            NodeProbe { peer, answer, reached, health, refused_writes, problems, process, is_other_node: true }
         }
     }
 }
@@ -93,6 +102,11 @@ async fn ask_health(address: &str) -> BTreeMap<NodeId, PeerHealth> {
 async fn ask_refused_writes(address: &str) -> Vec<RefusedWrites> {
     let asked = async { network::connect(address).await?.refused_writes(STATUS_LIMIT).await };
     asked.await.unwrap_or_default()
+}
+
+async fn ask_problems(address: &str) -> Result<Vec<NodeProblem>, String> {
+    let asked = async { network::connect(address).await?.problems(PROBLEMS_LIMIT).await };
+    asked.await.map_err(reason)
 }
 
 async fn ask_reached(address: &str) -> Result<Vec<PeerProbe>, String> {

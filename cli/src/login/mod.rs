@@ -15,7 +15,6 @@ use starling_admin::network;
 use starling_admin::units::age;
 use starling_client::{ClientFiles, ClientTls, Login, LoginSource, Secret, read_secret};
 use starling_local::{ClusterView, LocalCluster};
-use starling_proto::conditions::EXPIRY_WARNING;
 use starling_proto::names::NamedNetwork;
 use starling_security::{SecurityError, forbid_core_dumps};
 
@@ -60,10 +59,11 @@ pub fn tls() -> Option<ClientTls> {
     current().as_ref().map(|(_, tls)| tls.clone())
 }
 
-/// Warns if the certificate of the login expires within 30 days. Nodes warn only of their own certificates.
+/// Warns if the certificate of the login is due for renewal. Nodes warn only of their own certificates.
 pub fn warn_of_expiry(out: &Out) {
-    let left = tls().and_then(|tls| tls.expires()).map(|expires| wall_time().until(expires));
-    if let Some(left) = left.filter(|left| *left <= EXPIRY_WARNING) {
+    let now = wall_time();
+    let expires = tls().filter(|tls| tls.is_renewal_due(now)).and_then(|tls| tls.expires());
+    if let Some(left) = expires.map(|expires| now.until(expires)) {
         out.warn(format!("the certificate of this login expires in {}: `starling certs renew` renews it", age(left)));
     }
 }

@@ -6,10 +6,9 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 use starling_admin::list;
-use starling_admin::units::{moment, plural};
+use starling_admin::units::{age, moment, plural};
 use starling_core::wall::WallTime;
-use starling_proto::conditions::EXPIRY_WARNING;
-use starling_security::{CertificateInfo, CertificateKind};
+use starling_security::{CertificateInfo, CertificateKind, Validity};
 
 use crate::output::{Cell, Page, Table, Tone};
 use crate::report::Report;
@@ -52,7 +51,7 @@ impl CertsReport {
     }
 
     fn expires_soon(&self, certificate: &CertificateInfo) -> bool {
-        self.now.until(certificate.expires) <= EXPIRY_WARNING
+        Validity { starts: certificate.starts, expires: certificate.expires }.is_renewal_due(self.now)
     }
 
     fn time_left(&self, certificate: &CertificateInfo) -> Cell {
@@ -60,6 +59,7 @@ impl CertsReport {
         let tone = if self.expires_soon(certificate) { Tone::Warn } else { Tone::Plain };
         match left.as_secs() {
             0 => Tone::Bad.cell("expired"),
+            _ if left < DAY => tone.cell(age(left)),
             seconds => tone.cell(plural(seconds.div_ceil(DAY.as_secs()), "day")),
         }
     }
@@ -102,7 +102,7 @@ impl CertsReport {
 
 impl Serialize for CertsReport {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let certificate = |CertificateInfo { file, kind, name, hosts, expires, has_key }: &CertificateInfo| {
+        let certificate = |CertificateInfo { file, kind, name, hosts, expires, has_key, .. }: &CertificateInfo| {
             json!({
                 "file": file.to_string_lossy(),
                 "kind": kind.as_str(),
@@ -166,6 +166,7 @@ pub mod tests {
             kind,
             name: name.to_owned(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            starts: now.before(DAY * 300),
             expires: now.after(DAY * days),
             has_key: days > 0,
         };
@@ -175,6 +176,19 @@ pub mod tests {
             certificate("client-bob", CertificateKind::Client, "bob", &[], 0),
         ];
         CertsReport::new("certs".into(), Done::Listed, certificates, now)
+    }
+
+    #[test]
+    fn a_certificate_for_one_day_is_due_only_in_its_last_quarter() {
+        let text = |hours_left: u32| {
+            let mut report = report();
+            report.certificates.truncate(1);
+            let expires = report.now.after(DAY / 24 * hours_left);
+            (report.certificates[0].starts, report.certificates[0].expires) = (expires.before(DAY), expires);
+            report.text()
+        };
+        assert!(text(8).contains("8h 0m") && !text(8).contains("renew"), "{}", text(8));
+        assert!(text(5).contains("`starling certs renew node-n1`"), "{}", text(5));
     }
 
     #[test]

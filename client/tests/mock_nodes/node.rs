@@ -31,6 +31,7 @@ use starling_proto::data::{
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
+use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, CallContext};
 use tarpc::RequestName;
@@ -415,6 +416,10 @@ impl ControlService for MockNode {
     }
 
     async fn exchange_security(self, _: CallContext, _: SecurityOffer) -> Result<SecurityOffer, AccessError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn problems(self, _: CallContext) -> Vec<NodeProblem> {
         unreachable!("no test calls this")
     }
 

@@ -9,16 +9,23 @@ use hyper::http::request::Parts;
 use serde_json::{Map, json};
 use starling_core::access::Need;
 use starling_proto::BUILD;
-use starling_proto::control::NodeStanding;
 
-use crate::config::TlsMode;
+use crate::health::kinds::{Area, Problem};
 use crate::http::error::HttpError;
 use crate::http::guard::peer_of;
 use crate::http::{Api, json, text};
-use crate::node::Node;
 
 /// Riak's clients choose their requests by this version.
 const RIAK_VERSION: &str = "2.2.3";
+
+/// The lines of `/readyz`. Only problems of these areas make a node unready.
+const CHECKS: [(&str, Area); 5] = [
+    ("store", Area::Store),
+    ("member", Area::Member),
+    ("requests", Area::Requests),
+    ("peers", Area::Peers),
+    ("security", Area::Security),
+];
 
 /// The name of a condition for serving, and why it is not met.
 type Check = (&'static str, Option<String>);
@@ -33,10 +40,11 @@ pub async fn live() -> Response {
 
 /// Only callers with the right `metrics` learn the reasons.
 pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
-    let is_verbose =
-        head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair.split('=').next() == Some("verbose")));
-    let checks = checks(&api.node);
-    let is_ready = are_met(&checks);
+    let query: Vec<&str> = head.uri.query().unwrap_or_default().split('&').collect();
+    let is_verbose = query.iter().any(|pair| pair.split('=').next() == Some("verbose"));
+    let mut checks = checks(&api.node.health.problems());
+    checks.retain(|(name, _)| !query.iter().any(|pair| pair.strip_prefix("exclude=") == Some(*name)));
+    let is_ready = checks.iter().all(|(_, problem)| problem.is_none());
     let shows_checks = (is_verbose || !is_ready) && may_see_checks(&api, &head).await;
     readiness(is_ready, if shows_checks { &checks } else { &[] })
 }
@@ -69,30 +77,19 @@ pub async fn stats(State(api): State<Arc<Api>>) -> Response {
     json(&facts.into_iter().chain(counters).map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>())
 }
 
-pub fn is_ready(node: &Node) -> bool {
-    are_met(&checks(node))
-}
-
 async fn may_see_checks(api: &Api, head: &Parts) -> bool {
     let caller = api.log_in_if_offered(peer_of(head), &head.headers).await;
     caller.is_some_and(|caller| api.node.security.rights(&caller).allows(&Need::Metrics))
 }
 
-fn are_met(checks: &[Check]) -> bool {
-    checks.iter().all(|(_, problem)| problem.is_none())
-}
-
-fn checks(node: &Node) -> [Check; 3] {
-    let not_serving = node.cluster.serving_ring().err().map(|not| not.reason);
-    let drained = node.coordinator.is_drained().then(|| "it is being drained".to_owned());
-    let lacks_users = node.security.mode() == TlsMode::Require && !node.security.is_caught_up();
-    let paused = drained.or(lacks_users.then(|| "it has not yet learned the users from enough members".to_owned()));
-    let (store, member, requests) = match node.cluster.standing() {
-        NodeStanding::Failed(_) => (not_serving, None, paused),
-        NodeStanding::Uninitialised | NodeStanding::Excluded(_) | NodeStanding::Left => (None, not_serving, paused),
-        NodeStanding::Serving | NodeStanding::Stopping => (None, None, not_serving.or(paused)),
+fn checks(problems: &[Problem]) -> Vec<Check> {
+    let check = |(name, area)| {
+        let unready = problems.iter().filter(|problem| problem.kind.declaration().impact.is_unready());
+        let of_area = unready.filter(|problem| problem.kind.declaration().area == area);
+        let causes: Vec<&str> = of_area.map(|problem| problem.cause.as_str()).collect();
+        (name, (!causes.is_empty()).then(|| causes.join("; ")))
     };
-    [("store", store), ("member", member), ("requests", requests)]
+    CHECKS.map(check).into()
 }
 
 /// In the form of Kubernetes' own probes.
@@ -105,4 +102,18 @@ fn readiness(is_ready: bool, shown: &[Check]) -> Response {
     let (status, verdict) =
         if is_ready { (StatusCode::OK, "ok\n") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready\n") };
     (status, text(lines + verdict)).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::kinds::Kind;
+
+    #[test]
+    fn exactly_the_problems_that_make_a_node_unready_fail_a_check() {
+        for kind in Kind::ALL {
+            let fails = checks(&[kind.because("why")]).iter().any(|(_, problem)| problem.is_some());
+            assert_eq!(fails, kind.declaration().impact.is_unready(), "{kind:?}");
+        }
+    }
 }

@@ -14,7 +14,8 @@ use starling_proto::BUILD;
 use starling_proto::conditions::Protection;
 
 use crate::counters::Counter;
-use crate::http::{Api, health, response};
+use crate::health::kinds::{Declaration, Kind};
+use crate::http::{Api, response};
 use crate::node::Node;
 use crate::stats::process_usage;
 
@@ -38,6 +39,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     let node = &*api.node;
     let mut scrape = Scrape(node.telemetry.metrics.collect());
     scrape.process(node);
+    scrape.health(node);
     scrape.requests(&api);
     scrape.counters(node);
     scrape.cluster(node);
@@ -55,7 +57,6 @@ impl Scrape {
         let (config, usage) = (&node.cluster.config, process_usage());
         let build = [([config.name.as_str(), config.zone.as_str(), BUILD], 1.0)];
         self.gauges("starling_build_info", "The node and its build", ["node", "zone", "version"], build);
-        self.gauge("starling_ready", "1 if /readyz succeeds", f64::from(health::is_ready(node)));
         self.gauge("starling_uptime_seconds", "Time since the start", node.stats.started.elapsed().as_secs_f64());
         self.counter("process_cpu_seconds_total", "CPU time of the process", usage.cpu().as_secs_f64());
         self.gauges::<0, &str>(
@@ -64,6 +65,17 @@ impl Scrape {
             [],
             usage.resident_bytes.map(|bytes| ([], bytes as f64)),
         );
+    }
+
+    fn health(&mut self, node: &Node) {
+        let problems = node.health.problems();
+        let is_ready = !problems.iter().any(|problem| problem.kind.declaration().impact.is_unready());
+        self.gauge("starling_ready", "1 if /readyz succeeds", f64::from(is_ready));
+        let series = Kind::ALL.iter().map(|kind| {
+            let Declaration { name, impact, .. } = kind.declaration();
+            ([name, impact.as_str()], f64::from(problems.iter().any(|problem| problem.kind == *kind)))
+        });
+        self.gauges("starling_problem", "1 while the node has this problem", ["problem", "impact"], series);
     }
 
     fn requests(&mut self, api: &Api) {

@@ -1,19 +1,15 @@
-//! Reloads the node's certificates when their files change, and warns before they expire.
+//! Reloads the node's certificates when their files change.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
 use starling_core::wall::WallTime;
-use starling_proto::conditions::EXPIRY_WARNING;
 use starling_security::NodeTls;
 
 use crate::environment::Environment;
-use crate::log_throttle::LogThrottle;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How often an approaching expiry is logged.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 pub struct CertificateReloader {
     tls: Arc<NodeTls>,
@@ -27,22 +23,15 @@ impl CertificateReloader {
         Arc::new(CertificateReloader { tls, environment, error: ArcSwapOption::empty() })
     }
 
-    pub fn has_failed(&self) -> bool {
-        self.error.load().is_some()
+    pub fn error(&self) -> Option<Arc<String>> {
+        self.error.load_full()
     }
 
     pub async fn run(self: Arc<Self>) {
-        let mut expiry_warnings = LogThrottle::new(WARNING_INTERVAL);
         loop {
-            let is_expiring = self.environment.wall.now().until(self.tls.expires()) < EXPIRY_WARNING;
-            if is_expiring && expiry_warnings.admit(Instant::now()).is_some() {
-                let expires = rfc3339(self.tls.expires());
-                tracing::warn!(%expires, "a certificate of this node expires within 30 days: renew it (`starling certs renew`)");
-            }
             tokio::time::sleep(RELOAD_INTERVAL).await;
             if self.reload().await {
                 tracing::info!(expires = %rfc3339(self.tls.expires()), "reloaded the certificates");
-                expiry_warnings = LogThrottle::new(WARNING_INTERVAL);
             }
         }
     }

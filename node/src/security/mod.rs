@@ -40,6 +40,7 @@ use starling_security::NodeTls;
 use self::authorize::RefusalCounts;
 pub use self::caller::Caller;
 use self::certificates::CertificateReloader;
+pub use self::certificates::rfc3339;
 pub use self::contexts::{ContextSigner, without_signature};
 pub use self::parts::SecurityParts;
 use self::sync::SecuritySync;
@@ -111,9 +112,14 @@ impl Security {
         SecurityConditions {
             protection,
             certificate_expires: Some(parts.tls.expires()),
-            has_failed_reload: reloader.has_failed(),
+            has_failed_reload: reloader.error().is_some(),
             has_incomplete_accounts: !parts.store.current().is_complete,
         }
+    }
+
+    /// Why the certificate files, as they are now, cannot be used.
+    pub fn reload_error(&self) -> Option<Arc<String>> {
+        self.tls_state.as_ref()?.reloader.error()
     }
 
     /// Whether this node knows every acknowledged change of users and roles, and so serves users.

@@ -58,6 +58,17 @@ impl SecurityParts {
         })
     }
 
+    /// Reads the files that [`SecurityParts::load`] reads, and changes nothing. Blocks on the disk.
+    ///
+    /// # Errors
+    /// As for [`SecurityParts::load`].
+    pub fn check(config: &Config) -> anyhow::Result<()> {
+        SecurityFile::read(&config.data_dir.join(SecurityFile::NAME))?;
+        #[cfg(feature = "http")]
+        config.security.oidc.clone().map(Verifier::new).transpose().map_err(anyhow::Error::msg)?;
+        Ok(())
+    }
+
     /// Whether a node has run with TLS on this data directory.
     pub fn exist_in(data_dir: &Path) -> bool {
         data_dir.join(SecurityFile::NAME).exists()

@@ -57,6 +57,7 @@ pub fn describe(request: &Request) -> Option<String> {
         | Request::Spans { .. }
         | Request::Whoami {}
         | Request::Accounts {}
+        | Request::Problems {}
         | Request::Keyrings {} => return None,
     })
 }

@@ -24,6 +24,7 @@ use starling_proto::control::{
     RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
     Tombstones, Transfers, Transition, VerifiedPage,
 };
+use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
@@ -203,6 +204,10 @@ impl ControlService for Control {
         let (mut refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
         refused.retain(|writes| may_see(&writes.key));
         refused
+    }
+
+    async fn problems(self, _: CallContext) -> Vec<NodeProblem> {
+        self.node.health.problems_after_inspection().await.into_iter().map(NodeProblem::from).collect()
     }
 
     async fn process_usage(self, _: CallContext) -> ProcessUsage {

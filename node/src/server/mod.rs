@@ -163,7 +163,14 @@ impl Server {
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
                 let service = Peer::new(&self.node, node, cluster, Capacity::of(class, features));
-                let handle = |context, request| service.clone().answer(context, request);
+                // A peer reads this node's clock as soon as it uses a connection.
+                let mut is_first = class == Class::Peer;
+                let handle = |context, request| {
+                    if std::mem::take(&mut is_first) {
+                        self.node.health.note_call(node);
+                    }
+                    service.clone().answer(context, request)
+                };
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.peer_budget, handle) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}

@@ -58,6 +58,7 @@ pub fn authorize_control(security: &Security, caller: &Caller, request: &Control
         | Control::HttpAddress {}
         | Control::BusiestKeys {}
         | Control::Spans { .. }
+        | Control::Problems {}
         | Control::Keyrings {} => check(Need::Metrics),
         Control::Init { .. }
         | Control::Stage { .. }

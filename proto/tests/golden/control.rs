@@ -21,6 +21,7 @@ use starling_proto::control::{
     RefusedWrites, Registration, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
     SilencedConnections, Tombstones, Transfers, Transition, UndeliveredHints, Usage, VerifiedPage,
 };
+use starling_proto::problems::{Impact, NodeProblem};
 use starling_proto::trace::{Span, SpanKind};
 
 use crate::access;
@@ -77,6 +78,7 @@ pub fn add_rows(table: &mut Table) {
         ChangeAccess => ControlServiceRequest::ChangeAccess { request: access::request() },
         Keyrings => ControlServiceRequest::Keyrings {},
         ExchangeSecurity => ControlServiceRequest::ExchangeSecurity { offer: access::offer(None) },
+        Problems => ControlServiceRequest::Problems {},
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -190,6 +192,20 @@ pub fn add_rows(table: &mut Table) {
         ChangeAccess => ControlServiceResponse::ChangeAccess(Ok(access::reply())),
         Keyrings => ControlServiceResponse::Keyrings(Ok(access::summaries())),
         ExchangeSecurity => ControlServiceResponse::ExchangeSecurity(Ok(access::offer(Some(access::state())))),
+        Problems => ControlServiceResponse::Problems(vec![NodeProblem {
+            name: "a".to_owned(),
+            check: "b".to_owned(),
+            impact: Impact::Critical,
+            finding: "c".to_owned(),
+            advice: "d".to_owned(),
+        }]),
+    });
+    table.heading("Impact");
+    every!(table, Impact {
+        Warning => Impact::Warning,
+        Critical => Impact::Critical,
+        Paused => Impact::Paused,
+        Down => Impact::Down,
     });
     table.heading("KeyLimit");
     every!(table, KeyLimit { Siblings => KeyLimit::Siblings, Bytes => KeyLimit::Bytes });

@@ -10,6 +10,7 @@ use starling_core::wall::WallTime;
 use crate::authority::{Authority, Chain, Usage};
 use crate::certificate::NODE_URI;
 use crate::configs::{self, Identity};
+use crate::node::{CertificateInUse, CertificateRole};
 use crate::pem::PemFile;
 use crate::verifiers::Trust;
 use crate::{NodeFiles, Port, SecurityError, Subject, reasons};
@@ -31,6 +32,7 @@ pub(super) struct Loaded {
     pub http: Arc<ServerConfig>,
     pub dialing: Arc<ClientConfig>,
     pub expires: WallTime,
+    pub in_use: Vec<CertificateInUse>,
 }
 
 impl Contents {
@@ -52,6 +54,7 @@ impl Contents {
         let ends =
             identity.chain.iter().map(|link| link.expires).chain(clients.iter().map(|clients| clients.expires(now)));
         let expires = ends.fold(nodes.expires(now), WallTime::min);
+        let in_use = self.in_use(&identity, &nodes, clients.as_ref());
         let trust = Trust::new(nodes, clients);
         let chain = Chain::of(&identity.signer.cert).expect("a file without certificates is refused");
         for usage in [Usage::Server, Usage::Client] {
@@ -65,7 +68,20 @@ impl Contents {
             contents: self,
             trust,
             expires,
+            in_use,
         })
+    }
+
+    fn in_use(&self, identity: &Identity, nodes: &Authority, clients: Option<&Authority>) -> Vec<CertificateInUse> {
+        let (links, issuer) = nodes.path_of(&identity.chain);
+        let links = links.iter().map(|link| CertificateInUse::of(CertificateRole::Node, &self.certificate.path, link));
+        let issuer = issuer.map(|issuer| CertificateInUse::of(CertificateRole::Node, &self.authority.path, issuer));
+        let mut in_use: Vec<CertificateInUse> = links.chain(issuer).collect();
+        if let Some((file, clients)) = self.client_authority.as_ref().zip(clients) {
+            let of_clients = |ca| CertificateInUse::of(CertificateRole::ClientsAuthority, &file.path, ca);
+            in_use.extend(clients.certificates().iter().map(of_clients));
+        }
+        in_use
     }
 
     fn parse_client_authority(&self, nodes: &Authority, file: &PemFile) -> Result<Authority, SecurityError> {

@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::Duration;
 
-use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, Folder, NodeFiles, NodeTls};
+use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateRole, Folder, NodeFiles, NodeTls};
 
-use crate::support::{Acceptor, Certs, assert_says, name, node, user, wait_until_past};
+use crate::support::{Acceptor, Certs, assert_says, name, node, now, user, wait_until_past};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -31,6 +31,24 @@ async fn a_node_refuses_files_that_its_peers_would_refuse() {
     assert_says(refusal(own()), "node-n1.crt has expired at");
     fs::set_permissions(own().key, fs::Permissions::from_mode(0o604)).unwrap();
     assert_says(refusal(own()), "chmod 600");
+}
+
+#[test]
+fn a_node_depends_on_the_ca_that_has_signed_it_and_on_the_valid_cas_of_clients() {
+    let certs = Certs::new();
+    let ends = |role, at| {
+        let in_use = certs.node("n1").certificates(at).into_iter().filter(|used| used.role == role);
+        in_use.map(|used| used.validity.expires).collect::<Vec<_>>()
+    };
+    let stems = ["nodes-authority", "clients-authority"];
+    let old = stems.map(|stem| certs.folder.renew(stem, DAY).unwrap().expires);
+    let new = stems.map(|stem| certs.folder.rotate_authority(stem, AUTHORITY_LIFETIME).unwrap().expires);
+    let later = now().after(2 * DAY);
+    assert_eq!(ends(CertificateRole::Node, later)[1..], [old[0]], "the new CA does not vouch for it");
+    certs.folder.renew("node-n1", CERTIFICATE_LIFETIME).unwrap();
+    assert_eq!(ends(CertificateRole::Node, now())[1..], [new[0]], "the old CA may expire now");
+    assert_eq!(ends(CertificateRole::ClientsAuthority, now()), [new[1], old[1]]);
+    assert_eq!(ends(CertificateRole::ClientsAuthority, later), [new[1]]);
 }
 
 #[tokio::test]

@@ -121,6 +121,7 @@ impl Right {
             | Control::HttpAddress {}
             | Control::BusiestKeys {}
             | Control::Spans { .. }
+            | Control::Problems {}
             | Control::Keyrings {} => Right::Metrics,
             Control::Init { .. }
             | Control::Stage { .. }

@@ -1,0 +1,149 @@
+//! Finds the problems of this node: why it cannot serve, will soon stop serving, or would not start again.
+//!
+//! `kinds.rs` declares each problem once, with its impact and its advice. [`Health::problems`] lists the present ones for
+//! `/readyz`, `/metrics`, `starling doctor` and the log. It reads memory only, so it answers while the disk hangs. What needs
+//! the disk is looked at in the background (`watch.rs`).
+
+pub mod kinds;
+mod peers;
+mod security;
+mod watch;
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use starling_core::ids::NodeId;
+use starling_core::ring::Ring;
+use starling_proto::control::NodeStanding;
+use starling_proto::hello::Class;
+
+use self::kinds::{Kind, Problem};
+use self::peers::{Member, PeerContact};
+use self::watch::{DiskState, Inspection};
+use crate::cluster::Cluster;
+use crate::coordinator::Coordinator;
+use crate::environment::Environment;
+use crate::security::Security;
+
+/// Space is low below this multiple of `disk_reserve`.
+const LOW_RESERVES: u64 = 2;
+/// A disk that takes this long to tell its free space does not answer.
+const DISK_PATIENCE: Duration = Duration::from_secs(10);
+
+pub struct Health {
+    cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
+    security: Arc<Security>,
+    environment: Environment,
+    started: Instant,
+    peers: Mutex<PeerContact>,
+    disk: Mutex<DiskState>,
+    /// Set if the node is a process of its own.
+    inspection: OnceLock<Inspection>,
+    /// Held while an inspection runs.
+    inspecting: Arc<tokio::sync::Mutex<()>>,
+    /// What the last inspection has found.
+    inspected: Mutex<Vec<Problem>>,
+}
+
+impl Health {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        coordinator: Arc<Coordinator>,
+        security: Arc<Security>,
+        environment: Environment,
+    ) -> Arc<Health> {
+        Arc::new(Health {
+            cluster,
+            coordinator,
+            security,
+            environment,
+            started: Instant::now(),
+            peers: Mutex::default(),
+            disk: Mutex::default(),
+            inspection: OnceLock::new(),
+            inspecting: Arc::default(),
+            inspected: Mutex::default(),
+        })
+    }
+
+    pub fn problems(&self) -> Vec<Problem> {
+        let drained = self.coordinator.is_drained().then(|| Kind::Drained.because("it is being drained"));
+        let mut problems: Vec<Problem> =
+            [self.membership(), drained, self.disk(), self.clock()].into_iter().flatten().collect();
+        problems.extend(security::problems(&self.security, self.environment.wall.now()));
+        problems.extend(lock(&self.inspected).iter().cloned());
+        problems
+    }
+
+    /// A member has made its first call over a new connection, so its requests reach this node.
+    pub fn note_call(&self, from: NodeId) {
+        lock(&self.peers).note_call(from);
+    }
+
+    fn membership(&self) -> Option<Problem> {
+        let not_serving = match self.cluster.serving_ring() {
+            Ok(ring) => return self.contact_with_peers(&ring),
+            Err(not_serving) => not_serving,
+        };
+        let kind = match self.cluster.standing() {
+            NodeStanding::Uninitialised => Kind::NoCluster,
+            NodeStanding::Serving => Kind::AwaitingPeers,
+            NodeStanding::Excluded(_) => Kind::Excluded,
+            NodeStanding::Failed(_) => Kind::StoreFailed,
+            NodeStanding::Stopping => Kind::Stopping,
+            NodeStanding::Left => Kind::Left,
+        };
+        Some(kind.because(not_serving.reason))
+    }
+
+    fn contact_with_peers(&self, ring: &Ring) -> Option<Problem> {
+        let (cluster, layout) = (&self.cluster, ring.read());
+        let others = layout.members().iter().filter(|member| member.node != cluster.id());
+        let others = others.map(|member| {
+            let (node, link) = (member.node, cluster.links.get(member.node, Class::Peer));
+            let is_tried = link.as_ref().is_some_and(|link| *link.tried.borrow());
+            Member {
+                node,
+                name: member.name.to_string(),
+                is_reached: link.is_some_and(|link| link.problem().is_none()),
+                may_run: !ring.is_dead(node) && (!is_tried || cluster.is_available(node)),
+            }
+        });
+        let quorum = usize::from(layout.replicas().at_most(layout.members().len()).majority());
+        lock(&self.peers).judge(&others.collect::<Vec<_>>(), quorum, self.started.elapsed())
+    }
+
+    fn disk(&self) -> Option<Problem> {
+        let DiskState { asked, free, is_full } = *lock(&self.disk);
+        if let Some(waited) = asked.map(|asked| asked.elapsed()).filter(|waited| *waited >= DISK_PATIENCE) {
+            return Some(
+                Kind::DiskNotAnswering.because(format!("its disk has not answered for {} s", waited.as_secs())),
+            );
+        }
+        let reserve = self.cluster.config.store.disk_reserve;
+        let space =
+            |free| format!("{} are free on its disk, and `disk_reserve` is {}", ByteSize(free), ByteSize(reserve));
+        if is_full {
+            return Some(Kind::DiskFull.because(format!("it refuses writes: {}", space(free.unwrap_or(0)))));
+        }
+        free.filter(|free| *free < reserve.saturating_mul(LOW_RESERVES)).map(|free| Kind::DiskLow.because(space(free)))
+    }
+
+    fn clock(&self) -> Option<Problem> {
+        let skew = self.cluster.clock_skew()?;
+        let (by, way) = if skew.ahead.is_zero() { (skew.behind, "behind") } else { (skew.ahead, "ahead") };
+        (by > self.cluster.config.max_clock_drift).then(|| {
+            Kind::ClockSkew.because(format!(
+                "its clock is {:.1} s {way}, which exceeds `max_clock_drift`: it may refuse writes that expire, and those of \
+                 last-write-wins buckets",
+                by.as_secs_f64()
+            ))
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
