@@ -1,6 +1,7 @@
 // Requests to the node that served the page.
 
-import { toQuery } from "./bytes.js";
+import { toQuery, toText } from "./bytes.js";
+import { CHECK, Misunderstood, checkOf, verifyBody, verifyHeaders } from "./check.js";
 
 /** Longer than a survey that waits for a silent node. */
 const TIMEOUT_MS = 15_000;
@@ -11,37 +12,63 @@ export class Unreachable extends Error {}
 /** The login is missing or wrong, and the browser has no better one. */
 export class LoggedOut extends Error {}
 
-/** The node answered with an error. The message is its own. */
+/** The node answered with an error, and the message is its own. Without a `kind`, the answer is that of a proxy. */
 export class Refused extends Error {
-  constructor(status, message) {
+  constructor(kind, message) {
     super(message);
-    this.status = status;
+    this.kind = kind;
   }
 }
 
 export const url = (path, parameters = {}) => [path, toQuery(parameters)].filter(Boolean).join("?");
 
-/** Returns a response that succeeded, or whose status is `expected`. */
-export async function request(target, { expected = [], timeout = TIMEOUT_MS, ...options } = {}) {
+/**
+ * Returns `{response, headers}` if the node has answered with a status in `expected`. These headers are the node's:
+ * they lack a Content-Encoding that a proxy has added.
+ */
+export async function request(target, { expected = [200], timeout = TIMEOUT_MS, ...options } = {}) {
   const signal = AbortSignal.any([AbortSignal.timeout(timeout), options.signal].filter(Boolean));
-  const response = await received(fetch(target, { ...options, signal, cache: "no-store" }));
-  if (response.ok || expected.includes(response.status)) return response;
-  const reason = (await received(response.text())).trim() || `HTTP status ${response.status}`;
-  throw response.status === 401 ? new LoggedOut(reason) : new Refused(response.status, reason);
+  const sent = new Headers(options.headers);
+  sent.set(CHECK, checkOf(target, sent));
+  const init = { ...options, headers: sent, signal, cache: "no-store", redirect: "manual" };
+  const response = await received(fetch(target, init));
+  const { status } = response;
+  const kind = response.headers.get("x-starling-error");
+  if (expected.includes(status) && kind === (status === 404 ? "not_found" : null)) {
+    const encodings = understood(() => verifyHeaders(sent.get(CHECK), response.headers));
+    const headers = new Headers(response.headers);
+    if (encodings?.added) headers.delete("content-length");
+    if (encodings?.stored) headers.set("content-encoding", encodings.stored);
+    else if (encodings) headers.delete("content-encoding");
+    return { response, headers };
+  }
+  const text = (await received(response.text())).trim();
+  const foreign = misunderstood(`${status ? `status ${status}` : "a redirect"} is not an answer of Starling`);
+  const reason = kind ? text : foreign.message;
+  throw status === 401 ? new LoggedOut(reason) : new Refused(kind, reason);
 }
 
-/** A JSON report as `{value}`, or the node's reason for refusing it as `{error}`. */
+/** The whole body of an answer that has no stored encoding. */
+export async function bodyOf({ response, headers }) {
+  const body = new Uint8Array(await received(response.arrayBuffer()));
+  understood(() => verifyBody(headers, body));
+  return body;
+}
+
+/** A JSON report as `{value}`, or the reason for its failure as `{error}`. */
 export async function report(target, signal, timeout) {
   try {
-    const response = await request(target, { signal, timeout });
-    const value = await received(response.json());
+    const body = await bodyOf(await request(target, { signal, timeout }));
     signal.throwIfAborted();
-    return { value };
+    return { value: parse(body) };
   } catch (error) {
     if (error instanceof Refused) return { error: error.message };
     throw error;
   }
 }
+
+/** The error for an answer that the node has not sent in this form. */
+export const misunderstood = (finding) => new Refused(null, new Misunderstood(finding).message);
 
 /** Awaits a part of a response. */
 export async function received(promise) {
@@ -49,5 +76,21 @@ export async function received(promise) {
     return await promise;
   } catch (cause) {
     throw cause.name === "AbortError" ? cause : new Unreachable("the node does not answer", { cause });
+  }
+}
+
+function parse(body) {
+  try {
+    return JSON.parse(toText(body) ?? "");
+  } catch {
+    throw misunderstood("the answer is not JSON");
+  }
+}
+
+function understood(verify) {
+  try {
+    return verify();
+  } catch (error) {
+    throw error instanceof Misunderstood ? new Refused(null, error.message) : error;
   }
 }

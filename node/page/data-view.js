@@ -80,7 +80,9 @@ function withoutBucket() {
   if (buckets.value && !may("list")) {
     return empty("You may list no bucket that has keys. To open a key, end the URL with `#/data?bucket=B&key=K`.");
   }
-  return empty(buckets.value ? "There is no data yet. `starling put carts alice apples` writes a key." : "Loading…");
+  if (!buckets.value) return empty("Loading…");
+  if (!buckets.value.buckets) return notice("warn", "The answer is not a list of buckets: check any proxy.");
+  return empty("There is no data yet. `starling put carts alice apples` writes a key.");
 }
 
 function keyList() {

@@ -112,7 +112,7 @@ async function outcomeOf(write, { sibling }) {
       isFinal: true,
     };
   } catch (error) {
-    if ([404, 409, 412].includes(error.status)) {
+    if (["not_found", "condition_not_met"].includes(error.kind)) {
       return {
         tone: "warn",
         text: "The object has changed or expired meanwhile, so nothing was written. Choose again.",

@@ -1,9 +1,9 @@
 // Reads an object with its siblings, and replaces them with one value.
 //
 // A sibling is `{headers, bytes, size, tag, isDeleted}`. Header values stay as `fetch` has them, one character for each
-// byte, so that they are written back unchanged.
+// byte, so that they are written back unchanged. A proxy may hide the size and the tag of a value without siblings.
 
-import { received, request, url } from "./api.js";
+import { bodyOf, misunderstood, received, request, url } from "./api.js";
 import { hex, toByteString, utf8 } from "./bytes.js";
 
 /** Of a value without siblings, the page loads no more than it can show. */
@@ -15,10 +15,10 @@ export const objectUrl = ({ bucket, key }, parameters) => url("v1/object", { buc
 
 /** `{context, siblings, isDeleted}`. A key without a value has no siblings. */
 export async function readObject(target, signal) {
-  const options = { signal, headers: { accept: "multipart/mixed" }, expected: [300, 404] };
-  const response = await request(objectUrl(target), options);
-  const { headers } = response;
-  const siblings = await siblingsOf(response);
+  const options = { signal, headers: { accept: "multipart/mixed" }, expected: [200, 300, 404] };
+  const answer = await request(objectUrl(target), options);
+  const { headers } = answer;
+  const siblings = await siblingsOf(answer);
   signal?.throwIfAborted();
   return { context: headers.get("x-riak-vclock"), siblings, isDeleted: headers.has("x-riak-deleted") };
 }
@@ -29,22 +29,34 @@ export async function readObject(target, signal) {
  */
 export async function resolveObject(target, { context, sibling, bytes, requestId }) {
   const headers = new Headers({ "x-riak-if-not-modified": context, "if-match": "*", "idempotency-key": requestId });
-  if (sibling.isDeleted) return request(objectUrl(target), { method: "DELETE", headers });
+  if (sibling.isDeleted) return request(objectUrl(target), { method: "DELETE", headers, expected: [204] });
   for (const [name, value] of sibling.headers) {
     if (STORED_HEADER.test(name)) headers.set(name, value);
   }
-  return request(objectUrl(target, { ttl: "keep" }), { method: "PUT", headers, body: bytes });
+  return request(objectUrl(target, { ttl: "keep" }), { method: "PUT", headers, body: bytes, expected: [204] });
 }
 
 /** `crypto.randomUUID` exists only on localhost and over TLS. */
 export const newRequestId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
 
-async function siblingsOf(response) {
-  const { status, headers } = response;
-  if (status === 404) return [];
-  if (status === 200) return [siblingOf(headers, await preview(response), Number(headers.get("content-length")))];
-  const boundary = headers.get("content-type").split("boundary=")[1];
-  return partsOf(new Uint8Array(await received(response.arrayBuffer())), boundary).map(parsePart);
+async function siblingsOf(answer) {
+  const { response, headers } = answer;
+  if (response.status === 404) return [];
+  if (!headers.has("x-riak-vclock")) throw misunderstood("the answer has no X-Riak-Vclock");
+  if (response.status === 200) return [await onlyValueOf(answer)];
+  const [, boundary] = headers.get("content-type")?.match(/boundary="?([^";\s]+)/) ?? [];
+  const siblings = partsOf(await bodyOf(answer), boundary).map(parsePart);
+  if (siblings.length < 2) throw misunderstood("an answer with siblings has fewer than two parts");
+  return siblings;
+}
+
+/** Behind a proxy that compresses, only the whole value tells its size. */
+async function onlyValueOf(answer) {
+  const { response, headers } = answer;
+  const size = headers.has("content-length") ? Number(headers.get("content-length")) : null;
+  if (headers.has("content-encoding") || size > PREVIEW_BYTES) return siblingOf(headers, await preview(response), size);
+  const bytes = await bodyOf(answer);
+  return siblingOf(headers, bytes, bytes.length);
 }
 
 function siblingOf(headers, bytes, size) {
@@ -52,7 +64,7 @@ function siblingOf(headers, bytes, size) {
     headers,
     bytes,
     size,
-    tag: headers.get("etag").replaceAll('"', ""),
+    tag: headers.get("etag")?.replace(/^W\/|"/g, ""),
     isDeleted: headers.has("x-riak-deleted"),
   };
 }
@@ -80,6 +92,8 @@ function partsOf(body, boundary) {
   for (let end; (end = indexOf(body, delimiter, start)) !== -1; start = end + delimiter.length) {
     parts.push(body.subarray(start + "\r\n".length, end));
   }
+  const isClosed = toByteString(body.subarray(start, start + 2)) === "--";
+  if (!boundary || !isClosed) throw misunderstood("an answer with siblings is cut off, or is not multipart/mixed");
   return parts;
 }
 

@@ -87,7 +87,7 @@ function factsOf(target, sibling, name) {
     ["Expires", time("x-starling-expires-at")],
     ["Type", text(headers.get("content-type"))],
     ["Encoding", text(headers.get("content-encoding"))],
-    ["Size", [`${size(sibling.size)} · `, html("a", download, "Download")]],
+    ["Size", [`${sibling.size === null ? "unknown" : size(sibling.size)} · `, html("a", download, "Download")]],
     ...metadata.map(([header, value]) => [header.replace(/^x-riak-(meta-)?/, ""), text(value) || "(empty)"]),
   ];
 }

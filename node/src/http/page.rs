@@ -1,4 +1,5 @@
 //! The page at `/`. Its files in `node/page` are part of the program, and load nothing from elsewhere.
+//! `check.js` is a link to the file of the JavaScript client.
 
 use axum::response::Response;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
@@ -16,6 +17,7 @@ const FILES: &[(&str, &str)] = files![
     "base.css",
     "busiest-keys.js",
     "bytes.js",
+    "check.js",
     "cluster-view.js",
     "cluster.css",
     "data-view.js",

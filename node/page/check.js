@@ -1,0 +1,1 @@
+../../clients/javascript/src/check.js
