@@ -6,7 +6,7 @@
 //!
 //! The layers, from below. No module uses one above it:
 //!
-//! 1. [`environment`], [`config`], `tasks`: clock, network, settings.
+//! 1. [`environment`], [`config`], `tasks`, `http_client`: clock, network, settings.
 //! 2. [`local_store`]: reads and changes of this node's store, with the pace of background transfers (`transfer_pace`).
 //! 3. [`cluster`]: the ring, connections, who is alive, whether this node may serve.
 //! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log), [`telemetry`] (metrics and
@@ -41,6 +41,8 @@ pub mod health;
 mod hinted_handoff;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "http")]
+mod http_client;
 #[cfg(feature = "rocksdb")]
 mod inspection;
 mod joining;

@@ -18,6 +18,7 @@ mod small_disk;
 mod starling;
 mod user_connection;
 mod wait;
+mod web_server;
 mod wrong_clock;
 
 use std::path::PathBuf;
@@ -38,6 +39,7 @@ use starling_proto::data::Put;
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
 pub use wait::{eventually, short_or_soak};
+pub use web_server::{PROXIED_HOST, Received, WebAuthority, WebServer, response};
 pub use wrong_clock::WrongClock;
 
 const BUILD_FIRST: &str = "run `cargo build --workspace --bins` first";

@@ -10,6 +10,7 @@ mod properties;
 mod proxies;
 mod riak_clients;
 mod siblings;
+mod trace_export;
 mod upgrades;
 mod wrong_input;
 

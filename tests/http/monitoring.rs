@@ -1,63 +1,33 @@
 //! Metrics, traces, the log of slow requests, and the busiest keys.
 
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
-
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, level, list, text};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, WebServer, eventually, level, list, response, text};
 use tokio::net::TcpListener;
 
 use super::ALICE;
+use super::trace_export::spans_of;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CLIENT_SPAN: &str = "b7ad6b7169203331";
 
-/// Takes traces as an OpenTelemetry collector does. Keeps each span with the name of its node.
+/// Takes traces as an OpenTelemetry collector does.
 struct Collector {
     url: String,
-    spans: Arc<Mutex<Vec<(String, Value)>>>,
+    server: WebServer,
 }
 
 impl Collector {
     async fn start() -> Collector {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let collector = Collector { url: format!("http://{}", listener.local_addr().unwrap()), spans: Arc::default() };
-        let spans = Arc::clone(&collector.spans);
-        let receive = move |request: Request<Incoming>| {
-            let spans = Arc::clone(&spans);
-            async move {
-                assert_eq!(request.uri().path(), "/v1/traces");
-                let export: Value = serde_json::from_slice(&request.collect().await.unwrap().to_bytes()).unwrap();
-                let (of_node, is_name) =
-                    (&export["resourceSpans"][0], |it: &&Value| it["key"] == "service.instance.id");
-                let node = text(
-                    &list(&of_node["resource"]["attributes"]).iter().find(is_name).unwrap()["value"]["stringValue"],
-                );
-                spans.lock().unwrap().extend(
-                    list(&of_node["scopeSpans"][0]["spans"]).iter().map(|span| (node.to_owned(), span.clone())),
-                );
-                Ok::<_, Infallible>(Response::new("{}".to_owned()))
-            }
-        };
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(
-                    hyper::server::conn::http1::Builder::new()
-                        .serve_connection(TokioIo::new(stream), service_fn(receive.clone())),
-                );
-            }
-        });
-        collector
+        let server = WebServer::start(None, |_, _| response(200, &[], "{}")).await;
+        Collector { url: format!("http://{}", server.address), server }
     }
 
+    /// Each span, with the name of its node.
     async fn wait_for(&self, count: usize) -> Vec<(String, Value)> {
         eventually("the spans have arrived", || async {
-            let spans = self.spans.lock().unwrap().clone();
+            let requests = self.server.received();
+            assert!(requests.iter().all(|request| request.uri == "/v1/traces"));
+            let spans: Vec<_> = requests.iter().flat_map(spans_of).collect();
             if spans.len() >= count { Ok(spans) } else { Err(format!("{spans:?}")) }
         })
         .await

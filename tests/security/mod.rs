@@ -10,6 +10,7 @@ mod logins;
 mod migration;
 mod native_rights;
 mod oidc;
+mod renewal;
 mod replication;
 mod transport;
 

@@ -1,5 +1,6 @@
 //! Logins with the tokens of an OpenID issuer.
 
+mod fetching;
 mod issuer;
 
 use std::time::SystemTime;

@@ -62,6 +62,7 @@ pub const KEYS: &[Key] = &[
         "oidc_keys_authority_file",
         "The authority that signs the issuer's certificate [default: those of the system]",
     ),
+    unset("oidc_keys_token_file", "A bearer token with which the issuer is asked for its keys, as Kubernetes requires"),
     key("oidc_algorithms", "RS256,ES256", "Algorithms with which tokens may be signed, separated by commas"),
     key("oidc_user_claim", "sub", "The claim that names the user"),
     unset(
@@ -74,8 +75,10 @@ pub const KEYS: &[Key] = &[
     key(
         "otlp_endpoint",
         "off",
-        "URL of an OpenTelemetry collector for traces (OTLP over HTTP), e.g. http://127.0.0.1:4318",
+        "URL of an OpenTelemetry collector for traces (OTLP over HTTP or HTTPS), e.g. http://127.0.0.1:4318",
     ),
+    unset("otlp_authority_file", "The CA that signs the collector's certificate [default: those of the system]"),
+    unset("otlp_headers_file", "Headers for the collector, in one line: name=value,other=value"),
     key("trace_sample", "0.01", "Part of the requests whose traces the collector gets, unless their clients decide"),
     key("request_timeout", "5s", "Longest time for a request, even if its client allows more"),
     key("replica_timeout", "2s", "How long to wait for a silent replica in the background"),

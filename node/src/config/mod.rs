@@ -9,6 +9,7 @@ mod keys;
 mod reader;
 mod security;
 mod settings;
+mod traces;
 mod variables;
 
 use std::fmt;
@@ -17,7 +18,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-pub use http::{Collector, Http, Tracing};
+pub use http::Http;
 pub use keys::{KEYS, Key};
 pub use security::{Oidc, SecurityConfig, TlsMode};
 pub use settings::{Settings, Source};
@@ -31,6 +32,7 @@ use starling_storage::StoreLimits;
 use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
 use self::reader::usize_of;
+pub use self::traces::{Collector, ExportOptions, PAIRS, Tracing, parse_pairs};
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
 const MAX_VALUE_BYTES: usize = 16 << 20;

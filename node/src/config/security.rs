@@ -41,6 +41,8 @@ pub struct Oidc {
     pub keys: String,
     /// Signs the certificate of that URL, in place of the system's authorities.
     pub keys_authority: Option<PathBuf>,
+    /// The file of a bearer token with which the issuer is asked.
+    pub keys_token: Option<PathBuf>,
     pub algorithms: Vec<String>,
     pub user_claim: String,
     /// Without it, a user has the roles of the Starling user with that name.
@@ -106,13 +108,14 @@ impl Reader<'_> {
             audience,
             keys: self.given("oidc_keys").unwrap_or_default(),
             keys_authority: self.path("oidc_keys_authority_file"),
+            keys_token: self.path("oidc_keys_token_file"),
             algorithms,
             user_claim: self.words("oidc_user_claim"),
             roles_claim: self.given("oidc_roles_claim"),
         })
     }
 
-    fn path(&self, key: &str) -> Option<PathBuf> {
+    pub fn path(&self, key: &str) -> Option<PathBuf> {
         self.given(key).map(PathBuf::from)
     }
 

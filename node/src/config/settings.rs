@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::config::Mistake;
 use crate::config::file::{self, Entry, Unreadable};
 use crate::config::keys::KEYS;
+use crate::config::traces::{self, ExportOptions, Otel};
 use crate::config::variables::{self, Variable};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,10 +39,12 @@ pub struct Settings {
     pub warnings: Vec<Mistake>,
     /// The file cannot be read, so settings are missing.
     pub is_incomplete: bool,
+    pub(super) export_options: ExportOptions,
 }
 
 impl Settings {
-    /// Flags override the environment, that the file, and that the defaults. `file` is a path and its text.
+    /// Flags override the environment, that the file, that the `OTEL_*` variables, and they the defaults.
+    /// `file` is a path and its text.
     pub fn collect(
         file: Option<(&Path, &str)>,
         environment: impl Iterator<Item = (String, String)>,
@@ -53,6 +56,9 @@ impl Settings {
                 settings.values.insert(key.name, (default.to_owned(), Source::Default));
             }
         }
+        let (otel, environment): (BTreeMap<_, _>, _) = environment
+            .partition(|(name, value)| name.starts_with(traces::PREFIX) && !variables::describes_service(name, value));
+        settings.add_otel(Otel::read(otel));
         if let Some((path, text)) = file {
             settings.add_file(path, text);
         }
@@ -81,6 +87,14 @@ impl Settings {
                 self.values.entry(key).or_insert((value, Source::Default));
             }
         }
+    }
+
+    fn add_otel(&mut self, Otel { settings, options, warnings, .. }: Otel) {
+        for (key, value, from) in settings {
+            self.set(key, value, from);
+        }
+        self.export_options = options;
+        self.warnings.extend(warnings);
     }
 
     fn add_file(&mut self, path: &Path, text: &str) {

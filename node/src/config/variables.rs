@@ -56,7 +56,7 @@ fn is_nearly(known: &str, key: &str) -> bool {
 /// Whether Kubernetes or a link of Docker describes a service with this variable. For a service `starling` or
 /// `starling-db` these are, for example, `STARLING_SERVICE_HOST`, `STARLING_SERVICE_PORT_CLIENTS`,
 /// `STARLING_DB_PORT=tcp://10.0.0.1:7401` and `STARLING_PORT_7401_TCP_ADDR`.
-fn describes_service(name: &str, value: &str) -> bool {
+pub(super) fn describes_service(name: &str, value: &str) -> bool {
     let is_service = name.ends_with("_SERVICE_HOST") || name.ends_with("_SERVICE_PORT");
     let is_url = name.ends_with("_PORT") && value.contains("://");
     is_service || is_url || name.contains("_SERVICE_PORT_") || describes_port(name)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hyper::StatusCode;
+use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
@@ -12,10 +12,10 @@ use starling_proto::trace::Trace;
 use tracing::Instrument as _;
 
 use crate::coordinator::Request;
-use crate::http::Api;
 use crate::http::error::HttpError;
 use crate::http::parameters::Defaults;
 use crate::http::representation::Snapshot;
+use crate::http::{Api, headers};
 use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 /// The coordinator answers by the deadline, and names the replicas that are to blame. The request is given up this much later.
@@ -57,6 +57,13 @@ impl Api {
             Err(error) => observation.end(error.outcome(), error.replicas()),
         }
         done.map(|(result, _)| result)
+    }
+
+    /// The trace to which a request belongs.
+    pub fn trace(&self, headers: &HeaderMap) -> Trace {
+        let trace = headers::trace(headers);
+        self.node.telemetry.tracer.note_state(trace, || headers::trace_state(headers));
+        trace
     }
 
     pub fn error(&self, error: RequestError) -> HttpError {

@@ -21,6 +21,9 @@ pub const EXPIRES_AT: HeaderName = HeaderName::from_static("x-starling-expires-a
 pub const SIBLINGS: HeaderName = HeaderName::from_static("x-starling-siblings");
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+/// W3C Trace Context asks for at least this much. A longer `tracestate` is left out.
+const MAX_TRACESTATE_BYTES: usize = 512;
 
 /// The header of a user's field or of an index entry is its name with this prefix.
 const RIAK_PREFIX: &str = "x-riak-";
@@ -86,6 +89,15 @@ pub fn request_id(headers: &HeaderMap) -> Result<RequestId, HttpError> {
 /// An invalid `traceparent` begins a new trace, as W3C Trace Context demands.
 pub fn trace(headers: &HeaderMap) -> Trace {
     headers.get(TRACEPARENT).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_else(Trace::random)
+}
+
+/// None if it is missing or invalid. Several headers are one list.
+pub fn trace_state(headers: &HeaderMap) -> Option<String> {
+    let lists: Vec<&str> =
+        headers.get_all(TRACESTATE).iter().map(|value| value.to_str().ok()).collect::<Option<_>>()?;
+    let members = lists.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|member| !member.is_empty());
+    let members: Vec<&str> = members.map(|member| member.contains('=').then_some(member)).collect::<Option<_>>()?;
+    Some(members.join(",")).filter(|state| (1..=MAX_TRACESTATE_BYTES).contains(&state.len()))
 }
 
 /// What a write stores beside its value.

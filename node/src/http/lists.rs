@@ -24,7 +24,7 @@ use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::parameters::timeout;
 use crate::http::target::{Query, bucket_of, check_bucket_type};
-use crate::http::{Answer, Api, JSON, headers, json, json_line, response};
+use crate::http::{Answer, Api, JSON, json, json_line, response};
 use crate::telemetry::labels::Verb;
 
 /// Riak's two forms of a list.
@@ -54,13 +54,8 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     // Riak's clients send `props=false`.
     query.switch("props")?;
     query.finish("buckets and timeout")?;
-    let call = Call {
-        verb: Verb::ListBuckets,
-        level: Level::Default,
-        key: None,
-        trace: headers::trace(&head.headers),
-        timeout,
-    };
+    let call =
+        Call { verb: Verb::ListBuckets, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
     let list = async |request| {
         let buckets = Arc::clone(&api.node.coordinator).list_buckets(request).await;
         Ok((buckets.map_err(|error| api.error(error))?, Vec::new()))
@@ -80,7 +75,7 @@ pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let (head, _body) = request.into_parts();
     let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
     let form = Form::of(&mut query, "keys")?;
-    let listing = Listing::of(api, who, bucket, &mut query, headers::trace(&head.headers))?;
+    let listing = Listing::of(Arc::clone(&api), who, bucket, &mut query, api.trace(&head.headers))?;
     // Riak's clients send `props=false`.
     query.switch("props")?;
     query.finish("keys, prefix and timeout")?;
@@ -100,7 +95,7 @@ pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
 pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
-    let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, headers::trace(&head.headers))?;
+    let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, api.trace(&head.headers))?;
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
     let is_possible = |limit: &usize| (1..=MAX_PAGE).contains(limit);
     let limit = query

@@ -14,7 +14,7 @@ use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
 use crate::http::representation::{SiblingsAs, Snapshot, tag_of, validators};
 use crate::http::target::{Query, key_of};
-use crate::http::{Answer, Api, headers};
+use crate::http::{Answer, Api};
 use crate::telemetry::labels::Verb;
 
 pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
@@ -22,7 +22,7 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let (parameters, conditions) = (Parameters::of(query)?, Preconditions::of(&head.headers)?);
-    let trace = headers::trace(&head.headers);
+    let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::Get, level: parameters.r, key: Some(&key), trace, timeout: parameters.timeout };
     api.call(call, async |request| {
         let snapshot = find(&api, request, &key, &parameters).await?;

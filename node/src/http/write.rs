@@ -172,7 +172,7 @@ impl<'a> Asked<'a> {
     async fn carry_out(&self, api: &Api, who: &Authorized, value: Value) -> Answer {
         let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
-        let call = Call { verb, level, key: Some(&self.key), trace: headers::trace(self.headers), timeout };
+        let call = Call { verb, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
         let written = api.call(call, |request| self.write(api, who, request, value)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
         written.inspect_err(audit).map_err(|error| match error.outcome() {

@@ -4,6 +4,8 @@
 //! that is neither sampled nor slow only adds to atomic counters, and waits for no lock.
 
 mod busiest_keys;
+#[cfg(feature = "http")]
+mod collector;
 pub mod labels;
 pub mod metrics;
 #[cfg(feature = "http")]

@@ -1,7 +1,7 @@
 //! Records the spans of sampled requests. A request that is not sampled allocates nothing here, and reads no clock.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use starling_proto::trace::{Span, SpanKind, Trace};
@@ -13,16 +13,25 @@ use crate::counters::Counter;
 const MAX_RECENT: usize = 4096;
 /// Spans that wait for their export. Further ones are dropped and counted.
 const MAX_UNEXPORTED: usize = 8192;
+/// Traces whose `tracestate` is kept. The oldest are forgotten first.
+const MAX_STATES: usize = 1024;
 
 pub struct Tracer {
     /// The part of the requests that is sampled although their clients have not asked for it.
     share: f64,
     recent: Mutex<VecDeque<Span>>,
-    exporter: OnceLock<mpsc::Sender<Span>>,
+    /// The `tracestate` of recent traces, by their ids. Calls have no room for it, so other nodes do not learn it.
+    states: Mutex<VecDeque<(u128, Arc<str>)>>,
+    exporter: OnceLock<mpsc::Sender<Unexported>>,
     /// Spans that a collector has accepted.
     pub exported: Counter,
     /// Spans that were meant for a collector, and have not reached it.
     pub dropped: Counter,
+}
+
+pub struct Unexported {
+    pub span: Span,
+    pub trace_state: Option<Arc<str>>,
 }
 
 /// A step that has begun. It is recorded when it is dropped.
@@ -40,14 +49,25 @@ struct Recording<'a> {
 
 impl Tracer {
     pub fn new(share: f64) -> Tracer {
-        let (exported, dropped) = Default::default();
-        Tracer { share, recent: Mutex::default(), exporter: OnceLock::new(), exported, dropped }
+        let (recent, states, exported, dropped) = Default::default();
+        Tracer { share, recent, states, exporter: OnceLock::new(), exported, dropped }
     }
 
     /// Decides on a trace that begins with this request. The id decides, so all attempts of a request are sampled alike.
     pub fn sample(&self, trace: Trace) -> Trace {
         let is_chosen = trace.parent == 0 && f64::from(trace.id as u32) < self.share * (f64::from(u32::MAX) + 1.0);
         Trace { is_sampled: trace.is_sampled || is_chosen, ..trace }
+    }
+
+    /// Gives the client's `tracestate` to the spans of this trace. `state` is called only if they will be exported.
+    pub fn note_state(&self, trace: Trace, state: impl FnOnce() -> Option<String>) {
+        let is_exported = trace.is_sampled && self.exporter.get().is_some();
+        let Some(state) = is_exported.then(state).flatten() else { return };
+        let mut states = self.states();
+        if states.len() == MAX_STATES {
+            states.pop_front();
+        }
+        states.push_back((trace.id, state.into()));
     }
 
     pub fn begin(&self, trace: Trace, kind: SpanKind, name: &str) -> OpenSpan<'_> {
@@ -76,21 +96,29 @@ impl Tracer {
     }
 
     /// The spans that end from now on. Only the first call gets any.
-    pub fn subscribe(&self) -> mpsc::Receiver<Span> {
+    pub fn subscribe(&self) -> mpsc::Receiver<Unexported> {
         let (sender, spans) = mpsc::channel(MAX_UNEXPORTED);
         self.exporter.get_or_init(|| sender);
         spans
     }
 
     fn record(&self, span: Span) {
-        if self.exporter.get().is_some_and(|exporter| exporter.try_send(span.clone()).is_err()) {
-            self.dropped.add(1);
+        if let Some(exporter) = self.exporter.get() {
+            let trace_state =
+                self.states().iter().rfind(|(id, _)| *id == span.trace).map(|(_, state)| Arc::clone(state));
+            if exporter.try_send(Unexported { span: span.clone(), trace_state }).is_err() {
+                self.dropped.add(1);
+            }
         }
         let mut recent = self.recent();
         if recent.len() == MAX_RECENT {
             recent.pop_front();
         }
         recent.push_back(span);
+    }
+
+    fn states(&self) -> MutexGuard<'_, VecDeque<(u128, Arc<str>)>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn recent(&self) -> MutexGuard<'_, VecDeque<Span>> {

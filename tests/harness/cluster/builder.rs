@@ -12,13 +12,21 @@ pub struct Builder {
     nodes: usize,
     members: usize,
     flags: Vec<String>,
+    variables: BTreeMap<String, String>,
     buckets: BTreeMap<BucketName, BucketRules>,
     is_secure: bool,
 }
 
 impl Cluster {
     pub fn builder(nodes: usize) -> Builder {
-        Builder { nodes, members: nodes, flags: Vec::new(), buckets: BTreeMap::new(), is_secure: false }
+        Builder {
+            nodes,
+            members: nodes,
+            flags: Vec::new(),
+            variables: BTreeMap::new(),
+            buckets: BTreeMap::new(),
+            is_secure: false,
+        }
     }
 
     /// Like [`Cluster::start`], with nodes that require TLS.
@@ -36,6 +44,14 @@ impl Builder {
     /// Flags for each node.
     pub fn flags(self, flags: &[&str]) -> Builder {
         Builder { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..self }
+    }
+
+    /// Variables of the environment for each node.
+    pub fn variables(self, variables: &[(&str, String)]) -> Builder {
+        Builder {
+            variables: variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect(),
+            ..self
+        }
     }
 
     pub fn buckets(self, buckets: BTreeMap<BucketName, BucketRules>) -> Builder {
@@ -66,6 +82,8 @@ impl Builder {
     pub fn create(self) -> Cluster {
         let mut cluster = Cluster::create(self.nodes, &self.flags.iter().map(String::as_str).collect::<Vec<_>>());
         cluster.up = (1..=self.members).collect();
+        cluster.variables = self.variables;
+        cluster.set_launch(cluster.launch.clone());
         if self.is_secure {
             cluster.set_tls("require");
             cluster.use_tls();

@@ -38,8 +38,8 @@ impl Cluster {
     /// Sets `tls` and `certs_dir` for nodes that start from now on. They are variables, so a flag overrides them.
     pub fn set_tls(&mut self, mode: &str) {
         let folder = self.certs().path().to_str().unwrap().to_owned();
-        self.variables =
-            [("STARLING_TLS".to_owned(), mode.to_owned()), ("STARLING_CERTS_DIR".to_owned(), folder)].into();
+        self.variables
+            .extend([("STARLING_TLS".to_owned(), mode.to_owned()), ("STARLING_CERTS_DIR".to_owned(), folder)]);
         self.set_launch(self.launch.clone());
     }
 

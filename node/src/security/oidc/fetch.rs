@@ -1,106 +1,104 @@
-//! Gets a small document from the issuer. Redirects are not followed.
+//! Gets a small document from the issuer.
 
-use std::fmt;
-use std::net::IpAddr;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow, ensure};
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::header::{ACCEPT, HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use starling_proto::network::{BoxedStream, Network as _, Tcp};
-use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use reqwest::header::ACCEPT;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, StatusCode, Url};
+use starling_core::secret::Secret;
+use starling_security::read_secret;
 
-/// A longer document is refused.
-pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
+use crate::config::Oidc;
+use crate::http_client::{Authorities, is_loopback, read_body};
 
-/// `https://`, or `http://` on loopback.
-#[derive(Debug, Clone)]
-pub struct Url(Uri);
+const MAX_REDIRECTS: usize = 5;
 
-impl Url {
-    pub fn parse(text: &str) -> anyhow::Result<Url> {
-        let url = Url(text.parse().context("it is not a URL")?);
-        let is_loopback = url.host() == "localhost" || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let is_safe = url.is_https() || (url.0.scheme_str() == Some("http") && is_loopback);
-        ensure!(is_safe, "the URL has to begin with https://; http:// works only on loopback");
-        ensure!(!url.authority().contains('@'), "the URL must not contain a user or a password");
-        Ok(url)
+/// Its files are read for each fetch, so that a changed one needs no restart.
+#[derive(Clone)]
+pub struct Fetcher {
+    /// Signs the certificate of the issuer.
+    authority: Option<PathBuf>,
+    /// A bearer token for the issuer.
+    token: Option<PathBuf>,
+}
+
+impl Fetcher {
+    pub fn new(config: &Oidc) -> Fetcher {
+        Fetcher { authority: config.keys_authority.clone(), token: config.keys_token.clone() }
     }
 
-    pub fn is_https(&self) -> bool {
-        self.0.scheme_str() == Some("https")
+    /// Blocks.
+    pub fn check_files(&self) -> anyhow::Result<()> {
+        self.authorities().read()?;
+        self.read_token().map(drop)
     }
 
     /// The caller sets the timeout.
-    pub async fn get(&self, authority: Option<&Path>) -> anyhow::Result<Bytes> {
-        let stream = self.connect(authority).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = Request::get(self.0.path_and_query().map_or("/", |path| path.as_str()))
-            .header(HOST, self.authority())
-            .header(ACCEPT, "application/json, application/jwk-set+json")
-            .header(USER_AGENT, "starling");
-        let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
-        ensure!(response.status() == StatusCode::OK, "it answers {}", response.status());
-        let body = Limited::new(response.into_body(), MAX_DOCUMENT_BYTES).collect().await;
-        Ok(body.map_err(|error| anyhow!("its answer is cut off, or too long: {error}"))?.to_bytes())
-    }
-
-    async fn connect(&self, authority: Option<&Path>) -> anyhow::Result<BoxedStream> {
-        let port = self.0.port_u16().unwrap_or(if self.is_https() { 443 } else { 80 });
-        let stream = Tcp.connect(&format!("{}:{port}", self.0.host().unwrap_or_default())).await?;
-        if !self.is_https() {
-            return Ok(stream);
+    pub async fn get(&self, url: &Url) -> anyhow::Result<Vec<u8>> {
+        let (fetcher, url) = (self.clone(), url.clone());
+        let request = tokio::task::spawn_blocking(move || fetcher.request(url)).await??;
+        let response = request.send().await.map_err(|error| self.authorities().explain(error))?;
+        match response.status() {
+            StatusCode::OK => read_body(response).await,
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                bail!("it answers {status}: oidc_keys_token_file has to name a token that it accepts")
+            }
+            status => bail!("it answers {status}"),
         }
-        // Read for each fetch, so that a changed file needs no restart.
-        let authority = authority.map(Path::to_owned);
-        let roots = tokio::task::spawn_blocking(move || authorities(authority.as_deref())).await??;
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let name = ServerName::try_from(self.host().to_owned())?;
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-        Ok(Box::new(stream.context("TLS 1.3 has failed; a private authority belongs in oidc_keys_authority_file")?))
     }
 
-    /// An IPv6 address has no brackets here.
-    fn host(&self) -> &str {
-        self.0.host().unwrap_or_default().trim_matches(['[', ']'])
+    fn request(&self, url: Url) -> anyhow::Result<RequestBuilder> {
+        let token = self.read_token()?;
+        let (first, has_token) = (url.clone(), token.is_some());
+        let redirects = Policy::custom(move |attempt| {
+            match check_redirect(&first, attempt.url(), attempt.previous().len(), has_token) {
+                Ok(()) => attempt.follow(),
+                Err(error) => attempt.error(error),
+            }
+        });
+        let client = self.authorities().client(&url, Client::builder().redirect(redirects))?;
+        let request = client.get(url).header(ACCEPT, "application/json, application/jwk-set+json");
+        Ok(match token {
+            Some(token) => request.bearer_auth(token.expose()),
+            None => request,
+        })
     }
 
-    fn authority(&self) -> &str {
-        self.0.authority().map_or("", |authority| authority.as_str())
+    fn read_token(&self) -> anyhow::Result<Option<Secret>> {
+        // The text of the error includes its cause.
+        self.token.as_deref().map(read_secret).transpose().map_err(|error| anyhow!("oidc_keys_token_file: {error}"))
+    }
+
+    fn authorities(&self) -> Authorities<'_> {
+        Authorities { file: self.authority.as_deref(), setting: "oidc_keys_authority_file" }
     }
 }
 
-impl fmt::Display for Url {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)
-    }
+/// Accepts `https://`, and `http://` on loopback.
+pub fn parse_url(text: &str) -> anyhow::Result<Url> {
+    let url = Url::parse(text).context("it is not a URL")?;
+    let is_safe = is_https(&url) || (url.scheme() == "http" && is_loopback(&url));
+    ensure!(is_safe, "the URL has to begin with https://; http:// works only on loopback");
+    ensure!(url.username().is_empty() && url.password().is_none(), "the URL must not contain a user or a password");
+    Ok(url)
 }
 
-/// The authorities in this file, or those of the system. Blocks.
-pub fn authorities(file: Option<&Path>) -> anyhow::Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    let Some(file) = file else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        ensure!(!roots.is_empty(), "the system has no authorities: install them, or set oidc_keys_authority_file");
-        return Ok(roots);
-    };
-    let unusable = || format!("cannot use {} (oidc_keys_authority_file)", file.display());
-    let certificates = CertificateDer::pem_file_iter(file).with_context(unusable)?;
-    roots.add_parsable_certificates(certificates.map_while(Result::ok));
-    ensure!(!roots.is_empty(), "{}: it has no certificate in PEM", unusable());
-    Ok(roots)
+pub fn is_https(url: &Url) -> bool {
+    url.scheme() == "https"
+}
+
+/// `number` counts the redirects of one fetch from 1.
+fn check_redirect(first: &Url, next: &Url, number: usize, has_token: bool) -> anyhow::Result<()> {
+    ensure!(number <= MAX_REDIRECTS, "it redirects more than {MAX_REDIRECTS} times");
+    let origin = next.origin();
+    let may_leave = is_https(first) && is_https(next) && !has_token;
+    ensure!(
+        origin == first.origin() || may_leave,
+        "it redirects to {}: another server is followed only over HTTPS and without a token; put the URL of the keys into oidc_keys",
+        origin.ascii_serialization()
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -110,12 +108,24 @@ mod tests {
     #[test]
     fn plain_http_is_only_for_loopback() {
         for url in ["https://id.example/keys", "http://127.0.0.1:8080/keys", "http://[::1]/", "http://localhost/keys"] {
-            assert!(Url::parse(url).is_ok(), "{url}");
+            assert!(parse_url(url).is_ok(), "{url}");
         }
         let others =
             ["http://id.example/", "http://127.0.0.1.example/", "http://localhost@id.example/", "ftp://[::1]/"];
         for url in others.into_iter().chain(["https://a:b@id.example/", "id.example", ""]) {
-            assert!(Url::parse(url).is_err(), "{url}");
+            assert!(parse_url(url).is_err(), "{url}");
         }
+    }
+
+    #[test]
+    fn a_redirect_leads_neither_to_plain_text_nor_with_a_token_to_another_server() {
+        let first = parse_url("https://id.example/keys").unwrap();
+        let is_followed =
+            |next: &str, number, has_token| check_redirect(&first, &next.parse().unwrap(), number, has_token).is_ok();
+        assert!(is_followed("https://id.example/v2/keys", MAX_REDIRECTS, true));
+        assert!(!is_followed("https://id.example/v2/keys", MAX_REDIRECTS + 1, true));
+        assert!(is_followed("https://keys.example/", 1, false));
+        assert!(!is_followed("https://keys.example/", 1, true));
+        assert!(!is_followed("http://id.example/keys", 1, false) && !is_followed("http://127.0.0.1/", 1, false));
     }
 }

@@ -1,20 +1,19 @@
 //! Where the issuer's keys come from: a file, a URL, or the URL that the issuer's discovery document names.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use reqwest::Url;
 use serde::Deserialize;
 
-use super::fetch::{MAX_DOCUMENT_BYTES, Url, authorities};
+use super::fetch::{Fetcher, is_https, parse_url};
 use super::keys::KeySet;
 use crate::config::Oidc;
+use crate::http_client;
 
 pub struct Source {
     place: Place,
-    /// Signs the certificate of the issuer. None stands for the authorities of the system.
-    authority: Option<PathBuf>,
+    fetcher: Fetcher,
 }
 
 enum Place {
@@ -34,21 +33,19 @@ impl Source {
     pub fn new(config: &Oidc) -> anyhow::Result<Source> {
         let place = if config.keys.is_empty() {
             let document = format!("{}/.well-known/openid-configuration", config.issuer.trim_end_matches('/'));
-            let document = Url::parse(&document).context("without oidc_keys, oidc_issuer is asked for its keys")?;
+            let document = parse_url(&document).context("without oidc_keys, oidc_issuer is asked for its keys")?;
             Place::Discovery { issuer: config.issuer.clone(), document }
         } else if config.keys.contains("://") {
-            Place::Url(Url::parse(&config.keys).context("oidc_keys")?)
+            Place::Url(parse_url(&config.keys).context("oidc_keys")?)
         } else {
             Place::File(PathBuf::from(&config.keys))
         };
-        Ok(Source { place, authority: config.keys_authority.clone() })
+        Ok(Source { place, fetcher: Fetcher::new(config) })
     }
 
     /// Checks the files, so that a wrong one stops the start. Returns the keys if they are in a file.
     pub fn read_at_start(&self) -> anyhow::Result<Option<KeySet>> {
-        if let Some(authority) = &self.authority {
-            authorities(Some(authority))?;
-        }
+        self.fetcher.check_files()?;
         match &self.place {
             Place::File(path) => read_file(path).map(Some),
             Place::Url(_) | Place::Discovery { .. } => Ok(None),
@@ -64,23 +61,18 @@ impl Source {
             }
             Place::Url(url) => url.clone(),
             Place::Discovery { issuer, document } => {
-                let json = document.get(self.authority.as_deref()).await;
+                let json = self.fetcher.get(document).await;
                 json.and_then(|json| keys_url(&json, issuer, document)).with_context(|| document.to_string())?
             }
         };
-        let json = url.get(self.authority.as_deref()).await;
+        let json = self.fetcher.get(&url).await;
         json.and_then(|json| KeySet::parse(&json)).with_context(|| url.to_string())
     }
 }
 
 fn read_file(path: &Path) -> anyhow::Result<KeySet> {
-    let read = || {
-        let mut json = Vec::new();
-        File::open(path)?.take(MAX_DOCUMENT_BYTES as u64 + 1).read_to_end(&mut json)?;
-        ensure!(json.len() <= MAX_DOCUMENT_BYTES, "it is longer than {MAX_DOCUMENT_BYTES} bytes");
-        KeySet::parse(&json)
-    };
-    read().with_context(|| format!("cannot use {} (oidc_keys)", path.display()))
+    let keys = http_client::read_file(path).and_then(|json| KeySet::parse(&json));
+    keys.with_context(|| format!("cannot use {} (oidc_keys)", path.display()))
 }
 
 fn keys_url(json: &[u8], issuer: &str, document: &Url) -> anyhow::Result<Url> {
@@ -90,9 +82,9 @@ fn keys_url(json: &[u8], issuer: &str, document: &Url) -> anyhow::Result<Url> {
         "it is of the issuer {:?}: set oidc_issuer to exactly that",
         discovered.issuer
     );
-    let url = Url::parse(&discovered.jwks_uri).context("its jwks_uri")?;
+    let url = parse_url(&discovered.jwks_uri).context("its jwks_uri")?;
     // A remote issuer must not point the node at the services of its own machine.
-    ensure!(url.is_https() || !document.is_https(), "its jwks_uri is not https");
+    ensure!(is_https(&url) || !is_https(document), "its jwks_uri is not https");
     Ok(url)
 }
 
@@ -104,7 +96,7 @@ mod tests {
 
     #[test]
     fn discovery_names_its_own_issuer_and_neither_a_file_nor_plain_text() {
-        let document = Url::parse("https://id.example/.well-known/openid-configuration").unwrap();
+        let document = parse_url("https://id.example/.well-known/openid-configuration").unwrap();
         let is_followed = |issuer: &str, keys: &str| {
             let json = json!({ "issuer": issuer, "jwks_uri": keys }).to_string();
             keys_url(json.as_bytes(), "https://id.example", &document).is_ok()

@@ -41,6 +41,7 @@ impl Issuer {
             audience: "starling".to_owned(),
             keys: self.file().display().to_string(),
             keys_authority: None,
+            keys_token: None,
             algorithms: vec!["EdDSA".to_owned()],
             user_claim: "sub".to_owned(),
             roles_claim: None,
@@ -141,6 +142,8 @@ fn symmetric_algorithms_and_unusable_files_stop_the_start() {
         assert!(error(Oidc { algorithms: vec![name.to_owned()], ..issuer.config() }).contains("oidc_algorithms"));
     }
     assert!(error(Oidc { keys_authority: Some(issuer.file()), ..issuer.config() }).contains("no certificate"));
+    let missing = Some(issuer.file().with_extension("token"));
+    assert!(error(Oidc { keys_token: missing, ..issuer.config() }).starts_with("oidc_keys_token_file: cannot read"));
     std::fs::write(issuer.file(), "\"a secret\"").unwrap();
     assert!(error(issuer.config()).ends_with(r#"it is not a JWKS: {"keys": [...]}"#));
 }
