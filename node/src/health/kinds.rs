@@ -55,6 +55,8 @@ kinds! {
         "renew it (`starling certs renew clients-authority`): until then only passwords and tokens log in";
     CertificateFilesUnusable = "certificate_files_unusable", Security, Critical,
         "correct the files: the node loads them without a restart";
+    OidcKeysUnavailable = "oidc_keys_unavailable", Security, Critical,
+        "check the issuer, the network or proxy to it, and the `oidc_keys` settings: the node tries again every 5 s";
     KeyRotationUnfinished = "key_rotation_unfinished", Security, Warning,
         "when all members are up, run `starling cluster gossip-key rotate` or `context-key rotate` again";
 }

@@ -20,6 +20,8 @@ pub fn problems(security: &Security, now: WallTime) -> Vec<Problem> {
     if security.mode() == TlsMode::Require && !security.is_caught_up() {
         problems.push(Kind::UsersBehind.because("it has not yet learned the users from enough members"));
     }
+    #[cfg(feature = "http")]
+    problems.extend(security.oidc_fetch_failure().map(|cause| Kind::OidcKeysUnavailable.because(cause)));
     if let Ok(keys) = security.keyrings() {
         problems.extend(unfinished_rotation(KeyPurpose::Gossip, &keys.gossip));
         problems.extend(unfinished_rotation(KeyPurpose::Contexts, &keys.contexts));

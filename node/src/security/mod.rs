@@ -99,6 +99,11 @@ impl Security {
         self.tls_state.as_ref().map(|tls_state| &tls_state.parts.tls)
     }
 
+    #[cfg(feature = "http")]
+    pub fn oidc_fetch_failure(&self) -> Option<String> {
+        self.tls_state.as_ref()?.parts.oidc.as_ref()?.fetch_failure()
+    }
+
     pub fn conditions(&self) -> SecurityConditions {
         let protection = match self.mode() {
             TlsMode::Off if self.cluster.config.exposed_address().is_some() => Protection::Exposed,

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 use starling_security::write_secret;
-use starling_tests::{Cluster, PROXIED_HOST, WebAuthority, WebServer, eventually, response};
+use starling_tests::{Cluster, PROXIED_HOST, Starling, WebAuthority, WebServer, eventually, response};
 
 use super::issuer::Key;
 use super::{now, once_accepted, whoami};
@@ -45,9 +45,16 @@ async fn discovery_sends_the_present_token_of_a_file_and_a_refusal_shows_until_i
     let files = [("STARLING_OIDC_KEYS_AUTHORITY_FILE", &ca), ("STARLING_OIDC_KEYS_TOKEN_FILE", &file)];
     let cluster = cluster_of(&issuer, &files.map(|(name, path)| (name, path.display().to_string()))).await;
     whoami(&cluster, &token(&key, &issuer)).await.expect_saying(503, "keys of the OpenID issuer");
+    let problem = || cluster.http(1).metric(r#"starling_problem{impact="critical",problem="oidc_keys_unavailable"}"#);
+    eventually("the metric shows it", || async { (problem().await == 1.0).then_some(()).ok_or_else(String::new) })
+        .await;
+    let doctor = Starling::of(&cluster).json(1, &["doctor"]).to_string();
+    assert!(doctor.contains("401 Unauthorized: oidc_keys_token_file"), "{doctor}");
+    cluster.http(1).get("/readyz").await.expect(200);
 
     write_secret(&file, b"renewed").unwrap();
     assert_eq!(once_accepted(&cluster, &token(&key, &issuer)).await["user"], "alice");
+    assert_eq!(problem().await, 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -65,6 +65,8 @@ struct Known {
     keys: Option<Arc<KeySet>>,
     /// When the last fetch has ended, well or not.
     fetched: Option<Instant>,
+    /// Why it has failed.
+    failure: Option<Arc<str>>,
 }
 
 impl Verifier {
@@ -79,8 +81,15 @@ impl Verifier {
         }
         let source = Source::new(&config).map_err(|error| format!("{error:#}"))?;
         let keys = source.read_at_start().map_err(|error| format!("{error:#}"))?.map(Arc::new);
-        let known = watch::Sender::new(Known { keys, fetched: None });
+        let known = watch::Sender::new(Known { keys, ..Known::default() });
         Ok(Arc::new(Verifier { config, algorithms, source, known, wanted: Notify::new() }))
+    }
+
+    /// Why the last fetch has failed, and what follows from that. None if it has not failed.
+    pub fn fetch_failure(&self) -> Option<String> {
+        let Known { keys, failure, .. } = &*self.known.borrow();
+        let effect = if keys.is_some() { "it keeps using the earlier ones" } else { "it refuses the issuer's tokens" };
+        Some(format!("it cannot read the keys of the OpenID issuer, so {effect}: {}", failure.as_ref()?))
     }
 
     /// Fetches the keys at once, then regularly and on demand, until it is dropped.
@@ -132,7 +141,7 @@ impl Verifier {
     /// The present keys, after a fetch if they lack the token's key and a fetch is due.
     async fn keys_for(&self, token: &Token<'_>) -> Result<Arc<KeySet>, Rejection> {
         let mut changes = self.known.subscribe();
-        let Known { keys, fetched } = changes.borrow_and_update().clone();
+        let Known { keys, fetched, .. } = changes.borrow_and_update().clone();
         if !keys.is_some_and(|keys| keys.has_key_of(token)) {
             self.wanted.notify_one();
             let is_due = fetched.is_none_or(|fetched| fetched.elapsed() >= REFRESH_PAUSE);
@@ -149,6 +158,7 @@ impl Verifier {
         let mut outcome = Ok(());
         self.known.send_modify(|known| {
             known.fetched = Some(Instant::now());
+            known.failure = read.as_ref().err().map(|error| format!("{error:#}").into());
             match read {
                 // The present set remembers the tokens that it has verified.
                 Ok(keys) if known.keys.as_ref().is_some_and(|present| present.has_same_keys(&keys)) => {}
