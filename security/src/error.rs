@@ -12,7 +12,8 @@ pub enum SecurityError {
     #[error("cannot write {}: {source}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(
-        "{} holds a secret, but is open to other users (mode {mode:04o}): run `chmod 600 {}`",
+        "{} holds a secret, but is open to other users (mode {mode:04o}): run `chmod 600 {}`, or mount it read-only in a \
+         container",
         path.display(),
         quoted(path)
     )]

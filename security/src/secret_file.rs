@@ -1,4 +1,4 @@
-//! Files that hold secrets: only their owner may read them.
+//! Files that hold secrets: only their owner may read them, unless a container platform has mounted them.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -10,6 +10,7 @@ use starling_core::secret::Secret;
 
 use crate::SecurityError;
 use crate::configs::random;
+use crate::error::quoted;
 
 /// Longest file with a secret, a key or certificates. A longer one is refused.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
@@ -34,7 +35,7 @@ pub fn read_secret(path: &Path) -> Result<Secret, SecurityError> {
 }
 
 /// Reads a file that no other user may have access to. Its group may, if the file belongs to root and this process to
-/// another user: Kubernetes mounts secrets that way.
+/// another user. On a read-only volume any mode is accepted.
 ///
 /// # Errors
 /// The file cannot be read, is open to other users, or has more than `limit` bytes.
@@ -43,8 +44,8 @@ pub fn read_secret_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, SecurityE
     let file = File::open(path).map_err(unreadable(path))?;
     let metadata = file.metadata().map_err(unreadable(path))?;
     let holds_data = metadata.is_file() || metadata.file_type().is_fifo();
-    if holds_data && is_loose(metadata.mode(), metadata.uid(), geteuid().as_raw()) {
-        return Err(SecurityError::LooseMode { path: path.to_owned(), mode: metadata.mode() & 0o7777 });
+    if holds_data && is_loose(metadata.mode(), metadata.uid(), geteuid().as_raw()) && !is_on_read_only_volume(&file) {
+        return Err(refusal_of_mode(path, &metadata));
     }
     read_at_most(file, path, limit)
 }
@@ -136,6 +137,40 @@ fn is_loose(mode: u32, owner: u32, reader: u32) -> bool {
     mode & forbidden != 0
 }
 
+/// Kubernetes and Docker mount secrets read-only, with modes such as 0644 that nobody in the container can change. The
+/// root mount does not count: systemd makes it read-only for one service, while other users still read its files.
+#[cfg(target_os = "linux")]
+fn is_on_read_only_volume(file: &File) -> bool {
+    use rustix::fs::{AtFlags, StatVfsMountFlags, StatxFlags, fstatvfs, statx};
+
+    // Before Linux 5.8 the mount id is always 0, and only the device tells two mounts apart.
+    let mount_of = |path, flags| {
+        statx(file, path, flags, StatxFlags::MNT_ID).map(|of| (of.stx_mnt_id, of.stx_dev_major, of.stx_dev_minor))
+    };
+    let mounts = (mount_of("", AtFlags::EMPTY_PATH), mount_of("/", AtFlags::empty()));
+    fstatvfs(file).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
+        && matches!(mounts, (Ok(own), Ok(root)) if own != root)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_on_read_only_volume(_: &File) -> bool {
+    false
+}
+
+fn refusal_of_mode(path: &Path, metadata: &Metadata) -> SecurityError {
+    let (mode, user) = (metadata.mode() & 0o7777, geteuid());
+    if user.is_root() || metadata.uid() == user.as_raw() {
+        return SecurityError::LooseMode { path: path.to_owned(), mode };
+    }
+    // After a `chmod 600` alone, this process could not read the file.
+    let (user, file) = (user.as_raw(), quoted(path));
+    let problem = format!(
+        "holds a secret, but is open to other users (mode {mode:04o}): in a container, mount it read-only; elsewhere, run \
+         `chown {user} {file}` and `chmod 600 {file}` as root"
+    );
+    SecurityError::unusable(path, problem)
+}
+
 fn read_at_most(file: File, path: &Path, limit: usize) -> Result<Vec<u8>, SecurityError> {
     let mut bytes = Vec::new();
     file.take((limit as u64).saturating_add(1)).read_to_end(&mut bytes).map_err(unreadable(path))?;
@@ -146,7 +181,31 @@ fn read_at_most(file: File, path: &Path, limit: usize) -> Result<Vec<u8>, Securi
 }
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> SecurityError {
-    |source| SecurityError::Read { path: path.to_owned(), source }
+    |error| {
+        let source = match advice(path, error.kind()) {
+            Some(advice) => io::Error::new(error.kind(), format!("{error}; {advice}")),
+            None => error,
+        };
+        SecurityError::Read { path: path.to_owned(), source }
+    }
+}
+
+/// What to do about a file that cannot be opened. It leaves out the path, which may be a secret given by mistake.
+fn advice(path: &Path, kind: io::ErrorKind) -> Option<String> {
+    let is_of_certs_dir = path.file_name().is_some_and(|name| name == "nodes-authority.crt");
+    match kind {
+        io::ErrorKind::PermissionDenied => Some(format!(
+            "give the file and its directory to user {}, who runs this process; in Kubernetes, set `fsGroup` in the pod's \
+             `securityContext`",
+            geteuid().as_raw()
+        )),
+        io::ErrorKind::NotFound if is_of_certs_dir && path.with_file_name("tls.crt").exists() => Some(
+            "its directory has a tls.crt, like a Kubernetes secret: name the files that are there in \
+             STARLING_TLS_AUTHORITY_FILE, STARLING_TLS_CERTIFICATE_FILE and STARLING_TLS_KEY_FILE"
+                .to_owned(),
+        ),
+        _ => None,
+    }
 }
 
 fn create(path: &Path, bytes: &[u8], ownership: Option<Ownership>) -> io::Result<()> {
@@ -205,7 +264,8 @@ mod tests {
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         let error = read_secret(&path).unwrap_err().to_string();
-        assert!(error.ends_with(&format!("(mode 0644): run `chmod 600 '{}'`", path.display())), "{error}");
+        let advice = format!("(mode 0644): run `chmod 600 '{}'`, or mount it read-only in a container", path.display());
+        assert!(error.ends_with(&advice), "{error}");
 
         write_secret(&path, b"new").unwrap();
         assert_eq!(read_secret(&path).unwrap().expose(), "new");

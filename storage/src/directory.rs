@@ -86,7 +86,8 @@ pub enum DirectoryError {
     NoIdentity { path: PathBuf },
     #[error(
         "{file} belongs to {owner}, and this node, which runs as user {user}, may not use it; if {path} has this node's data, \
-         give it all to that user: `sudo chown -R {user}:{group} '{path}'`"
+         give it all to that user: `sudo chown -R {user}:{group} '{path}'`; in Kubernetes, set `fsGroup` in the pod's \
+         `securityContext`, with the default `fsGroupChangePolicy`"
     )]
     NotOurs { path: PathBuf, file: PathBuf, owner: String, user: u32, group: u32 },
     #[error("cannot use data directory {path}")]
