@@ -220,6 +220,8 @@ pub struct Ring {
     handing_off: BTreeMap<NodeId, NodeName>,
     /// Directories that belonged to a member and no longer do.
     retired: BTreeSet<DirectoryId>,
+    /// The nodes that have had each name, the latest one last.
+    name_holders: BTreeMap<NodeName, Vec<NodeId>>,
 }
 
 impl Ring {
@@ -239,6 +241,7 @@ impl Ring {
             former: Vec::new(),
             left: Vec::new(),
             directories: directories_of(&layout),
+            name_holders: layout.members().iter().map(|member| (member.name.clone(), vec![member.node])).collect(),
             read: layout,
             read_since: entry.epoch,
             coming: None,
@@ -384,6 +387,18 @@ impl Ring {
         }
     }
 
+    /// Whether the node with this id may run under this name.
+    ///
+    /// A renamed member keeps its former name until its restart, so that name fits until another member gets it. A node that
+    /// has departed may have any name that it had. A node that was never a member may have any name.
+    pub fn allows_name(&self, node: NodeId, name: &NodeName) -> bool {
+        let holders = self.name_holders.get(name).map_or(&[][..], Vec::as_slice);
+        match self.members().get(&node) {
+            Some(member) => member.name == *name || holders.last() == Some(&node),
+            None => !self.departed.contains_key(&node) || holders.contains(&node),
+        }
+    }
+
     /// Why a node is no longer a member; none if it is one, or never was.
     pub fn departure_of(&self, node: NodeId) -> Option<Departure> {
         self.departed.get(&node).copied()
@@ -464,6 +479,11 @@ impl Ring {
         self.dead.extend(dead);
         self.coming = Some(Arc::new(layout.clone()));
         self.directories.extend(directories_of(layout));
+        for member in layout.members() {
+            let holders = self.name_holders.entry(member.name.clone()).or_default();
+            holders.retain(|holder| *holder != member.node);
+            holders.push(member.node);
+        }
         self.record_departures(known);
         Ok(())
     }

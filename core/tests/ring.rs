@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use starling_core::codec;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
-use starling_core::layout::{BucketRules, Layout, LayoutVersion, NextLayout};
+use starling_core::layout::{BucketRules, Layout, LayoutVersion, Member, NextLayout};
 use starling_core::name::ObjectKey;
 use starling_core::paxos::{Ballot, Vote};
 use starling_core::quorum::ReplicaCount;
@@ -50,6 +50,29 @@ fn a_layout_is_written_before_it_is_read() {
     let settled = ended(&switch);
     assert_eq!((settled.epoch(), settled.phase(), versions(settled.written())), (Epoch(4), Phase::Settled, vec![2]));
     assert_eq!(settled.departure_of(NodeId(1)), None);
+}
+
+#[test]
+fn a_member_may_run_under_its_name_or_a_former_one_that_no_other_member_has_had_since() {
+    let changed = |ring: &Ring, members: &[(u64, &str)]| {
+        let named = |(number, name): &(u64, &str)| Member { name: name.parse().unwrap(), ..member(*number) };
+        let members = members.iter().map(named).collect();
+        let next = NextLayout { replicas: ReplicaCount::DEFAULT, members, buckets: BTreeMap::new() };
+        let layout = ring.newest().successor(next).unwrap();
+        ended(&switched(&decreed(ring, Decree::Begin { layout, dead: nodes(&[]) }).unwrap()))
+    };
+    let allowed = |ring: &Ring, node| -> Vec<&str> {
+        let names = ["a", "b", "c", "d", "stranger"].into_iter();
+        names.filter(|name| ring.allows_name(NodeId(node), &name.parse().unwrap())).collect()
+    };
+    let first = changed(&ring_of([1, 2]), &[(1, "a"), (2, "b")]);
+    assert_eq!((allowed(&first, 2), allowed(&first, 3).len()), (vec!["b"], 5));
+    let renamed = changed(&first, &[(1, "a"), (2, "c")]);
+    assert_eq!(allowed(&renamed, 2), ["b", "c"]);
+    let reused = changed(&renamed, &[(1, "a"), (2, "c"), (3, "b")]);
+    assert_eq!((allowed(&reused, 2), allowed(&reused, 3)), (vec!["c"], vec!["b"]));
+    let left = changed(&reused, &[(1, "a"), (2, "c")]);
+    assert_eq!((allowed(&left, 2), allowed(&left, 3)), (vec!["c"], vec!["b"]));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::NodeName;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::control::ControlServiceClient;
-use starling_proto::hello::{Class, Hello, HelloError, ServerHello};
+use starling_proto::hello::{Class, Hello, HelloError, NodeIdentity, ServerHello};
 use starling_proto::network::{Network, dial};
 
 use crate::cluster::Cluster;
@@ -71,9 +71,23 @@ impl Cluster {
         network: &dyn Network,
         node: NodeId,
     ) -> Option<(ControlServiceClient, ServerHello)> {
+        self.control_if(network, node, |found| !self.is_impostor(found)).await
+    }
+
+    /// As [`Cluster::control_of`], whatever name the node has. The caller has to check the name.
+    pub(super) async fn control_under_any_name(&self, node: NodeId) -> Option<(ControlServiceClient, ServerHello)> {
+        self.control_if(&*self.network, node, |_| true).await
+    }
+
+    async fn control_if(
+        &self,
+        network: &dyn Network,
+        node: NodeId,
+        is_accepted: impl Fn(&NodeIdentity) -> bool,
+    ) -> Option<(ControlServiceClient, ServerHello)> {
         for address in self.addresses_of(node) {
             match self.dial_control(network, &address).await {
-                Ok((control, hello)) if hello.node.node == node && !self.is_impostor(&hello.node) => {
+                Ok((control, hello)) if hello.node.node == node && is_accepted(&hello.node) => {
                     return Some((control, hello));
                 }
                 Ok(_) => tracing::debug!(%node, address, "another node answers there"),

@@ -12,7 +12,7 @@ use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::paxos::Exclusion;
 use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Entry, Epoch, Ring};
 use starling_proto::call_within;
 use starling_proto::control::ControlServiceClient;
 use starling_proto::hello::Class;
@@ -88,8 +88,14 @@ impl Cluster {
         }
         let _one_at_a_time = self.catching_up.lock().await;
         let Some(ring) = self.store.ring() else { return Ok(()) };
-        let Some((control, welcome)) = self.control_of(peer).await else { return Ok(()) };
+        // The missing entries may have renamed the peer, and every other member too.
+        let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
+        let is_impostor_after = |log: &[Entry]| {
+            let newest = log.iter().try_fold(Ring::clone(&ring), |ring, entry| ring.after(entry));
+            self.is_impostor_in(newest.as_ref().unwrap_or(&ring), &welcome.node)
+        };
         match read_log(&control, ring.epoch()).await {
+            Ok(log) if is_impostor_after(&log) => tracing::debug!(%peer, "another node answers under a peer's id"),
             Ok(log) => {
                 let source = (peer, welcome.node.run.directory);
                 for entry in log {

@@ -110,12 +110,13 @@ impl Cluster {
         NodeIdentity { node: self.id(), name: self.config.name.clone(), run: self.store.run() }
     }
 
-    /// Whether a peer pairs the id of one member with the name of another. TLS proves only the name. A name of no member may
-    /// be right: a renamed member runs under its former name until its restart.
+    /// Whether a peer claims the id of a member whose name it does not have. TLS proves only the name.
     pub fn is_impostor(&self, peer: &NodeIdentity) -> bool {
-        let Some(ring) = self.store.ring().filter(|_| self.config.security.mode != TlsMode::Off) else { return false };
-        ring.is_member(peer.node)
-            && ring.members().iter().any(|(id, member)| *id != peer.node && member.name == peer.name)
+        self.store.ring().is_some_and(|ring| self.is_impostor_in(&ring, peer))
+    }
+
+    fn is_impostor_in(&self, ring: &Ring, peer: &NodeIdentity) -> bool {
+        self.config.security.mode != TlsMode::Off && !ring.allows_name(peer.node, &peer.name)
     }
 
     /// The network over which this node reaches the others.
