@@ -18,11 +18,19 @@ pub struct NodeByHand(Child);
 impl NodeByHand {
     /// Takes the port of node `at`, which has to be down.
     pub fn start(cluster: &Cluster, at: usize, name: &str, zone: &str, data_dir: &Path) -> NodeByHand {
+        NodeByHand::spawn(&mut NodeByHand::command(cluster, at, name, zone, data_dir))
+    }
+
+    pub fn command(cluster: &Cluster, at: usize, name: &str, zone: &str, data_dir: &Path) -> Command {
         let seeds = cluster.addresses().join(",");
         let mut command = Command::new(program("starling-node"));
         command.args(["--name", name, "--zone", zone, "--listen", cluster.address(at), "--seeds", &seeds]);
         command.args(AS_IN_PRODUCTION).arg("--data-dir").arg(data_dir);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    }
+
+    pub fn spawn(command: &mut Command) -> NodeByHand {
         NodeByHand(blocking(|| command.spawn().unwrap()))
     }
 

@@ -103,6 +103,15 @@ impl Authority {
         self.certificates.iter().any(|ours| other.certificates.iter().any(|theirs| related(ours, theirs)))
     }
 
+    /// A trusted certificate that has signed another CA, in this file or in `chain`. Whatever else it signs is trusted too.
+    pub fn parent_of<'a>(&'a self, chain: &[Certificate]) -> Option<&'a Certificate> {
+        let is_parent = |parent: &&Certificate| {
+            let mut authorities = chain.iter().chain(&self.certificates).filter(|child| child.is_authority());
+            authorities.any(|child| child.public_key() != parent.public_key() && child.is_signed_by(parent))
+        };
+        self.certificates.iter().find(is_parent)
+    }
+
     pub fn subjects(&self) -> Vec<DistinguishedName> {
         self.anchors.subjects()
     }

@@ -1,7 +1,9 @@
 //! What a certificate says: its name, its hosts, its validity.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use starling_core::name::{NodeName, UserName};
 use starling_core::wall::WallTime;
@@ -14,6 +16,8 @@ use crate::Validity;
 
 /// Begins the URI that names a node exactly. A common name cannot, if the node's name has a dot.
 pub(crate) const NODE_URI: &str = "starling:node:";
+/// Marks a certificate that any node may use. Only the CA can grant this, so other certificates stay bound to their names.
+pub(crate) const SHARED_URI: &str = "starling:node:*";
 
 /// A certificate that is well formed. Nothing in it is verified.
 #[derive(Debug, Clone)]
@@ -62,6 +66,11 @@ impl Certificate {
         host?.split('.').next()?.to_ascii_lowercase().parse().ok()
     }
 
+    /// Whether it stands for any node.
+    pub fn is_shared(&self) -> bool {
+        !self.alternative_names(|name| matches!(name, GeneralName::URI(SHARED_URI)).then(String::new)).is_empty()
+    }
+
     /// Its DNS names and IP addresses.
     pub fn hosts(&self) -> Vec<String> {
         self.alternative_names(|name| dns_name(name).or_else(|| ip_address(name)))
@@ -77,6 +86,20 @@ impl Certificate {
 
     pub fn has_expired(&self, now: UnixTime) -> bool {
         self.expires.0 / 1000 < now.as_secs()
+    }
+
+    pub fn check_validity(&self, time: UnixTime) -> Result<(), CertificateError> {
+        let [not_before, not_after] =
+            [self.starts, self.expires].map(|bound| UnixTime::since_unix_epoch(Duration::from_millis(bound.0)));
+        if time.as_secs() < not_before.as_secs() {
+            return Err(CertificateError::NotValidYetContext { time, not_before });
+        }
+        if self.has_expired(time) { Err(CertificateError::ExpiredContext { time, not_after }) } else { Ok(()) }
+    }
+
+    /// A certificate without extended key usages allows all of them.
+    pub fn allows_server_auth(&self) -> bool {
+        self.x509().extended_key_usage().is_ok_and(|usages| usages.is_none_or(|usages| usages.value.server_auth))
     }
 
     pub fn is_signed_by(&self, issuer: &Certificate) -> bool {

@@ -124,15 +124,18 @@ impl ClientTls {
         self.0.loaded.load().validities.iter().any(|validity| validity.is_renewal_due(now))
     }
 
-    /// Connects to a node's HTTP port, and offers the protocol `alpn`. It sends no login, and a refusal of the client's
-    /// certificate is an error of the first read. The caller sets the timeout.
+    /// Connects to a node's HTTP port, and offers the protocol `alpn`. Unless `alpn` is empty, the node shows its own
+    /// certificate, even if it has another one for HTTPS. No login is sent, and a refusal of the client's certificate is an
+    /// error of the first read. The caller sets the timeout.
     ///
     /// # Errors
     /// The node cannot be reached, does not speak TLS, or has no certificate of the authority.
     pub async fn https(&self, address: &str, alpn: &[u8]) -> Result<BoxedStream, HelloError> {
         let credentials = self.renew().await;
         let mut dialer = credentials.dialer(address);
-        Arc::make_mut(&mut dialer.config).alpn_protocols = if alpn.is_empty() { vec![] } else { vec![alpn.to_vec()] };
+        let offered =
+            if alpn.is_empty() { vec![] } else { vec![alpn.to_vec(), configs::NODE_CERTIFICATE_ALPN.to_vec()] };
+        Arc::make_mut(&mut dialer.config).alpn_protocols = offered;
         dialer.https().await.map_err(|error| credentials.explain(error))
     }
 

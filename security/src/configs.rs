@@ -18,6 +18,8 @@ use crate::{Port, SecurityError};
 
 /// Names the native protocol in the handshake, so that a connection to the wrong port fails there.
 const NATIVE_ALPN: &[u8] = b"starling";
+/// Offered beside an HTTP version, and never chosen. It asks the HTTPS port for the node's own certificate.
+pub(crate) const NODE_CERTIFICATE_ALPN: &[u8] = b"starling-node-certificate";
 
 /// Passed explicitly: the process's default belongs to the application that links the client.
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
@@ -44,6 +46,11 @@ impl Identity {
                 "begins with an authority's certificate: put the holder's own first, issued with `basicConstraints=CA:FALSE`",
             ));
         }
+        Identity::with_key(chain, certificate, key)
+    }
+
+    /// Checks only that the key belongs to the first certificate of `chain`, which is from the file `certificate`.
+    pub fn with_key(chain: Vec<Certificate>, certificate: &PemFile, key: &PemFile) -> Result<Identity, SecurityError> {
         let signing_key = PROVIDER.key_provider.load_private_key(key.key()?).map_err(|_| {
             key.unusable(
                 "has a key that cannot be used: take ECDSA (P-256, P-384, P-521), Ed25519, or RSA of 2048 to 8192 bits",

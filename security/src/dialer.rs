@@ -83,7 +83,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// The stream, and the name in the node's certificate unless the stream is plain.
+    /// The stream, and the name in the node's certificate unless the stream is plain or the certificate is shared.
     async fn log_in(&self) -> Result<(BoxedStream, Option<NodeName>), HelloError> {
         let Some(mut stream) = self.handshake().await? else {
             return match self.plain {
@@ -91,10 +91,10 @@ impl Dialer<'_> {
                 PlainText::Allowed => Ok((self.connect_plain().await?, None)),
             };
         };
-        let certified = certified_name(&stream).ok_or_else(|| HelloError::Tls("the node has no name".to_owned()))?;
+        let certified = certified_name(&stream)?;
         // In TLS 1.3 the dialer finishes first. It learns that its certificate was refused only when it reads.
         match login::dial(&mut stream, self.login).await {
-            Ok(()) => Ok((stream, Some(certified))),
+            Ok(()) => Ok((stream, certified)),
             Err(HelloError::Io(error)) => {
                 // If writing has failed, the alert is still unread.
                 let unread = || refusal(&stream.read_u8().now_or_never()?.err()?);
@@ -158,9 +158,12 @@ fn refusal(error: &io::Error) -> Option<HelloError> {
     })
 }
 
-fn certified_name(stream: &TlsStream<BoxedStream>) -> Option<NodeName> {
-    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
-    Certificate::parse(leaf.clone().into_owned())?.node_name()
+/// None for a certificate that stands for any node.
+fn certified_name(stream: &TlsStream<BoxedStream>) -> Result<Option<NodeName>, HelloError> {
+    let nameless = || HelloError::Tls("the node has no name".to_owned());
+    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let leaf = leaf.and_then(|leaf| Certificate::parse(leaf.clone().into_owned())).ok_or_else(nameless)?;
+    if leaf.is_shared() { Ok(None) } else { leaf.node_name().map(Some).ok_or_else(nameless) }
 }
 
 /// The host of an address, for proxies that route by it. rustls sends none for an IP address.

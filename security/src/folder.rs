@@ -1,7 +1,7 @@
 //! The folder of `starling certs`: two authorities, and the certificates that they have signed.
 //!
-//! Each certificate `STEM.crt` has its key in `STEM.key`. The stems are `nodes-authority`, `clients-authority`, `node-NAME`
-//! and `client-NAME`. A machine needs only its own key and the authorities' certificates.
+//! Each certificate `STEM.crt` has its key in `STEM.key`. The stems are `nodes-authority`, `clients-authority`, `node-NAME`,
+//! `nodes-shared` and `client-NAME`. A machine needs only its own key and the authorities' certificates.
 
 mod issue;
 mod renewal;
@@ -90,6 +90,15 @@ impl Folder {
         self.create(&stem, &self.signer(&Stem::NodesAuthority)?.node(name, hosts, lifetime)?)
     }
 
+    /// Makes one certificate that any node may use. It is valid for `hosts` and loopback.
+    ///
+    /// # Errors
+    /// As [`Folder::create_node`].
+    pub fn create_shared(&self, hosts: &[String], lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
+        self.check_absent(&Stem::NodesShared)?;
+        self.create(&Stem::NodesShared, &self.signer(&Stem::NodesAuthority)?.shared(hosts, lifetime)?)
+    }
+
     /// # Errors
     /// It exists, or the authority of clients or its key is missing.
     pub fn create_client(&self, name: &UserName, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
@@ -106,14 +115,18 @@ impl Folder {
         self.stems()?.iter().map(|stem| self.info(stem)).collect()
     }
 
-    /// The files of a node. They name the authority of clients only if it is in the folder.
+    /// The files of a node: its own certificate, or else the shared one. They name the authority of clients only if it is
+    /// in the folder.
     pub fn node_files(&self, name: &NodeName) -> NodeFiles {
-        let stem = Stem::Node(name.clone());
+        let own = Stem::Node(name.clone());
+        let is_shared = !self.certificate_path(&own).exists() && self.certificate_path(&Stem::NodesShared).exists();
+        let stem = if is_shared { Stem::NodesShared } else { own };
         NodeFiles {
             authority: self.certificate_path(&Stem::NodesAuthority),
             certificate: self.certificate_path(&stem),
             key: self.key_path(&stem),
             client_authority: Some(self.certificate_path(&Stem::ClientsAuthority)).filter(|path| path.exists()),
+            https: None,
         }
     }
 

@@ -36,7 +36,7 @@ pub use dialer::PlainText;
 pub use error::SecurityError;
 pub use folder::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, CertificateKind, Folder};
 pub use login_source::LoginSource;
-pub use node::{CertificateInUse, CertificateRole, Handshake, NodeFiles, NodeTls, Port};
+pub use node::{CertificateInUse, CertificateRole, Handshake, HttpsFiles, NodeFiles, NodeTls, Port};
 pub use secret_file::{forbid_core_dumps, read_secret, read_secret_bytes, write_secret};
 pub use sniff::sniff;
 pub use validity::{Urgency, Validity};

@@ -1,6 +1,7 @@
 //! The TLS of a node: it accepts and dials with one certificate, and takes new files while it runs.
 
 mod files;
+mod https;
 mod in_use;
 
 use std::path::PathBuf;
@@ -23,6 +24,8 @@ use tokio_rustls::TlsAcceptor;
 use crate::authority::{Chain, Usage};
 use crate::dialer::{Dialer, EXTRA_TIME};
 use crate::node::files::{Contents, Loaded};
+use crate::node::https::HttpsCertificate;
+pub use crate::node::https::HttpsFiles;
 pub use crate::node::in_use::{CertificateInUse, CertificateRole};
 use crate::pem::PemFile;
 use crate::{Certified, PlainText, SecurityError, reasons};
@@ -42,6 +45,8 @@ pub struct NodeFiles {
     pub key: PathBuf,
     /// The authorities that sign clients. Without them no client logs in by certificate.
     pub client_authority: Option<PathBuf>,
+    /// What the HTTPS port shows in place of the node's certificate.
+    pub https: Option<HttpsFiles>,
 }
 
 /// Where a connection has arrived.
@@ -64,6 +69,7 @@ pub struct NodeTls {
     files: NodeFiles,
     name: NodeName,
     loaded: ArcSwap<Loaded>,
+    https: Option<HttpsCertificate>,
 }
 
 impl NodeTls {
@@ -72,7 +78,8 @@ impl NodeTls {
     /// has expired, or is of another authority. Or nodes and clients have the same authority.
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);
-        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded }))
+        let https = files.https.clone().map(HttpsCertificate::load).transpose()?;
+        Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https }))
     }
 
     /// Reads the files again, and says whether they had changed. It blocks. Standing connections are not affected.
@@ -80,7 +87,13 @@ impl NodeTls {
     /// # Errors
     /// As [`NodeTls::load`]. The earlier files stay in use, so a certificate and its key may be replaced one after the other.
     pub fn reload(&self) -> Result<bool, SecurityError> {
-        let NodeFiles { authority, certificate, key, client_authority } = &self.files;
+        // Different issuers renew the two certificates, so a mistake in one must not hold back the other.
+        let (own, https) = (self.reload_own(), self.https.as_ref().map_or(Ok(false), HttpsCertificate::reload));
+        Ok(own? | https?)
+    }
+
+    fn reload_own(&self) -> Result<bool, SecurityError> {
+        let NodeFiles { authority, certificate, key, client_authority, https: _ } = &self.files;
         if [authority, certificate, key].into_iter().chain(client_authority).any(|path| PemFile::is_pipe(path)) {
             return Ok(false);
         }
@@ -92,9 +105,10 @@ impl NodeTls {
         Ok(has_changed)
     }
 
-    /// The earliest expiry of the certificate, its intermediates and the authorities.
+    /// The earliest expiry of the certificates, their intermediates and the authorities.
     pub fn expires(&self) -> WallTime {
-        self.loaded.load().expires
+        let of_https = self.https.iter().flat_map(HttpsCertificate::in_use).map(|used| used.validity.expires);
+        of_https.fold(self.loaded.load().expires, WallTime::min)
     }
 
     /// The certificates on which the node depends. Bundles often keep CAs that have expired or are not valid yet, so such a CA
@@ -106,7 +120,13 @@ impl NodeTls {
         if in_use.iter().any(|used| is_of_clients(used) && is_valid(used)) {
             in_use.retain(|used| !is_of_clients(used) || is_valid(used));
         }
+        in_use.extend(self.https.iter().flat_map(HttpsCertificate::in_use));
         in_use
+    }
+
+    /// A CA above the intermediate that signs nodes, if the node trusts one. It may sign for other services too.
+    pub fn trusted_root(&self) -> Option<CertificateInUse> {
+        self.loaded.load().root.clone()
     }
 
     /// Performs the acceptor's side of the handshake. A caller need not show a certificate. There is no timeout here.
@@ -115,11 +135,12 @@ impl NodeTls {
     /// [`SecurityError::Handshake`] if either side refuses, [`SecurityError::Broken`] if the caller goes away.
     pub async fn accept(&self, stream: BoxedStream, port: Port) -> Result<(BoxedStream, Handshake), SecurityError> {
         let loaded = self.loaded.load_full();
-        let config = match port {
-            Port::Native => &loaded.native,
-            Port::Http => &loaded.http,
+        let config = match (port, &self.https) {
+            (Port::Native, _) => Arc::clone(&loaded.native),
+            (Port::Http, None) => Arc::clone(&loaded.http),
+            (Port::Http, Some(https)) => https.added_to(&loaded.http),
         };
-        let stream = match TlsAcceptor::from(Arc::clone(config)).accept(stream).into_fallible().await {
+        let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, stream)) => {
                 let Some(refusal) = reasons::tls_error(&error).map(refused) else {
@@ -137,7 +158,7 @@ impl NodeTls {
     }
 
     /// Dials other nodes over `inner`, and logs in by certificate. A node whose hello has another name than its certificate
-    /// is refused.
+    /// is refused, unless the certificate is shared.
     pub fn network(self: &Arc<Self>, inner: Arc<dyn Network>, plain: PlainText) -> Arc<dyn Network> {
         Arc::new(NodeNetwork { tls: Arc::clone(self), inner, plain, login: Login::Certificate })
     }

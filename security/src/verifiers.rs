@@ -11,7 +11,7 @@ use starling_core::name::{NodeName, UserName};
 use starling_core::wall::WallTime;
 
 use crate::authority::{Authority, Chain, Usage};
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, SHARED_URI};
 use crate::configs::PROVIDER;
 
 /// A node names up to this many authorities of clients in the handshake, so that a browser offers the right certificate.
@@ -25,10 +25,12 @@ pub struct Certified {
     pub expires: WallTime,
 }
 
-/// The holder of a certificate. The authority that verifies it decides the variant, never its content.
+/// The holder of a certificate. The authority that verifies it decides between node and user, never its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     Node(NodeName),
+    /// Any node: the certificate has the URI `starling:node:*`.
+    AnyNode,
     User(UserName),
 }
 
@@ -39,7 +41,10 @@ pub(crate) enum IdentityError {
     BothAuthorities,
     #[error("is a client's, not a node's")]
     NotANode,
-    #[error("names no node: its one common name, or without any its first DNS name, must begin with the node's name")]
+    #[error(
+        "names no node: its one common name, or without any its first DNS name, must begin with the node's name; a \
+         certificate for all nodes needs the URI `{SHARED_URI}`"
+    )]
     NoNodeName,
     #[error("names no user: its one common name must be the user's name")]
     NoUserName,
@@ -75,6 +80,7 @@ impl Trust {
         let as_client = self.clients.as_ref().map(|clients| clients.verify(chain, usage, now));
         let subject = match (self.nodes.verify(chain, usage, now), as_client) {
             (Ok(()), Some(Ok(()))) => return Err(IdentityError::BothAuthorities.into()),
+            (Ok(()), _) if leaf.is_shared() => Subject::AnyNode,
             (Ok(()), _) => Subject::Node(leaf.node_name().ok_or(IdentityError::NoNodeName)?),
             (Err(_), Some(Ok(()))) => Subject::User(leaf.user_name().ok_or(IdentityError::NoUserName)?),
             // The authority that knows the issuer has the better reason.
@@ -125,7 +131,7 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.identify(Chain { leaf, intermediates }, Usage::Server, now)?.subject {
-            Subject::Node(_) => Ok(ServerCertVerified::assertion()),
+            Subject::Node(_) | Subject::AnyNode => Ok(ServerCertVerified::assertion()),
             Subject::User(_) => Err(IdentityError::NotANode.into()),
         }
     }

@@ -1,7 +1,7 @@
 //! A node's certificates: those of other tools, their renewal while it serves, their end, and their files.
 
 #[path = "../../security/tests/tls/openssl.rs"]
-mod openssl;
+pub(super) mod openssl;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -46,6 +46,13 @@ async fn a_cluster_runs_on_certificates_of_openssl() {
         assert!(cluster.http(index).metric(EXPIRY).await > 0.0);
     }
     assert_eq!(Starling::of(&cluster).json(0, &["whoami"])["user"], "root");
+    let report = words(&Starling::of(&cluster).run(&["doctor"]).text());
+    assert!(report.contains("has the root `nodes-authority`: every certificate under it can pass for a"), "{report}");
+    for (index, warns) in [(1, 0.0), (2, 1.0)] {
+        let metrics = cluster.http(index).get("/metrics").await.text().to_string();
+        let problem = metrics.lines().find(|line| line.contains("root_ca_trusted"));
+        assert_eq!(problem.map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()), warns);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -201,7 +208,7 @@ async fn a_secure_node_cannot_dump_core() {
     assert_eq!(fs::metadata(&file).unwrap().uid(), 0);
 }
 
-async fn assert_all_replicas_serve(cluster: &Cluster, key: &'static str) {
+pub(super) async fn assert_all_replicas_serve(cluster: &Cluster, key: &'static str) {
     let carts = cluster.client().await.bucket("carts").unwrap();
     carts.put(key, "milk").w(level("all")).timeout(WITHIN).await.unwrap();
     assert_eq!(texts(&carts.get(key).r(level("all")).timeout(WITHIN).await.unwrap()), ["milk"]);
@@ -214,7 +221,7 @@ fn shown_certificate(cluster: &Cluster) -> String {
     String::from_utf8_lossy(&blocking(|| openssl.output().unwrap()).stdout).into_owned()
 }
 
-async fn wait_expiry(cluster: &Cluster, index: usize, expected: WallTime) {
+pub(super) async fn wait_expiry(cluster: &Cluster, index: usize, expected: WallTime) {
     eventually("the node has loaded its new certificate", || async {
         let expires = cluster.status(index).await?.security().and_then(|security| security.certificate_expires);
         (expires == Some(expected)).then_some(()).ok_or_else(|| format!("{expires:?}"))
@@ -222,7 +229,7 @@ async fn wait_expiry(cluster: &Cluster, index: usize, expected: WallTime) {
     .await;
 }
 
-async fn wait_logged(cluster: &Cluster, index: usize, part: &str) {
+pub(super) async fn wait_logged(cluster: &Cluster, index: usize, part: &str) {
     eventually(&format!("n{index} logs `{part}`"), || async {
         let log = cluster.log_of(index);
         if log.contains(part) { Ok(()) } else { Err(log) }
@@ -231,7 +238,7 @@ async fn wait_logged(cluster: &Cluster, index: usize, part: &str) {
 }
 
 /// What n1 prints when it refuses to start.
-fn refused_start(cluster: &Cluster, flags: &[&str]) -> String {
+pub(super) fn refused_start(cluster: &Cluster, flags: &[&str]) -> String {
     let (mut node, data) = (Command::new(program("starling-node")), tempfile::tempdir().unwrap());
     node.args(["--name", "n1", "--listen", cluster.address(1), "--data-dir"]).arg(data.path());
     node.arg("--certs-dir").arg(cluster.certs().path()).args(flags);
@@ -241,6 +248,6 @@ fn refused_start(cluster: &Cluster, flags: &[&str]) -> String {
 }
 
 /// The text on one line, however it was wrapped.
-fn words(text: &str) -> String {
+pub(super) fn words(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -6,12 +6,16 @@ mod command_line;
 mod contexts;
 mod gossip;
 mod http;
+mod https_certificate;
 mod logins;
+mod member_names;
 mod migration;
+mod mounted_secrets;
 mod native_rights;
 mod oidc;
 mod renewal;
 mod replication;
+mod shared_certificate;
 mod transport;
 
 use std::time::Duration;

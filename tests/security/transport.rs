@@ -103,7 +103,7 @@ async fn a_node_cannot_answer_as_another_node() {
     let n2 = hello_of(&cluster, 2).await;
     cluster.kill(2);
 
-    let mut calls = impersonate(&cluster, n2.clone());
+    let mut calls = impersonate(&cluster, 3, n2.clone());
     let error = ControlClient::connect_over(&cluster.tls_of("root"), cluster.address(2)).await.err().unwrap();
     assert!(error.is_denied() && error.to_string().contains("it is n2, but its certificate is that of n3"), "{error}");
     assert_eq!(tokio::time::timeout(3 * WITHIN, calls.recv()).await.unwrap(), Some(false));
@@ -116,8 +116,42 @@ async fn a_node_cannot_answer_with_its_own_name_and_the_id_of_another() {
     cluster.kill(2);
 
     let with_the_id_of_n2 = NodeIdentity { name: Cluster::name(3), ..n2.node };
-    let mut calls = impersonate(&cluster, ServerHello { node: with_the_id_of_n2, ..n2 });
+    let mut calls = impersonate(&cluster, 3, ServerHello { node: with_the_id_of_n2, ..n2 });
     assert_eq!(tokio::time::timeout(3 * WITHIN, calls.recv()).await.unwrap(), Some(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_no_member_can_neither_dial_nor_answer_with_the_id_of_a_member() {
+    let mut cluster = Cluster::start_secure(3).await;
+    cluster.certs().create_node(&Cluster::name(9), &[], CERTIFICATE_LIFETIME).unwrap();
+    let (n2, n9) = (hello_of(&cluster, 2).await, network_of(&cluster, 9));
+    let with_the_id_of_n2 = NodeIdentity { name: Cluster::name(9), ..n2.node.clone() };
+    for class in [Class::Peer, Class::Bulk, Class::Control] {
+        let refusal = refusal_of(&*n9, &cluster, &claiming(&n2, class, with_the_id_of_n2.clone())).await;
+        assert_eq!(refusal, HelloRefused::WrongName { certified: Cluster::name(9) }, "{class:?}");
+    }
+    wait_audited(&cluster, 1, "it has the id of n2, but its name is n9").await;
+
+    cluster.kill(2);
+    let mut calls = impersonate(&cluster, 9, ServerHello { node: with_the_id_of_n2, ..n2 });
+    assert_eq!(tokio::time::timeout(3 * WITHIN, calls.recv()).await.unwrap(), Some(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_certificate_may_take_any_name_that_fits_the_id_and_frees_no_other_certificate() {
+    let cluster = Cluster::start_secure(3).await;
+    cluster.certs().create_shared(&[], CERTIFICATE_LIFETIME).unwrap();
+    // The folder has no certificate of n9.
+    let (n2, shared) = (hello_of(&cluster, 2).await, network_of(&cluster, 9));
+    let as_n2 = claiming(&n2, Class::Peer, n2.node.clone());
+    assert!(shared.open(cluster.address(1), &as_n2).await.is_ok());
+    let misnamed = claiming(&n2, Class::Peer, NodeIdentity { name: Cluster::name(9), ..n2.node.clone() });
+    assert_eq!(
+        refusal_of(&*shared, &cluster, &misnamed).await,
+        HelloRefused::WrongName { certified: Cluster::name(9) }
+    );
+    let refusal = refusal_of(&*network_of(&cluster, 3), &cluster, &as_n2).await;
+    assert_eq!(refusal, HelloRefused::WrongName { certified: Cluster::name(3) });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,10 +253,10 @@ fn network_of(cluster: &Cluster, index: usize) -> Arc<dyn Network> {
     tls_of_node(cluster, index).network(Arc::new(Tcp), PlainText::Refused)
 }
 
-/// Listens at the address of n2 with the certificate of n3, and answers with this hello. Reports for each peer connection
-/// of n1 whether n1 has sent a call over it.
-fn impersonate(cluster: &Cluster, answer: ServerHello) -> mpsc::Receiver<bool> {
-    let (tls, listener) = (tls_of_node(cluster, 3), Tcp::listen(cluster.address(2).parse().unwrap()).unwrap());
+/// Listens at the address of n2 with the certificate of `holder`, and answers with this hello. Reports for each peer
+/// connection of n1 whether n1 has sent a call over it.
+fn impersonate(cluster: &Cluster, holder: usize, answer: ServerHello) -> mpsc::Receiver<bool> {
+    let (tls, listener) = (tls_of_node(cluster, holder), Tcp::listen(cluster.address(2).parse().unwrap()).unwrap());
     let (report, calls) = mpsc::channel(1);
     let serve = move |stream: BoxedStream| {
         let (tls, answer, report) = (Arc::clone(&tls), answer.clone(), report.clone());

@@ -54,11 +54,16 @@ enum CertsCommand {
     /// Make the two authorities: one signs nodes, the other clients
     #[command(after_help = "Examples:\n  starling certs authority\n  starling certs authority --certs-dir /safe/certs")]
     Authority(Lifetime),
-    /// Make the certificate of a node
-    #[command(after_help = "Examples:\n  starling certs node n1 --host db1.example.com --host 10.0.0.1")]
+    /// Make the certificate of a node, or one for all nodes
+    #[command(after_help = "Examples:\n  starling certs node n1 --host db1.example.com --host 10.0.0.1\n  \
+                            starling certs node --shared --host '*.starling.default.svc'")]
     Node {
         /// The `name` of the node
-        name: NodeName,
+        #[arg(required_unless_present = "shared")]
+        name: Option<NodeName>,
+        /// Make one certificate for all nodes. Its holder can pose as any of them
+        #[arg(long, conflicts_with = "name")]
+        shared: bool,
         /// A host name or IP address at which HTTPS clients reach it; repeat it for several. Its name and localhost are included
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
@@ -118,7 +123,10 @@ pub fn run(args: CertsArgs, global: &Global, out: &Out) -> Result<ExitCode, Fail
     }
     let (done, certificates) = match args.command {
         CertsCommand::Authority(lifetime) => (Done::Made, folder.create_authorities(lifetime.of_authority())?),
-        CertsCommand::Node { name, hosts, lifetime } => {
+        CertsCommand::Node { name: None, hosts, lifetime, .. } => {
+            (Done::Made, vec![folder.create_shared(&hosts, lifetime.of_leaf())?])
+        }
+        CertsCommand::Node { name: Some(name), hosts, lifetime, .. } => {
             (Done::Made, vec![folder.create_node(&name, &hosts, lifetime.of_leaf())?])
         }
         CertsCommand::Client { name, lifetime } => (Done::Made, vec![folder.create_client(&name, lifetime.of_leaf())?]),

@@ -82,6 +82,10 @@ impl CertsReport {
                 "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a folder of {name}, and start \
                  it with --certs-dir FOLDER"
             ),
+            (Done::Made, CertificateKind::NodesShared) => format!(
+                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a folder of each node, and \
+                 start it with --certs-dir FOLDER"
+            ),
             (Done::Made, CertificateKind::Client) if name == "root" => {
                 format!("`starling whoami --certs-dir {}` logs in as root, which has all rights", self.dir.display())
             }

@@ -53,6 +53,8 @@ pub const KEYS: &[Key] = &[
         "tls_client_authority_file",
         "The authority that signs the certificates of clients (PEM); not that of the nodes",
     ),
+    unset("https_certificate_file", "A separate certificate for the HTTPS port, followed by intermediate ones (PEM)"),
+    unset("https_key_file", "Its private key (PEM)"),
     unset("audit_file", "Where a node with TLS records administrative acts and refusals [default: DATA_DIR/audit.log]"),
     key("unsigned_contexts_for", "1day", "How long a formerly open node takes unsigned contexts once it requires TLS"),
     unset("oidc_issuer", "URL of an OpenID Connect issuer whose tokens are accepted"),

@@ -4,13 +4,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use starling_core::name::NodeName;
-use starling_security::{Folder, NodeFiles};
+use starling_security::{Folder, HttpsFiles, NodeFiles};
 
 use super::reader::Reader;
 
 /// The settings that name the files of TLS, or their folder.
-const FILE_KEYS: [&str; 5] =
-    ["certs_dir", "tls_authority_file", "tls_certificate_file", "tls_key_file", "tls_client_authority_file"];
+const FILE_KEYS: [&str; 7] = [
+    "certs_dir",
+    "tls_authority_file",
+    "tls_certificate_file",
+    "tls_key_file",
+    "tls_client_authority_file",
+    "https_certificate_file",
+    "https_key_file",
+];
 
 #[derive(Debug, Clone)]
 pub struct SecurityConfig {
@@ -85,7 +92,18 @@ impl Reader<'_> {
         let certificate = file("tls_certificate_file", folder.as_ref().map(|files| &*files.certificate));
         let key = file("tls_key_file", folder.as_ref().map(|files| &*files.key));
         let client_authority = self.path("tls_client_authority_file").or_else(|| folder?.client_authority);
-        Some(NodeFiles { authority: authority?, certificate: certificate?, key: key?, client_authority })
+        let https = self.https_files();
+        Some(NodeFiles { authority: authority?, certificate: certificate?, key: key?, client_authority, https })
+    }
+
+    fn https_files(&mut self) -> Option<HttpsFiles> {
+        match (self.path("https_certificate_file"), self.path("https_key_file")) {
+            (Some(certificate), Some(key)) => return Some(HttpsFiles { certificate, key }),
+            (Some(_), None) => self.note("https_key_file", "is missing: `https_certificate_file` needs it".to_owned()),
+            (None, Some(_)) => self.note("https_certificate_file", "is missing: `https_key_file` needs it".to_owned()),
+            (None, None) => {}
+        }
+        None
     }
 
     fn oidc(&mut self, mode: TlsMode) -> Option<Oidc> {
@@ -154,6 +172,14 @@ mod tests {
     #[test]
     fn a_single_file_is_a_mistake_and_does_not_leave_the_node_open() {
         assert_eq!(read(&[("tls_key_file", "k.pem")]).unwrap_err(), ["tls_authority_file", "tls_certificate_file"]);
+    }
+
+    #[test]
+    fn a_certificate_for_https_needs_its_key_and_the_files_of_the_node() {
+        assert_eq!(read(&[("certs_dir", "c"), ("https_certificate_file", "h")]).unwrap_err(), ["https_key_file"]);
+        assert_eq!(read(&[("certs_dir", "c"), ("https_key_file", "k")]).unwrap_err(), ["https_certificate_file"]);
+        let missing = read(&[("https_certificate_file", "h"), ("https_key_file", "k")]).unwrap_err();
+        assert_eq!(missing, ["tls_authority_file", "tls_certificate_file", "tls_key_file"]);
     }
 
     #[test]

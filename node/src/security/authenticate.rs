@@ -11,7 +11,7 @@ use starling_security::{Certified, Subject};
 
 use crate::security::audit::{Outcome, Record};
 use crate::security::authorize::{not_ready, unauthenticated};
-use crate::security::caller::{Caller, Credential, Identity};
+use crate::security::caller::{ANY_NODE, Caller, Credential, Identity};
 use crate::security::{Security, TlsState, tokens};
 
 impl Security {
@@ -127,6 +127,7 @@ impl TlsState {
         match (login, certified.map(|certified| &certified.subject)) {
             (Login::Certificate, None) => (None, LoginMethod::None),
             (Login::Certificate, Some(Subject::Node(name))) => (Some(name.to_string()), LoginMethod::Node),
+            (Login::Certificate, Some(Subject::AnyNode)) => (Some(ANY_NODE.to_owned()), LoginMethod::Node),
             (Login::Certificate, Some(Subject::User(name))) => (Some(name.to_string()), LoginMethod::Certificate),
             (Login::Password { user, .. }, _) => {
                 let exists = self.parts.store.current().state.access.rights_of(user).is_some();
@@ -142,7 +143,8 @@ fn by_certificate(certified: Option<&Certified>, now: WallTime) -> Result<Identi
     let missing = || unauthenticated("log in with a client certificate, a password or a token");
     let Certified { subject, expires } = certified.ok_or_else(missing)?.clone();
     Ok(match subject {
-        Subject::Node(name) => Identity::Node(name),
+        Subject::Node(name) => Identity::Node(Some(name)),
+        Subject::AnyNode => Identity::Node(None),
         // HTTP logs in for each request, long after the handshake.
         Subject::User(_) if expires <= now => return Err(unauthenticated("the certificate has expired: renew it")),
         Subject::User(name) => Identity::User { name, credential: Credential::Certificate, expires: Some(expires) },

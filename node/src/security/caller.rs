@@ -13,6 +13,9 @@ use starling_proto::access::LoginMethod;
 
 use crate::security::store::Current;
 
+/// Names the holder of a shared certificate in the audit log.
+pub(super) const ANY_NODE: &str = "*";
+
 /// The other side of a connection, or the sender of an HTTP request. A handle; clones are cheap.
 #[derive(Clone)]
 pub struct Caller(Arc<Inner>);
@@ -27,7 +30,8 @@ struct Inner {
 pub(super) enum Identity {
     /// It uses plain text.
     Anonymous,
-    Node(NodeName),
+    /// With the name in its certificate; none if the certificate is shared.
+    Node(Option<NodeName>),
     User {
         name: UserName,
         credential: Credential,
@@ -63,15 +67,19 @@ impl Caller {
     pub fn name(&self) -> Option<&str> {
         match self.identity() {
             Identity::Anonymous => None,
-            Identity::Node(name) => Some(name.as_str()),
+            Identity::Node(name) => Some(name.as_ref().map_or(ANY_NODE, NodeName::as_str)),
             Identity::User { name, .. } => Some(name.as_str()),
         }
     }
 
-    /// The name in its certificate, if that is a node's.
+    pub fn is_node(&self) -> bool {
+        matches!(self.identity(), Identity::Node(_))
+    }
+
+    /// The name in its certificate, if that is the certificate of one node.
     pub fn node_name(&self) -> Option<&NodeName> {
         match self.identity() {
-            Identity::Node(name) => Some(name),
+            Identity::Node(name) => name.as_ref(),
             Identity::Anonymous | Identity::User { .. } => None,
         }
     }

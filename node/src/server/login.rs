@@ -41,19 +41,24 @@ pub async fn log_in(
     Ok(caller.ok().map(|caller| (stream, caller)))
 }
 
-/// Only a node may introduce itself as one, and only as the one that its certificate names.
+/// Only a node may introduce itself as one, and only as the one that its certificate names. With a shared certificate it
+/// may take any name, but the name still has to fit its id.
 pub fn refusal_of_claim(node: &Node, caller: &Caller, hello: &Hello) -> Option<HelloRefused> {
     let claims_to_be_a_node = hello.from.is_some() || matches!(hello.class, Class::Peer | Class::Bulk);
     if claims_to_be_a_node && node.security.authorize_peer(caller, "connect").is_err() {
         return Some(HelloRefused::NotAMember);
     }
-    let (claimed, certified) = (hello.from.as_ref()?, caller.node_name()?);
-    if claimed.name == *certified && !node.cluster.is_impostor(claimed) {
+    let claimed = hello.from.as_ref().filter(|_| caller.is_node())?;
+    let certified = caller.node_name().unwrap_or(&claimed.name);
+    let reason = if claimed.name != *certified {
+        format!("it says that it is {}, but its certificate names {certified}", claimed.name)
+    } else if node.cluster.is_impostor(claimed) {
+        // The member may have been renamed while this node was away.
+        node.cluster.suspect(claimed.node);
+        format!("it has the id of {}, but its name is {certified}", node.cluster.name_of(claimed.node))
+    } else {
         return None;
-    }
-    let claimed =
-        if claimed.name == *certified { node.cluster.name_of(claimed.node) } else { claimed.name.to_string() };
-    let reason = format!("it says that it is {claimed}, but its certificate names {certified}");
+    };
     node.security.refuse_call(caller, "connect", &reason);
     Some(HelloRefused::WrongName { certified: certified.clone() })
 }

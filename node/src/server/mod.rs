@@ -244,7 +244,7 @@ impl Server {
         match class {
             Class::Data => self.clients.acquire().map(Slot::Client),
             Class::Peer | Class::Bulk => other(&self.peers),
-            Class::Control if caller.node_name().is_some() => other(&self.peers),
+            Class::Control if caller.is_node() => other(&self.peers),
             Class::Control if self.node.security.rights(caller).allows(&Need::Operate) => other(&self.control),
             Class::Control => self.clients.acquire().map(Slot::Client),
         }

@@ -15,7 +15,7 @@ use starling_core::wall::Lifetime;
 use time::OffsetDateTime;
 
 use crate::SecurityError;
-use crate::certificate::{Certificate, NODE_URI};
+use crate::certificate::{Certificate, NODE_URI, SHARED_URI};
 use crate::configs::random;
 use crate::folder::stem::Stem;
 use crate::pem::PemFile;
@@ -53,19 +53,18 @@ impl Signer {
     }
 
     pub fn node(&self, name: &NodeName, hosts: &[String], lifetime: Duration) -> Result<Issued, SecurityError> {
-        let mut params = params(name.as_str(), lifetime)?;
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         // Not every name of a node is a host name.
-        let own = host(name.as_str()).ok().map(Ok);
-        for host in own.into_iter().chain(hosts.iter().map(String::as_str).chain(LOOPBACK).map(host)) {
-            let host = host?;
-            if !params.subject_alt_names.contains(&host) {
-                params.subject_alt_names.push(host);
-            }
-        }
+        let own = Some(name.to_string()).filter(|name| host(name).is_ok());
+        let mut params = node_params(name.as_str(), own.iter().chain(hosts), lifetime)?;
         if name.as_str().contains('.') {
             params.subject_alt_names.push(SanType::URI(format!("{NODE_URI}{name}").try_into().map_err(failed)?));
         }
+        self.sign(params)
+    }
+
+    pub fn shared(&self, hosts: &[String], lifetime: Duration) -> Result<Issued, SecurityError> {
+        let mut params = node_params("Starling nodes", hosts.iter(), lifetime)?;
+        params.subject_alt_names.push(SanType::URI(SHARED_URI.try_into().map_err(failed)?));
         self.sign(params)
     }
 
@@ -119,6 +118,22 @@ fn authority(stem: &Stem, key: &KeyPair, lifetime: Duration) -> Result<Certifica
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     parsed(params.self_signed(key))
+}
+
+fn node_params<'a>(
+    common_name: &str,
+    hosts: impl Iterator<Item = &'a String>,
+    lifetime: Duration,
+) -> Result<CertificateParams, SecurityError> {
+    let mut params = params(common_name, lifetime)?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    for host in hosts.map(String::as_str).chain(LOOPBACK).map(host) {
+        let host = host?;
+        if !params.subject_alt_names.contains(&host) {
+            params.subject_alt_names.push(host);
+        }
+    }
+    Ok(params)
 }
 
 fn params(common_name: &str, lifetime: Duration) -> Result<CertificateParams, SecurityError> {

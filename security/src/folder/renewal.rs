@@ -24,6 +24,7 @@ impl Folder {
         let old = self.certificates(&stem)?;
         let issued = match &stem {
             Stem::Node(name) => self.signer(&Stem::NodesAuthority)?.node(name, &old[0].hosts(), lifetime)?,
+            Stem::NodesShared => self.signer(&Stem::NodesAuthority)?.shared(&old[0].hosts(), lifetime)?,
             Stem::Client(name) => self.signer(&Stem::ClientsAuthority)?.client(name, lifetime)?,
             Stem::NodesAuthority | Stem::ClientsAuthority => {
                 let signer = self.signer(&stem)?;

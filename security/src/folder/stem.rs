@@ -13,6 +13,8 @@ pub enum CertificateKind {
     NodesAuthority,
     ClientsAuthority,
     Node,
+    /// One certificate for all nodes.
+    NodesShared,
     Client,
 }
 
@@ -22,6 +24,7 @@ impl CertificateKind {
             CertificateKind::NodesAuthority => "nodes-authority",
             CertificateKind::ClientsAuthority => "clients-authority",
             CertificateKind::Node => "node",
+            CertificateKind::NodesShared => "nodes-shared",
             CertificateKind::Client => "client",
         }
     }
@@ -32,6 +35,7 @@ impl CertificateKind {
 pub(super) enum Stem {
     NodesAuthority,
     ClientsAuthority,
+    NodesShared,
     Node(NodeName),
     Client(UserName),
 }
@@ -43,6 +47,7 @@ impl Stem {
         match self {
             Stem::NodesAuthority => CertificateKind::NodesAuthority,
             Stem::ClientsAuthority => CertificateKind::ClientsAuthority,
+            Stem::NodesShared => CertificateKind::NodesShared,
             Stem::Node(_) => CertificateKind::Node,
             Stem::Client(_) => CertificateKind::Client,
         }
@@ -52,7 +57,7 @@ impl Stem {
     pub fn authority(&self) -> Option<Stem> {
         match self {
             Stem::NodesAuthority | Stem::ClientsAuthority => None,
-            Stem::Node(_) => Some(Stem::NodesAuthority),
+            Stem::NodesShared | Stem::Node(_) => Some(Stem::NodesAuthority),
             Stem::Client(_) => Some(Stem::ClientsAuthority),
         }
     }
@@ -63,6 +68,7 @@ impl Stem {
             Stem::NodesAuthority | Stem::ClientsAuthority => {
                 "check the folder; for a new cluster, `starling certs authority` makes it".to_owned()
             }
+            Stem::NodesShared => "`starling certs node --shared` makes it".to_owned(),
             Stem::Node(name) => format!("`starling certs node {name}` makes it"),
             Stem::Client(name) => format!("`starling certs client {name}` makes it"),
         }
@@ -72,7 +78,7 @@ impl Stem {
 impl fmt::Display for Stem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Stem::NodesAuthority | Stem::ClientsAuthority => f.write_str(self.kind().as_str()),
+            Stem::NodesAuthority | Stem::ClientsAuthority | Stem::NodesShared => f.write_str(self.kind().as_str()),
             Stem::Node(name) => write!(f, "node-{name}"),
             Stem::Client(name) => write!(f, "client-{name}"),
         }
@@ -86,13 +92,14 @@ impl FromStr for Stem {
         let stem = match text.split_once('-') {
             Some(("nodes", "authority")) => Some(Stem::NodesAuthority),
             Some(("clients", "authority")) => Some(Stem::ClientsAuthority),
+            Some(("nodes", "shared")) => Some(Stem::NodesShared),
             Some(("node", name)) => name.parse().ok().map(Stem::Node),
             Some(("client", name)) => name.parse().ok().map(Stem::Client),
             _ => None,
         };
         stem.ok_or_else(|| {
             SecurityError::Invalid(format!(
-                "`{text}` names no certificate: use node-NAME, client-NAME, nodes-authority or clients-authority"
+                "`{text}` names no certificate: use node-NAME, nodes-shared, client-NAME, nodes-authority or clients-authority"
             ))
         })
     }

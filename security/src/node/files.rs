@@ -8,7 +8,7 @@ use starling_core::name::NodeName;
 use starling_core::wall::WallTime;
 
 use crate::authority::{Authority, Chain, Usage};
-use crate::certificate::NODE_URI;
+use crate::certificate::{NODE_URI, SHARED_URI};
 use crate::configs::{self, Identity};
 use crate::node::{CertificateInUse, CertificateRole};
 use crate::pem::PemFile;
@@ -33,6 +33,7 @@ pub(super) struct Loaded {
     pub dialing: Arc<ClientConfig>,
     pub expires: WallTime,
     pub in_use: Vec<CertificateInUse>,
+    pub root: Option<CertificateInUse>,
 }
 
 impl Contents {
@@ -55,6 +56,8 @@ impl Contents {
             identity.chain.iter().map(|link| link.expires).chain(clients.iter().map(|clients| clients.expires(now)));
         let expires = ends.fold(nodes.expires(now), WallTime::min);
         let in_use = self.in_use(&identity, &nodes, clients.as_ref());
+        let root = nodes.parent_of(&identity.chain);
+        let root = root.map(|root| CertificateInUse::of(CertificateRole::Node, &self.authority.path, root));
         let trust = Trust::new(nodes, clients);
         let chain = Chain::of(&identity.signer.cert).expect("a file without certificates is refused");
         for usage in [Usage::Server, Usage::Client] {
@@ -69,6 +72,7 @@ impl Contents {
             trust,
             expires,
             in_use,
+            root,
         })
     }
 
@@ -89,7 +93,8 @@ impl Contents {
         if clients.overlaps(nodes) {
             return Err(file.unusable(format!(
                 "and {} have an authority in common, so a client could pass for a node: use two authorities; \
-                 under one root, put only the intermediate that signs clients or nodes into each file",
+                 under one root, put only the intermediate that signs clients or nodes into each file (the ca.crt of \
+                 cert-manager and the ca_chain of Vault usually have the root)",
                 self.authority.path.display()
             )));
         }
@@ -109,6 +114,7 @@ impl Contents {
     fn check_name(&self, subject: &Subject, name: &NodeName) -> Result<(), SecurityError> {
         let holder = match subject {
             Subject::Node(certified) if certified == name => return Ok(()),
+            Subject::AnyNode => return Ok(()),
             Subject::Node(certified) => format!("the node {certified}"),
             Subject::User(user) => format!("the client {user}"),
         };
@@ -119,7 +125,7 @@ impl Contents {
         };
         Err(self.certificate.unusable(format!(
             "is the certificate of {holder}, but this node is {name}: run `starling certs node {name}`, \
-             or have one issued with {naming}"
+             or have one issued with {naming}; a certificate for all nodes needs the URI `{SHARED_URI}`"
         )))
     }
 }

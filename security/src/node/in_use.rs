@@ -17,7 +17,7 @@ pub struct CertificateInUse {
 /// What stops when a certificate expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateRole {
-    /// A link of the node's chain, or the CA above it. Nobody can connect without it.
+    /// A link of the node's chain, the CA above it, or a link of the HTTPS port's chain. Clients cannot connect without it.
     Node,
     /// A CA of clients. Passwords and tokens work without it.
     ClientsAuthority,

@@ -1,7 +1,7 @@
 //! Certificates in the forms of `openssl`, Vault and cert-manager.
 
 use starling_proto::login::Login;
-use starling_security::{ClientFiles, ClientTls, NodeFiles, NodeTls};
+use starling_security::{ClientFiles, ClientTls, HttpsFiles, NodeFiles, NodeTls, Subject};
 use tempfile::TempDir;
 
 use crate::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
@@ -23,6 +23,7 @@ fn files(openssl: &Openssl, holder: &str) -> NodeFiles {
         certificate: openssl.file(&format!("{holder}.crt")),
         key: openssl.file(&format!("{holder}.key")),
         client_authority: Some(openssl.file("clients.crt")),
+        https: None,
     }
 }
 
@@ -91,6 +92,42 @@ async fn a_certificate_that_both_authorities_verify_or_that_names_nobody_is_refu
     let mut n1 = start(files(&openssl, "n1")).await;
     assert_says(n1.refuses(&showing(&openssl, "both")).await.1, "both nodes and clients");
     assert_says(n1.refuses(&showing(&openssl, "nobody")).await.1, "names no user");
+}
+
+#[tokio::test]
+async fn only_the_uri_makes_a_certificate_shared_and_only_under_the_authority_of_nodes() {
+    let (openssl, _directory) = prepared();
+    for subject in ["/CN=*.starling.svc", "/CN=starling"] {
+        openssl.issue("all", EC_SEC1, subject, "nodes", "subjectAltName=DNS:*.starling.svc,DNS:n1.starling.svc");
+        assert_says(NodeTls::load(files(&openssl, "all"), &name("n1")).unwrap_err(), "needs the URI `starling:node:*`");
+    }
+    openssl.issue("all", EC_SEC1, "/", "nodes", "subjectAltName=critical,DNS:*.starling.svc,URI:starling:node:*");
+    openssl.issue("alice", EC_SEC1, "/CN=alice", "clients", "subjectAltName=URI:starling:node:*");
+    let mut n1 = start(files(&openssl, "all")).await;
+    assert_eq!(n1.accepts(&showing(&openssl, "all")).await, Some(Subject::AnyNode));
+    assert_eq!(n1.accepts(&showing(&openssl, "alice")).await, user("alice"));
+}
+
+#[test]
+fn a_certificate_for_https_may_be_self_signed_but_has_to_be_valid_and_fit_its_key() {
+    let (openssl, _directory) = prepared();
+    let load = |certificate, key| {
+        let https = Some(HttpsFiles { certificate: openssl.file(certificate), key: openssl.file(key) });
+        NodeTls::load(NodeFiles { https, ..files(&openssl, "n1") }, &name("n1"))
+    };
+    openssl.root("https", EC_SEC1);
+    load("https.crt", "https.key").unwrap();
+    assert_says(load("https.crt", "n1.key").unwrap_err(), "is not the key of");
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    starling_security::write_secret(&openssl.file("https.key"), key.serialize_pem().as_bytes()).unwrap();
+    for (year, problem) in [(2001, "has expired at 2002"), (3001, "is not valid before 3001")] {
+        let mut params = rcgen::CertificateParams::default();
+        (params.not_before, params.not_after) =
+            (rcgen::date_time_ymd(year, 1, 1), rcgen::date_time_ymd(year + 1, 1, 1));
+        std::fs::write(openssl.file("https.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+        assert_says(load("https.crt", "https.key").unwrap_err(), problem);
+    }
 }
 
 #[test]
