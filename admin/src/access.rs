@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
-use starling_proto::access::{AccessReply, NewToken, Whoami};
+use starling_proto::access::{AccessReply, NewToken, OidcLogin, Whoami};
 
 use crate::units::moment;
 
@@ -15,6 +15,9 @@ pub struct WhoamiReport {
     pub method: String,
     pub roles: Vec<String>,
     pub grants: Vec<String>,
+    /// Only for a login with a JWT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oidc: Option<OidcLogin>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -76,9 +79,9 @@ impl std::fmt::Debug for CreatedToken {
     }
 }
 
-impl From<Whoami> for WhoamiReport {
-    fn from(Whoami { user, method, roles, grants }: Whoami) -> WhoamiReport {
-        WhoamiReport { user, method: method.as_str().to_owned(), roles: texts(roles), grants: texts(grants) }
+impl WhoamiReport {
+    pub fn new(Whoami { user, method, roles, grants }: Whoami, oidc: Option<OidcLogin>) -> WhoamiReport {
+        WhoamiReport { user, method: method.as_str().to_owned(), roles: texts(roles), grants: texts(grants), oidc }
     }
 }
 

@@ -100,7 +100,7 @@ checked_string! {
     BucketName, is_bucket, InvalidName, |_| InvalidName::Bucket
 }
 checked_string! {
-    /// A person or a program that logs in. Mail addresses and the subjects of OpenID Connect fit.
+    /// A person or a program that logs in. Most email addresses fit.
     UserName, is_user, InvalidUserName, |_| InvalidUserName
 }
 checked_string! {

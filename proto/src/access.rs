@@ -22,6 +22,22 @@ pub struct Whoami {
     pub grants: Vec<Grant>,
 }
 
+/// How a node has read the JWT with which the caller has logged in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OidcLogin {
+    /// The issuer's name for the user, before the node's `oidc_user_map`.
+    pub subject: String,
+    /// One sentence for each role of the token that grants nothing, and for a missing roles claim.
+    pub warnings: Vec<String>,
+}
+
+impl OidcLogin {
+    pub fn new(subject: String, warnings: Vec<String>) -> OidcLogin {
+        OidcLogin { subject, warnings }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoginMethod {
     /// A connection without TLS.

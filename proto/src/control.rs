@@ -22,7 +22,7 @@ use starling_core::transition::WaitReason;
 use starling_core::wall::ClockSkew;
 
 pub use self::faults::{InjectedFaults, LinkFault, LostTraffic, SilencedConnections};
-use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
 use crate::problems::NodeProblem;
 use crate::trace::Span;
 
@@ -153,6 +153,10 @@ pub trait ControlService {
     ///
     /// [`Features::PROBLEMS`]: crate::hello::Features::PROBLEMS
     async fn problems() -> Vec<NodeProblem>;
+    /// How the node has read the caller's JWT; none for other logins. Requires [`Features::OIDC_LOGIN`].
+    ///
+    /// [`Features::OIDC_LOGIN`]: crate::hello::Features::OIDC_LOGIN
+    async fn oidc_login() -> Option<OidcLogin>;
 }
 
 /// Names of the first release.

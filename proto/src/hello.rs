@@ -108,8 +108,10 @@ impl Features {
     pub const READ_EXPIRY: Features = Features(1 << 22);
     /// Reports [its own problems](crate::problems).
     pub const PROBLEMS: Features = Features(1 << 23);
+    /// Explains [how it has read the caller's JWT](crate::access::OidcLogin).
+    pub const OIDC_LOGIN: Features = Features(1 << 24);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 24) - 1);
+    pub const ALL: Features = Features((1 << 25) - 1);
 
     /// Not an ability, so it is not in [`Features::ALL`]. In a [`Hello`]: the dialer understands this bit in the answer. In a
     /// [`ServerHello`]: the acceptor's disk is full, and it has not stored the dialer's run (R3).

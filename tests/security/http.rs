@@ -4,6 +4,7 @@ mod accounts;
 mod connections;
 mod disclosure;
 mod operations;
+mod passwords;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -2,9 +2,12 @@
 
 mod fetching;
 mod issuer;
+mod mapping;
 
 use std::time::SystemTime;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
 use serde_json::{Value, json};
 use starling_client::{Login, Secret};
@@ -43,6 +46,10 @@ async fn once_accepted(cluster: &Cluster, token: &str) -> Value {
         if reply.status == 200 { Ok(reply.json()) } else { Err(reply.text()) }
     })
     .await
+}
+
+async fn wait_until_logged(cluster: &Cluster, text: &str) {
+    eventually(text, async || cluster.log_of(1).contains(text).then_some(()).ok_or_else(|| cluster.log_of(1))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +105,9 @@ async fn each_wrong_token_is_refused_over_http_and_the_native_protocol() {
         (with(json!({ "exp": now() - 3600 })), "expired"),
         (with(json!({ "exp": null })), "`exp`"),
         (with(json!({ "nbf": now() + 3000 })), "not valid yet"),
+        (key.sign_as("logout+jwt", &claims(&issuer, json!({}))), "another type"),
+        (with(json!({ "typ": "ID" })), "an ID token"),
+        (with(json!({ "sub": "f:ldap:alice" })), "add a rule"),
         (with(json!({ "sub": "root" })), "root"),
         (with(json!({ "sub": "nobody" })), "no user"),
         (format!("{header}.{}.{signature}", encoded(&claims(&issuer, json!({ "sub": "boss" })))), "signature"),
@@ -121,6 +131,26 @@ async fn roles_come_from_the_token_if_a_claim_is_named() {
     let who = once_accepted(&cluster, &key.sign(&claims(&issuer, roles))).await;
     assert_eq!(who["grants"], json!(["read:*", "list:*"]));
     assert_eq!(once_accepted(&cluster, &key.sign(&claims(&issuer, json!({})))).await["grants"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_with_a_sign_byte_or_padding_work_and_an_unusable_key_is_logged() {
+    let keys = [Key::rsa("r"), Key::ecdsa("e")];
+    let mut jwks = keys.each_ref().map(Key::jwk).to_vec();
+    for (jwk, parameter) in jwks.iter_mut().zip(["n", "x"]) {
+        let strict = URL_SAFE_NO_PAD.decode(jwk[parameter].as_str().unwrap()).unwrap();
+        jwk[parameter] = STANDARD.encode([vec![0], strict].concat()).into();
+    }
+    jwks.push(json!({ "kty": "RSA", "kid": "short", "n": "AQAB", "e": "AQAB" }));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, json!({ "keys": jwks }).to_string()).unwrap();
+    let issuer = Issuer::start(&[]).await;
+    let flags = ["--oidc-keys", file.path().to_str().unwrap(), "--oidc-roles-claim", "roles"];
+    let cluster = cluster_of(&issuer, &flags).await;
+    for key in &keys {
+        whoami(&cluster, &key.sign(&claims(&issuer, json!({})))).await.expect(200);
+    }
+    wait_until_logged(&cluster, "an RSA key needs 2048").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,12 +37,13 @@ impl Report for WhoamiReport {
         let Some(user) = &self.user else {
             return page.prose("not logged in: this node takes plain text from anybody, who may use all data");
         };
-        page.facts(&[
-            ("user", user.clone()),
-            ("login", self.method.clone()),
-            ("roles", or_dash(&self.roles)),
-            ("grants", or_dash(&self.grants)),
-        ]);
+        let mut facts = vec![("user", user.clone()), ("login", self.method.clone())];
+        facts.extend(self.oidc.iter().map(|oidc| ("subject", oidc.subject.clone())));
+        facts.extend([("roles", or_dash(&self.roles)), ("grants", or_dash(&self.grants))]);
+        page.facts(&facts);
+        for warning in self.oidc.iter().flat_map(|oidc| &oidc.warnings) {
+            page.labelled("note:", Tone::Warn, warning);
+        }
     }
 }
 
@@ -132,7 +133,7 @@ pub mod tests {
     use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
     use starling_core::secret::Secret;
     use starling_core::wall::WallTime;
-    use starling_proto::access::{AccessReply, LoginMethod, NewToken, Whoami};
+    use starling_proto::access::{AccessReply, LoginMethod, NewToken, OidcLogin, Whoami};
 
     use super::*;
 
@@ -160,7 +161,13 @@ pub mod tests {
 
     pub fn whoami() -> WhoamiReport {
         let (roles, grants) = (["shop".parse().unwrap()].into(), vec!["read:carts".parse().unwrap()]);
-        Whoami { user: Some("alice".to_owned()), method: LoginMethod::Token, roles, grants }.into()
+        WhoamiReport::new(Whoami { user: Some("alice".to_owned()), method: LoginMethod::Token, roles, grants }, None)
+    }
+
+    pub fn whoami_by_oidc() -> WhoamiReport {
+        let warnings = vec![r#"the role "org:sales" is ignored: no rule of oidc_role_map matches it"#.to_owned()];
+        let oidc = Some(OidcLogin::new("f:ldap:alice".to_owned(), warnings));
+        WhoamiReport { method: "oidc".to_owned(), oidc, ..whoami() }
     }
 
     pub fn changed() -> AccessChanged {

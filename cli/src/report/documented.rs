@@ -68,6 +68,7 @@ fn examples() -> Vec<(&'static str, String)> {
         example("tombstones", &tombstones::tests::report()),
         example("certs", &certs::tests::report()),
         example("whoami", &access::tests::whoami()),
+        example("whoami", &access::tests::whoami_by_oidc()),
         example("user list, role list, token list", &UsersReport::from(&access::tests::accounts())),
         example("user list, role list, token list", &RolesReport::from(&access::tests::accounts())),
         example("user list, role list, token list", &TokensReport::from(&access::tests::accounts())),

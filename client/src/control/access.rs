@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_core::access::Accounts;
-use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, Whoami};
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, Whoami};
 use starling_proto::hello::Features;
 use starling_proto::{RpcError, call_within};
 
@@ -19,6 +19,17 @@ impl ControlClient {
     pub async fn whoami(&self, within: Duration) -> Result<Whoami, ClientError> {
         self.require(Features::SECURITY)?;
         self.answer(self.service.whoami(call_within(within)).await)
+    }
+
+    /// How the node has read the JWT of this connection. None for other logins, and if the node is too old to say.
+    ///
+    /// # Errors
+    /// The node does not answer, or the login has ended.
+    pub async fn oidc_login(&self, within: Duration) -> Result<Option<OidcLogin>, ClientError> {
+        if !self.features.include(Features::OIDC_LOGIN) {
+            return Ok(None);
+        }
+        self.answer(self.service.oidc_login(call_within(within)).await)
     }
 
     /// All users, roles and tokens, without their secrets. Needs the right `admin`.

@@ -17,7 +17,7 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::{Partition, PartitionCount};
-use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::{
     BusiestKeys, ClusterView, Committed, ControlError, ControlService, DrainStatus, ForceRemove, ForceRemoved, Init,
@@ -400,6 +400,10 @@ impl ControlService for MockNode {
     }
 
     async fn whoami(self, _: CallContext) -> Whoami {
+        unreachable!("no test calls this")
+    }
+
+    async fn oidc_login(self, _: CallContext) -> Option<OidcLogin> {
         unreachable!("no test calls this")
     }
 

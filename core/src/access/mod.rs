@@ -99,6 +99,11 @@ impl Access {
         Rights::of_user(roles.into_iter().flat_map(|role| self.grants_of(role)))
     }
 
+    /// Whether the role is built in, or was set and not removed.
+    pub fn has_role(&self, role: &RoleName) -> bool {
+        self.incarnation_of_role(role).is_some()
+    }
+
     /// Tells a user from an earlier one of the same name. None if there is no such user.
     pub fn incarnation_of(&self, user: &UserName) -> Option<Incarnation> {
         if user.is_root() { Some(Incarnation::BUILT_IN) } else { self.users.incarnation(user) }

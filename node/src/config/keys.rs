@@ -38,6 +38,11 @@ pub const KEYS: &[Key] = &[
         "",
         "Host names under which browsers may use HTTP, besides `localhost` and that of `advertise`; separated by commas",
     ),
+    key(
+        "http_trusted_proxies",
+        "",
+        "Addresses or CIDR ranges of proxies whose X-Forwarded-For names the client; separated by commas",
+    ),
     key("seeds", "", "host:port of nodes to find the others through, separated by commas"),
     key("cluster_name", "starling", "Nodes ignore the gossip of other cluster names"),
     key(
@@ -70,6 +75,16 @@ pub const KEYS: &[Key] = &[
     unset(
         "oidc_roles_claim",
         "The claim that lists the roles [default: the roles of the Starling user with that name]",
+    ),
+    unset(
+        "oidc_user_map",
+        "Rules `SUBJECT -> USER` with `*` as a wildcard, separated by commas; other subjects are refused",
+    ),
+    unset("oidc_role_map", "Rules `ISSUER'S ROLE -> ROLE` in the same form; other roles are ignored"),
+    key(
+        "oidc_token_type",
+        "access",
+        "`access` refuses tokens that are marked as another type, `access-or-id` also takes ID tokens, `at+jwt` only those of RFC 9068",
     ),
     key("log", "info,tarpc=off,chitchat=warn", "What to log, e.g. `info` or `starling_node=debug,warn`"),
     key("log_format", "human", "`human` or `json`"),

@@ -6,6 +6,7 @@
 mod file;
 mod http;
 mod keys;
+mod name_map;
 mod reader;
 mod security;
 mod settings;
@@ -20,7 +21,8 @@ use std::time::Duration;
 
 pub use http::Http;
 pub use keys::{KEYS, Key};
-pub use security::{Oidc, SecurityConfig, TlsMode};
+pub use name_map::{NameMap, UnmappedSubject};
+pub use security::{Oidc, SecurityConfig, TlsMode, TokenType};
 pub use settings::{Settings, Source};
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use starling_core::name::{MAX_KEY_BYTES, NodeName, Zone};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use starling_core::name::NodeName;
 use starling_security::{Folder, HttpsFiles, NodeFiles};
 
+use super::name_map::NameMap;
 use super::reader::Reader;
 
 /// The settings that name the files of TLS, or their folder.
@@ -54,6 +55,21 @@ pub struct Oidc {
     pub user_claim: String,
     /// Without it, a user has the roles of the Starling user with that name.
     pub roles_claim: Option<String>,
+    /// Without it, a subject is the name of its user.
+    pub user_map: Option<NameMap>,
+    /// Without it, the issuer's roles are Starling's roles of the same names.
+    pub role_map: Option<NameMap>,
+    pub token_type: TokenType,
+}
+
+/// The JWTs that log in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenType {
+    /// All that are not marked as another type.
+    Access,
+    AccessOrId,
+    /// Only those that are marked as access tokens, as in RFC 9068.
+    MarkedAccess,
 }
 
 impl Reader<'_> {
@@ -108,7 +124,10 @@ impl Reader<'_> {
 
     fn oidc(&mut self, mode: TlsMode) -> Option<Oidc> {
         let Some(issuer) = self.given("oidc_issuer") else {
-            if self.given("oidc_audience").is_some() || self.given("oidc_keys").is_some() {
+            if ["oidc_audience", "oidc_keys", "oidc_user_map", "oidc_role_map"]
+                .iter()
+                .any(|key| self.given(key).is_some())
+            {
                 self.note("oidc_issuer", "is missing: the other settings of OpenID Connect need it".to_owned());
             }
             return None;
@@ -121,6 +140,9 @@ impl Reader<'_> {
             String::new()
         });
         let algorithms = self.words("oidc_algorithms").split(',').map(|name| name.trim().to_owned()).collect();
+        if self.given("oidc_role_map").is_some() && self.given("oidc_roles_claim").is_none() {
+            self.note("oidc_roles_claim", "is missing: oidc_role_map maps the roles in that claim".to_owned());
+        }
         Some(Oidc {
             issuer,
             audience,
@@ -130,7 +152,19 @@ impl Reader<'_> {
             algorithms,
             user_claim: self.words("oidc_user_claim"),
             roles_claim: self.given("oidc_roles_claim"),
+            user_map: self.name_map("oidc_user_map", NameMap::of_users),
+            role_map: self.name_map("oidc_role_map", NameMap::of_roles),
+            token_type: self.token_type(),
         })
+    }
+
+    fn name_map(&mut self, key: &str, parse: fn(&str) -> Result<NameMap, String>) -> Option<NameMap> {
+        parse(&self.given(key)?).map_err(|mistake| self.note(key, mistake)).ok()
+    }
+
+    fn token_type(&mut self) -> TokenType {
+        let chosen = self.one_of("oidc_token_type", &["access", "access-or-id", "at+jwt"]);
+        [TokenType::Access, TokenType::AccessOrId, TokenType::MarkedAccess][chosen.unwrap_or(0)]
     }
 
     pub fn path(&self, key: &str) -> Option<PathBuf> {
@@ -185,6 +219,20 @@ mod tests {
     #[test]
     fn faults_cannot_be_injected_with_tls() {
         assert_eq!(read(&[("certs_dir", "c"), ("tls", "prefer"), ("chaos", "true")]).unwrap_err(), ["chaos"]);
+    }
+
+    #[test]
+    fn a_map_of_roles_needs_their_claim() {
+        let oidc = [("certs_dir", "c"), ("oidc_issuer", "https://id.example"), ("oidc_audience", "db")];
+        assert_eq!(read(&[&oidc[..], &[("oidc_role_map", "a -> b")]].concat()).unwrap_err(), ["oidc_roles_claim"]);
+    }
+
+    #[test]
+    fn trusted_proxies_are_addresses_or_ranges_but_not_everybody() {
+        assert!(read(&[("http_trusted_proxies", "10.0.0.1, 10.1.0.0/16,fd00::/8,")]).is_ok());
+        for wrong in ["proxy.example", "10.0.0.1:80", "10.0.0.0/33", "0.0.0.0/0", "::/0"] {
+            assert_eq!(read(&[("http_trusted_proxies", wrong)]).unwrap_err(), ["http_trusted_proxies"], "{wrong}");
+        }
     }
 
     #[test]

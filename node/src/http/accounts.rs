@@ -64,7 +64,8 @@ struct NewToken {
 }
 
 pub async fn whoami(State(api): State<Arc<Api>>, Extension(who): Who) -> Response {
-    no_store_json(&WhoamiReport::from(api.node.security.whoami(&who.caller)))
+    let security = &api.node.security;
+    no_store_json(&WhoamiReport::new(security.whoami(&who.caller), security.oidc_login(&who.caller)))
 }
 
 pub async fn users(State(api): State<Arc<Api>>) -> Answer {

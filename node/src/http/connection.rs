@@ -146,7 +146,7 @@ async fn answer(
 ) -> Result<Response<AnswerBody>, Infallible> {
     let checked = browsers::check(&api.node.cluster.config, &peer.channel, &request);
     if let Err(refusal) = &checked {
-        api.node.security.refuse_connection(peer.from, refusal.message());
+        api.node.security.refuse_connection(api.origin_of(&peer, request.headers()), refusal.message());
     }
     request.extensions_mut().insert(peer);
     if let Some(uri) = without_trailing_slash(request.uri()) {

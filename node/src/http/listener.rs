@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     fn config(listen: SocketAddr, is_default: bool) -> Http {
-        Http { listen, is_default, hosts: Vec::new(), max_connections: 1 }
+        Http { listen, is_default, hosts: Vec::new(), max_connections: 1, trusted_proxies: Vec::new() }
     }
 
     #[tokio::test]

@@ -14,11 +14,11 @@ use crate::security::Caller;
 impl Api {
     /// The header `Authorization` takes precedence over the certificate.
     pub async fn log_in(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Denied> {
-        let security = &self.node.security;
+        let (security, from) = (&self.node.security, self.origin_of(peer, headers));
         // Credentials in plain text are not looked at. If they worked, clients would keep sending them that way.
-        let Channel::Tls(certified) = &peer.channel else { return Ok(security.anonymous(peer.from)) };
-        let login = login_of(headers).map_err(|reason| security.refuse_malformed_login(peer.from, reason))?;
-        security.authenticate(&login, certified.as_ref(), peer.from).await
+        let Channel::Tls(certified) = &peer.channel else { return Ok(security.anonymous(from)) };
+        let login = login_of(headers).map_err(|reason| security.refuse_malformed_login(from, reason))?;
+        security.authenticate(&login, certified.as_ref(), from).await
     }
 
     /// For a public resource, which tells more to some callers. None if the request has no valid login.

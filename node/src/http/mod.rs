@@ -15,6 +15,7 @@ mod call;
 mod conditions;
 mod connection;
 mod error;
+mod forwarded;
 mod guard;
 mod headers;
 mod health;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::environment::Environment;
 use crate::log_throttle::LogThrottle;
-use crate::security::Caller;
+use crate::security::caller::{Caller, Origin};
 use crate::security::certificates::rfc3339;
 use crate::security::throttle::Throttle;
 
@@ -39,8 +38,10 @@ const OLDER_FILES: usize = 7;
 
 pub struct Record<'a> {
     pub user: Option<&'a str>,
+    /// Of a JWT. Several subjects may share a user.
+    pub subject: Option<&'a str>,
     pub method: LoginMethod,
-    pub from: Option<SocketAddr>,
+    pub from: Origin,
     pub action: &'a str,
     pub outcome: Outcome<'a>,
 }
@@ -54,7 +55,8 @@ pub enum Outcome<'a> {
 
 impl<'a> Record<'a> {
     pub fn of(caller: &'a Caller, action: &'a str, outcome: Outcome<'a>) -> Record<'a> {
-        Record { user: caller.name(), method: caller.method(), from: caller.address(), action, outcome }
+        let subject = caller.oidc().map(|oidc| oidc.subject.as_str());
+        Record { user: caller.name(), subject, method: caller.method(), from: caller.origin(), action, outcome }
     }
 }
 
@@ -113,10 +115,16 @@ impl AuditLog {
             return;
         }
         let cut = |text: &str| text.chars().take(MAX_TEXT).collect::<String>();
-        let line = json!({
+        let mut line = json!({
             "time": self.time(), "node": self.node.as_str(), "user": record.user, "method": record.method.as_str(),
-            "from": record.from, "action": cut(record.action), "outcome": outcome, "reason": reason.map(cut),
+            "from": record.from.peer, "action": cut(record.action), "outcome": outcome, "reason": reason.map(cut),
         });
+        if let Some(client) = record.from.forwarded_for {
+            (line["from"], line["via"]) = (json!(client), json!(record.from.peer));
+        }
+        if let Some(subject) = record.subject {
+            line["subject"] = json!(subject);
+        }
         waiting.lines.push((outcome, line));
         self.has_lines.notify_one();
     }
@@ -205,7 +213,14 @@ mod tests {
     use super::*;
 
     fn record<'a>(action: &'a str, outcome: Outcome<'a>) -> Record<'a> {
-        Record { user: Some("alice"), method: LoginMethod::Password, from: None, action, outcome }
+        Record {
+            user: Some("alice"),
+            subject: None,
+            method: LoginMethod::Password,
+            from: Origin::default(),
+            action,
+            outcome,
+        }
     }
 
     /// The refusals in the file: those with a line, and those that were counted.

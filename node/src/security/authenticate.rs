@@ -1,23 +1,21 @@
 //! Turns a login into a [`Caller`].
 
-use std::net::SocketAddr;
-
 use starling_core::name::UserName;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
-use starling_proto::access::{LoginMethod, Whoami};
+use starling_proto::access::{LoginMethod, OidcLogin, Whoami};
 use starling_proto::login::{Denied, DeniedKind, Login};
 use starling_security::{Certified, Subject};
 
 use crate::security::audit::{Outcome, Record};
 use crate::security::authorize::{not_ready, unauthenticated};
-use crate::security::caller::{ANY_NODE, Caller, Credential, Identity};
+use crate::security::caller::{ANY_NODE, Caller, Credential, Identity, Origin, Principal};
 use crate::security::{Security, TlsState, tokens};
 
 impl Security {
     /// A caller that uses plain text.
-    pub fn anonymous(&self, from: Option<SocketAddr>) -> Caller {
-        Caller::new(Identity::Anonymous, from)
+    pub fn anonymous(&self, from: impl Into<Origin>) -> Caller {
+        Caller::new(Identity::Anonymous, from.into())
     }
 
     /// Checks a login over TLS. `certified` is what the other side's certificate says, if it has shown one.
@@ -28,26 +26,29 @@ impl Security {
         &self,
         login: &Login,
         certified: Option<&Certified>,
-        from: Option<SocketAddr>,
+        from: Origin,
     ) -> Result<Caller, Denied> {
         let Some(tls_state) = &self.tls_state else { return Ok(self.anonymous(from)) };
-        let caller = tls_state.identify(login, certified, from).await.map(|identity| Caller::new(identity, from));
-        let caller = caller.and_then(|caller| match self.present_rights(&caller) {
-            Err(Denied { kind: DeniedKind::Unauthenticated, .. }) => {
-                Err(unauthenticated(format!("there is no user {}", caller.name().unwrap_or_default())))
-            }
-            rights => rights.map(|_| caller),
-        });
-        caller.inspect_err(|denied| {
+        let identity = tls_state.identify(login, certified, from).await.inspect_err(|denied| {
             let (user, method) = tls_state.claim_of(login, certified);
-            let outcome = Outcome::Refused(&denied.message);
-            self.refuse(denied.kind.into(), &Record { user: user.as_deref(), method, from, action: "log in", outcome });
-        })
+            let (user, outcome) = (user.as_deref(), Outcome::Refused(&denied.message));
+            self.refuse(denied.kind.into(), &Record { user, subject: None, method, from, action: "log in", outcome });
+        })?;
+        let caller = Caller::new(identity, from);
+        let denied = match self.present_rights(&caller) {
+            Ok(_) => return Ok(caller),
+            Err(Denied { kind: DeniedKind::Unauthenticated, .. }) => {
+                unauthenticated(format!("there is no user {}", caller.name().unwrap_or_default()))
+            }
+            Err(denied) => denied,
+        };
+        self.refuse(denied.kind.into(), &Record::of(&caller, "log in", Outcome::Refused(&denied.message)));
+        Err(denied)
     }
 
     /// Records a login that cannot be parsed, and returns its answer.
     #[cfg(feature = "http")]
-    pub fn refuse_malformed_login(&self, from: Option<SocketAddr>, reason: &str) -> Denied {
+    pub fn refuse_malformed_login(&self, from: Origin, reason: &str) -> Denied {
         let denied = Denied::new(DeniedKind::Unauthenticated, reason);
         self.refuse(denied.kind.into(), &Record::of(&self.anonymous(from), "log in", Outcome::Refused(reason)));
         denied
@@ -63,15 +64,15 @@ impl Security {
             grants: self.rights(caller).grants(),
         }
     }
+
+    /// None unless the caller has logged in with a JWT.
+    pub fn oidc_login(&self, caller: &Caller) -> Option<OidcLogin> {
+        Some(caller.oidc()?.explain(&self.tls_state.as_ref()?.parts.store.current().state.access))
+    }
 }
 
 impl TlsState {
-    async fn identify(
-        &self,
-        login: &Login,
-        certified: Option<&Certified>,
-        from: Option<SocketAddr>,
-    ) -> Result<Identity, Denied> {
+    async fn identify(&self, login: &Login, certified: Option<&Certified>, from: Origin) -> Result<Identity, Denied> {
         match login {
             Login::Certificate => by_certificate(certified, self.parts.store.now()),
             // A node that is behind would refuse a new password or token.
@@ -82,16 +83,15 @@ impl TlsState {
         }
     }
 
-    async fn by_password(
-        &self,
-        user: &UserName,
-        password: &Secret,
-        from: Option<SocketAddr>,
-    ) -> Result<Identity, Denied> {
+    async fn by_password(&self, user: &UserName, password: &Secret, from: Origin) -> Result<Identity, Denied> {
         let hash = self.parts.store.current().state.access.password_hash(user).cloned();
-        let is_right = self.parts.passwords.verify(user, password, hash.as_ref(), from).await?;
+        let is_right = self.parts.passwords.verify(user, password, hash.as_ref(), from.client()).await?;
         let hash = hash.filter(|_| is_right).ok_or_else(|| unauthenticated("wrong user name or password"))?;
-        Ok(Identity::User { name: user.clone(), credential: Credential::Password(hash), expires: None })
+        Ok(Identity::User {
+            name: Principal::User(user.clone()),
+            credential: Credential::Password(hash),
+            expires: None,
+        })
     }
 
     fn by_token(&self, token: &Secret) -> Result<Identity, Denied> {
@@ -102,7 +102,7 @@ impl TlsState {
             return Err(unauthenticated("the token has expired"));
         }
         Ok(Identity::User {
-            name: record.user.clone(),
+            name: Principal::User(record.user.clone()),
             credential: Credential::Token(id),
             expires: Some(record.expires),
         })
@@ -115,7 +115,7 @@ impl TlsState {
             let user = verifier.verify(token.expose(), self.parts.store.now()).await?;
             return Ok(Identity::User {
                 name: user.name,
-                credential: Credential::Oidc(user.roles),
+                credential: Credential::Oidc(user.credential),
                 expires: Some(user.expires),
             });
         }
@@ -147,7 +147,9 @@ fn by_certificate(certified: Option<&Certified>, now: WallTime) -> Result<Identi
         Subject::AnyNode => Identity::Node(None),
         // HTTP logs in for each request, long after the handshake.
         Subject::User(_) if expires <= now => return Err(unauthenticated("the certificate has expired: renew it")),
-        Subject::User(name) => Identity::User { name, credential: Credential::Certificate, expires: Some(expires) },
+        Subject::User(name) => {
+            Identity::User { name: Principal::User(name), credential: Credential::Certificate, expires: Some(expires) }
+        }
     })
 }
 

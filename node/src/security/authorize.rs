@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,13 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::access::{Need, Rights};
 use starling_core::name::{BucketName, ObjectKey};
-use starling_proto::access::LoginMethod;
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::config::TlsMode;
 use crate::security::Security;
 use crate::security::audit::{Outcome, Record};
-use crate::security::caller::{Caller, Identity};
+use crate::security::caller::{Caller, Identity, Origin};
 
 /// A connection is closed 30 to 60 s after its user has lost the right to it.
 const CONNECTION_GRACE: Duration = Duration::from_secs(30);
@@ -102,12 +100,8 @@ impl Security {
     }
 
     /// Records a connection that ended before its login.
-    pub fn refuse_connection(&self, from: Option<SocketAddr>, reason: &str) {
-        let outcome = Outcome::Refused(reason);
-        self.refuse(
-            Reason::Connection,
-            &Record { user: None, method: LoginMethod::None, from, action: "connect", outcome },
-        );
+    pub fn refuse_connection(&self, from: impl Into<Origin>, reason: &str) {
+        self.refuse(Reason::Connection, &Record::of(&self.anonymous(from), "connect", Outcome::Refused(reason)));
     }
 
     /// Records a call that was refused because of its arguments.

@@ -1,7 +1,8 @@
 //! Who is calling, and their current rights.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
@@ -9,7 +10,7 @@ use starling_core::access::{Access, Rights, TokenId};
 use starling_core::name::{NodeName, RoleName, UserName};
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
-use starling_proto::access::LoginMethod;
+use starling_proto::access::{LoginMethod, OidcLogin};
 
 use crate::security::store::Current;
 
@@ -22,9 +23,18 @@ pub struct Caller(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
-    from: Option<SocketAddr>,
+    from: Origin,
     /// The rights by one version of the users and roles; the inner `None` means that the login has ended.
     rights: ArcSwapOption<(u64, Option<Arc<Rights>>)>,
+}
+
+/// Where a call comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Origin {
+    /// The other side of the connection.
+    pub peer: Option<SocketAddr>,
+    /// The client, if the peer is a trusted proxy that has named it.
+    pub forwarded_for: Option<IpAddr>,
 }
 
 pub(super) enum Identity {
@@ -33,10 +43,19 @@ pub(super) enum Identity {
     /// With the name in its certificate; none if the certificate is shared.
     Node(Option<NodeName>),
     User {
-        name: UserName,
+        name: Principal,
         credential: Credential,
         expires: Option<WallTime>,
     },
+}
+
+/// Who has logged in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Principal {
+    User(UserName),
+    /// A subject of the OpenID issuer that is no valid user name, and so differs from every user. Its token has its roles.
+    #[cfg_attr(not(feature = "http"), expect(dead_code))]
+    Subject(String),
 }
 
 /// What a user has logged in with. The login ends when this no longer holds.
@@ -45,13 +64,23 @@ pub(super) enum Credential {
     /// The hash that the password has matched.
     Password(Secret),
     Token(TokenId),
-    /// With the roles that the issuer has named, if it is asked for them.
     #[cfg_attr(not(feature = "http"), expect(dead_code))]
-    Oidc(Option<BTreeSet<RoleName>>),
+    Oidc(Arc<OidcCredential>),
+}
+
+/// What a verified JWT says besides the user.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct OidcCredential {
+    /// Before `oidc_user_map`.
+    pub subject: String,
+    /// After `oidc_role_map`. None without `oidc_roles_claim`.
+    pub roles: Option<BTreeSet<RoleName>>,
+    /// Why roles of the token are not among them.
+    pub warnings: Vec<String>,
 }
 
 impl Caller {
-    pub(super) fn new(identity: Identity, from: Option<SocketAddr>) -> Caller {
+    pub(super) fn new(identity: Identity, from: Origin) -> Caller {
         Caller(Arc::new(Inner { identity, from, rights: ArcSwapOption::empty() }))
     }
 
@@ -59,7 +88,7 @@ impl Caller {
         &self.0.identity
     }
 
-    pub fn address(&self) -> Option<SocketAddr> {
+    pub fn origin(&self) -> Origin {
         self.0.from
     }
 
@@ -110,22 +139,79 @@ impl Caller {
     }
 
     pub(super) fn roles(&self, access: &Access) -> BTreeSet<RoleName> {
-        match self.identity() {
-            Identity::Anonymous | Identity::Node(_) => BTreeSet::new(),
-            Identity::User { credential: Credential::Oidc(Some(roles)), .. } => roles.clone(),
-            Identity::User { name, .. } => access.roles_of(name),
+        match (self.oidc().and_then(|oidc| oidc.roles.as_ref()), self.identity()) {
+            (Some(roles), _) => roles.iter().filter(|role| access.has_role(role)).cloned().collect(),
+            (None, Identity::User { name: Principal::User(user), .. }) => access.roles_of(user),
+            (None, _) => BTreeSet::new(),
+        }
+    }
+
+    /// None unless it has logged in with a JWT.
+    pub(super) fn oidc(&self) -> Option<&OidcCredential> {
+        if let Identity::User { credential: Credential::Oidc(oidc), .. } = self.identity() { Some(oidc) } else { None }
+    }
+}
+
+impl Origin {
+    pub(super) fn client(self) -> Option<IpAddr> {
+        self.forwarded_for.or(self.peer.map(|peer| peer.ip()))
+    }
+}
+
+impl From<Option<SocketAddr>> for Origin {
+    fn from(peer: Option<SocketAddr>) -> Origin {
+        Origin { peer, forwarded_for: None }
+    }
+}
+
+impl Principal {
+    pub fn as_str(&self) -> &str {
+        match self {
+            Principal::User(user) => user.as_str(),
+            Principal::Subject(subject) => subject,
+        }
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.user().is_some_and(UserName::is_root)
+    }
+
+    fn user(&self) -> Option<&UserName> {
+        match self {
+            Principal::User(user) => Some(user),
+            Principal::Subject(_) => None,
         }
     }
 }
 
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 impl Credential {
-    fn rights(&self, user: &UserName, access: &Access) -> Option<Rights> {
+    fn rights(&self, principal: &Principal, access: &Access) -> Option<Rights> {
+        if let Credential::Oidc(oidc) = self
+            && let Some(roles) = &oidc.roles
+        {
+            let was_removed = principal.user().is_some_and(|user| access.was_removed(user));
+            return (!was_removed).then(|| access.rights_of_roles(roles));
+        }
+        let user = principal.user()?;
         let holds = match self {
-            Credential::Certificate | Credential::Oidc(None) => true,
+            Credential::Certificate | Credential::Oidc(_) => true,
             Credential::Password(hash) => access.password_hash(user) == Some(hash),
             Credential::Token(id) => access.token(*id).is_some(),
-            Credential::Oidc(Some(roles)) => return (!access.was_removed(user)).then(|| access.rights_of_roles(roles)),
         };
         access.rights_of(user).filter(|_| holds)
+    }
+}
+
+impl OidcCredential {
+    pub fn explain(&self, access: &Access) -> OidcLogin {
+        let unknown = self.roles.iter().flatten().filter(|role| !access.has_role(role));
+        let unknown = unknown.map(|role| format!(r#"the role "{role}" is ignored: Starling has no such role"#));
+        OidcLogin::new(self.subject.clone(), self.warnings.iter().cloned().chain(unknown).collect())
     }
 }

@@ -39,6 +39,8 @@ use starling_security::NodeTls;
 
 use self::authorize::RefusalCounts;
 pub use self::caller::Caller;
+#[cfg(feature = "http")]
+pub use self::caller::Origin;
 use self::certificates::CertificateReloader;
 pub use self::certificates::rfc3339;
 pub use self::contexts::{ContextSigner, without_signature};
@@ -85,6 +87,7 @@ impl Security {
         tasks.spawn(Arc::clone(&parts.audit).write_until(tasks.stopping.clone()));
         tasks.spawn_until_stopped(Arc::clone(reloader).run());
         tasks.spawn_until_stopped(Arc::clone(sync).run());
+        tasks.spawn_until_stopped(Arc::clone(&parts.passwords).forget_wrong_passwords());
         #[cfg(feature = "http")]
         if let Some(oidc) = &parts.oidc {
             tasks.spawn_until_stopped(Arc::clone(oidc).keep_keys_fresh());

@@ -3,9 +3,12 @@
 //! One hash is computed at a time. A right password is remembered, because HTTP sends it with each request. A guess counts against its
 //! address before it is hashed, and is forgiven if it was right. While an address, or a user at an address, is throttled, even a remembered password is
 //! refused there: otherwise guesses could be tried against the memory at full speed.
+//!
+//! Repeating a wrong password is no new guess, so it is neither counted nor hashed again. Otherwise one client with an old password
+//! would lock out all others at its address. Passwords are remembered only in memory, as an HMAC under a random key of this process.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -27,8 +30,11 @@ use crate::security::throttle::Throttle;
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1024;
 /// Passwords that wait to be verified. Further ones are throttled.
 const MAX_WAITING: usize = 32;
-/// Right passwords that are remembered. At the limit, all are forgotten.
+/// Right passwords that are remembered, and as many wrong ones. At the limit, all of that kind are forgotten.
 const MAX_REMEMBERED: usize = 16_384;
+/// A wrong password often resembles the right one, so it is forgotten after this time. Then it counts once more.
+const REMEMBER_WRONG_FOR: Duration = Duration::from_secs(300);
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An IPv4 address, or an IPv6 network of 64 bits, which one host often has for itself.
 type Source = Option<IpAddr>;
@@ -49,6 +55,9 @@ struct Attempts {
     of_source: Throttle<Source>,
     /// Those that run, and those that have succeeded. Many connections that log in at once share one.
     verifications: HashMap<Fingerprint, Verification>,
+    /// When each wrong password was hashed. The source is part of the key, so that a fast answer does not tell a guesser
+    /// what others have tried.
+    wrong: HashMap<(Source, Fingerprint), Instant>,
 }
 
 impl Passwords {
@@ -57,6 +66,7 @@ impl Passwords {
             of_user: Throttle::new(5, Duration::from_secs(1)),
             of_source: Throttle::new(20, Duration::from_millis(200)),
             verifications: HashMap::new(),
+            wrong: HashMap::new(),
         };
         Arc::new(Passwords {
             environment,
@@ -86,11 +96,19 @@ impl Passwords {
         user: &UserName,
         password: &Secret,
         hash: Option<&Secret>,
-        from: Option<SocketAddr>,
+        from: Option<IpAddr>,
     ) -> Result<bool, Denied> {
         let message = "too many wrong passwords: try again in a second";
         let throttled = || Denied { kind: DeniedKind::Throttled, message: message.to_owned() };
         Ok(self.verification((source_of(from), user.clone()), password, hash).ok_or_else(throttled)?.await)
+    }
+
+    /// Runs until it is dropped.
+    pub async fn forget_wrong_passwords(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(FORGET_INTERVAL).await;
+            self.attempts().forget_wrong(Instant::now());
+        }
     }
 
     /// None if the attempt is throttled.
@@ -106,6 +124,9 @@ impl Passwords {
         if attempts.of_user.is_exhausted(&guesser, now) || attempts.of_source.is_exhausted(&guesser.0, now) {
             return None;
         }
+        if attempts.wrong.contains_key(&(guesser.0, fingerprint.clone())) {
+            return Some(std::future::ready(false).boxed().shared());
+        }
         if let Some(known) = attempts.verifications.get(&fingerprint) {
             return Some(known.clone());
         }
@@ -118,10 +139,10 @@ impl Passwords {
         let (passwords, password, hash, key) = (Arc::clone(self), password.clone(), hash.cloned(), fingerprint.clone());
         // A task of its own settles the attempt even if the caller has gone.
         let task = tokio::spawn(async move {
-            let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await.unwrap_or(false);
-            passwords.settle(&guesser, &key, is_right);
+            let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await;
+            passwords.attempts().settle(&guesser, key, is_right);
             drop(waiting);
-            is_right
+            is_right.unwrap_or(false)
         });
         if attempts.verifications.len() >= MAX_REMEMBERED {
             attempts.verifications.clear();
@@ -129,16 +150,6 @@ impl Passwords {
         let verification = task.map(|is_right| is_right.unwrap_or(false)).boxed().shared();
         attempts.verifications.insert(fingerprint, verification.clone());
         Some(verification)
-    }
-
-    fn settle(&self, guesser: &(Source, UserName), fingerprint: &Fingerprint, is_right: bool) {
-        let mut attempts = self.attempts();
-        if is_right {
-            attempts.of_user.give_back(guesser);
-            attempts.of_source.give_back(&guesser.0);
-        } else {
-            attempts.verifications.remove(fingerprint);
-        }
     }
 
     /// None if the work has panicked.
@@ -150,6 +161,28 @@ impl Passwords {
 
     fn attempts(&self) -> MutexGuard<'_, Attempts> {
         self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Attempts {
+    /// `is_right` is none if the password could not be hashed.
+    fn settle(&mut self, guesser: &(Source, UserName), fingerprint: Fingerprint, is_right: Option<bool>) {
+        if is_right == Some(true) {
+            self.of_user.give_back(guesser);
+            self.of_source.give_back(&guesser.0);
+            return;
+        }
+        self.verifications.remove(&fingerprint);
+        if is_right == Some(false) {
+            if self.wrong.len() >= MAX_REMEMBERED {
+                self.wrong.clear();
+            }
+            self.wrong.insert((guesser.0, fingerprint), Instant::now());
+        }
+    }
+
+    fn forget_wrong(&mut self, now: Instant) {
+        self.wrong.retain(|_, hashed| now.saturating_duration_since(*hashed) < REMEMBER_WRONG_FOR);
     }
 }
 
@@ -166,8 +199,8 @@ fn matches(password: &Secret, hash: Option<&Secret>) -> bool {
     Argon2::default().verify_password(password.expose().as_bytes(), hash.expose()).is_ok()
 }
 
-fn source_of(from: Option<SocketAddr>) -> Source {
-    Some(match from?.ip().to_canonical() {
+fn source_of(from: Option<IpAddr>) -> Source {
+    Some(match from?.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address @ IpAddr::V4(_) => address,
     })
@@ -179,8 +212,8 @@ mod tests {
 
     use super::*;
 
-    fn from(address: &str) -> Option<SocketAddr> {
-        address.parse().ok()
+    fn from(address: &str) -> Option<IpAddr> {
+        Some(address.parse().unwrap())
     }
 
     async fn with_password() -> (Arc<Passwords>, UserName, Secret, Secret) {
@@ -200,20 +233,47 @@ mod tests {
     #[tokio::test]
     async fn guesses_throttle_even_a_remembered_password_but_only_at_their_address() {
         let (passwords, alice, password, hash) = with_password().await;
-        let (guesser, other) = (from("[2001:db8::1]:1"), from("10.0.0.2:1"));
+        let (guesser, other) = (from("2001:db8::1"), from("10.0.0.2"));
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), guesser).await, Ok(true));
         let attempt =
             |password: &Secret, from| passwords.verification((source_of(from), alice.clone()), password, Some(&hash));
         let guesses: Vec<_> = (0..).map_while(|guess| attempt(&Secret::new(format!("{guess}")), guesser)).collect();
-        assert!(attempt(&password, from("[2001:db8::2]:2")).is_none());
+        assert!(attempt(&password, from("2001:db8::2")).is_none());
         assert!(attempt(&password, other).unwrap().await);
         assert!(!guesses.is_empty() && !join_all(guesses).await.contains(&true));
     }
 
     #[tokio::test]
+    async fn a_repeated_wrong_password_is_counted_and_hashed_once_for_each_address_until_it_is_forgotten() {
+        let (passwords, alice, password, hash) = with_password().await;
+        let (old, proxy) = (Secret::new("the old password"), from("10.0.0.1"));
+        let attempt = |from| passwords.verify(&alice, &old, Some(&hash), from);
+        assert_eq!(attempt(proxy).await, Ok(false));
+
+        // Nothing can be hashed meanwhile.
+        let hashing = passwords.hashing.lock().await;
+        assert!((0..1000).all(|_| attempt(proxy).now_or_never() == Some(Ok(false))));
+        assert_eq!(attempt(from("10.0.0.2")).now_or_never(), None);
+        drop(hashing);
+        assert_eq!(passwords.verify(&alice, &password, Some(&hash), proxy).await, Ok(true));
+
+        passwords.attempts().forget_wrong(Instant::now() + REMEMBER_WRONG_FOR);
+        assert!(passwords.attempts().wrong.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_wrong_password_works_as_soon_as_it_is_set() {
+        let (passwords, alice, _, hash) = with_password().await;
+        let next = Secret::new("battery staple");
+        assert_eq!(passwords.verify(&alice, &next, Some(&hash), None).await, Ok(false));
+        let hash = passwords.hash(next.clone()).await.unwrap();
+        assert_eq!(passwords.verify(&alice, &next, Some(&hash), None).await, Ok(true));
+    }
+
+    #[tokio::test]
     async fn an_address_that_guesses_for_many_users_cannot_try_remembered_passwords() {
         let (passwords, alice, password, hash) = with_password().await;
-        let guesser = from("10.0.0.1:1");
+        let guesser = from("10.0.0.1");
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), guesser).await, Ok(true));
         let never_forgiven = Instant::now() + Duration::from_secs(3600);
         while passwords.attempts().of_source.take(source_of(guesser), never_forgiven) {}
@@ -223,11 +283,11 @@ mod tests {
     #[tokio::test]
     async fn a_table_full_of_made_up_users_does_not_keep_other_addresses_out() {
         let (passwords, alice, password, hash) = with_password().await;
-        let (guesser, never_forgiven) = (source_of(from("10.0.0.1:1")), Instant::now() + Duration::from_secs(3600));
+        let (guesser, never_forgiven) = (source_of(from("10.0.0.1")), Instant::now() + Duration::from_secs(3600));
         let mut made_up = (0..).map(|number| format!("user{number}").parse().unwrap());
         while passwords.attempts().of_user.take((guesser, made_up.next().unwrap()), never_forgiven) {}
         assert!(passwords.attempts().of_user.is_full());
-        assert_eq!(passwords.verify(&alice, &password, Some(&hash), from("10.0.0.2:1")).await, Ok(true));
+        assert_eq!(passwords.verify(&alice, &password, Some(&hash), from("10.0.0.2")).await, Ok(true));
     }
 
     #[tokio::test]

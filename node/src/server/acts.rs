@@ -56,6 +56,7 @@ pub fn describe(request: &Request) -> Option<String> {
         | Request::BusiestKeys {}
         | Request::Spans { .. }
         | Request::Whoami {}
+        | Request::OidcLogin {}
         | Request::Accounts {}
         | Request::Problems {}
         | Request::Keyrings {} => return None,

@@ -16,7 +16,7 @@ use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::CallContext;
-use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
 use starling_proto::control::{
     BusiestKeys, ClusterView, Committed, ControlError, ControlService, ControlServiceRequest as Request,
     ControlServiceResponse as Response, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics,
@@ -276,6 +276,10 @@ impl ControlService for Control {
 
     async fn whoami(self, _: CallContext) -> Whoami {
         self.node.security.whoami(&self.caller)
+    }
+
+    async fn oidc_login(self, _: CallContext) -> Option<OidcLogin> {
+        self.node.security.oidc_login(&self.caller)
     }
 
     async fn accounts(self, _: CallContext) -> Result<Accounts, AccessError> {

@@ -36,7 +36,7 @@ pub async fn log_in(
         }
     })?;
     let login = login::accept(&mut stream).await?;
-    let caller = security.authenticate(&login, handshake.certified.as_ref(), from).await;
+    let caller = security.authenticate(&login, handshake.certified.as_ref(), from.into()).await;
     login::answer(&mut stream, &caller.as_ref().map(drop).map_err(Clone::clone)).await?;
     Ok(caller.ok().map(|caller| (stream, caller)))
 }

@@ -38,7 +38,7 @@ pub fn authorize_control(security: &Security, caller: &Caller, request: &Control
     let check = |need| security.authorize(caller, &need, request.name());
     match request {
         // The answers to `layout` and `settings` are filtered.
-        Control::Whoami {} | Control::Layout {} | Control::Settings {} => check(Need::Login),
+        Control::Whoami {} | Control::OidcLogin {} | Control::Layout {} | Control::Settings {} => check(Need::Login),
         Control::Set { request } => check(Need::Settings(request.bucket.clone())),
         Control::Status {}
         | Control::Cluster {}

@@ -10,7 +10,8 @@ use starling_core::name::{RoleName, UserName};
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{
-    AccessError, AccessReply, AccessRequest, KeySummaries, LoginMethod, NewToken, SecurityOffer, SecurityState, Whoami,
+    AccessError, AccessReply, AccessRequest, KeySummaries, LoginMethod, NewToken, OidcLogin, SecurityOffer,
+    SecurityState, Whoami,
 };
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::control::NodeStatus;
@@ -138,6 +139,10 @@ pub fn reply() -> AccessReply {
 pub fn whoami() -> Whoami {
     let grants = grants().into_iter().collect();
     Whoami { user: Some("alice".to_owned()), method: LoginMethod::Password, roles: roles(), grants }
+}
+
+pub fn oidc_login() -> OidcLogin {
+    OidcLogin::new("a:b".to_owned(), vec!["why".to_owned()])
 }
 
 pub fn summaries() -> KeySummaries {

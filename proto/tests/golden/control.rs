@@ -79,6 +79,7 @@ pub fn add_rows(table: &mut Table) {
         Keyrings => ControlServiceRequest::Keyrings {},
         ExchangeSecurity => ControlServiceRequest::ExchangeSecurity { offer: access::offer(None) },
         Problems => ControlServiceRequest::Problems {},
+        OidcLogin => ControlServiceRequest::OidcLogin {},
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -199,6 +200,7 @@ pub fn add_rows(table: &mut Table) {
             finding: "c".to_owned(),
             advice: "d".to_owned(),
         }]),
+        OidcLogin => ControlServiceResponse::OidcLogin(Some(access::oidc_login())),
     });
     table.heading("Impact");
     every!(table, Impact {

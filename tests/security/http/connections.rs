@@ -106,20 +106,6 @@ async fn stalled_handshakes_keep_no_client_out_and_are_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_passwords_are_401_and_then_429() {
-    let cluster = Cluster::start_secure(1).await;
-    cluster.add_user("alice", &["read:carts"], Some(PASSWORD)).await;
-    let attempt =
-        async |user: &str| Session::anonymous(&cluster).await.authorized_by(basic(user, "wrong")).get(ALICE).await;
-    assert_eq!(attempt("alice").await.expect(401).text(), attempt("nobody").await.expect(401).text());
-    let throttled = eventually("the attempts are slowed", async || {
-        let replies = futures::future::join_all((0..10).map(|_| attempt("alice"))).await;
-        replies.into_iter().find(|reply| reply.status == 429).ok_or_else(String::new)
-    });
-    assert_eq!(throttled.await.header("Retry-After"), "1");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_may_have_missed_a_change_is_503_for_users_and_not_ready() {
     let mut cluster = Cluster::start_secure(3).await;
     cluster.add_user("alice", &["read:carts"], None).await;

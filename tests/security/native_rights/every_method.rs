@@ -101,7 +101,7 @@ impl Right {
 
     fn of_control(request: &Control) -> Right {
         match request {
-            Control::Whoami {} | Control::Layout {} | Control::Settings {} => Right::Login,
+            Control::Whoami {} | Control::OidcLogin {} | Control::Layout {} | Control::Settings {} => Right::Login,
             Control::Set { .. } => Right::Settings,
             Control::Status {}
             | Control::Cluster {}

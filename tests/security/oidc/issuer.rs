@@ -141,11 +141,17 @@ impl Key {
     }
 
     pub fn sign(&self, claims: &Value) -> String {
+        self.sign_as("JWT", claims)
+    }
+
+    /// With this `typ` in the header.
+    pub fn sign_as(&self, media_type: &str, claims: &Value) -> String {
         let (algorithm, id) = match self {
             Key::Rsa(id, _) => ("RS256", id),
             Key::Ecdsa(id, _) => ("ES256", id),
         };
-        let message = format!("{}.{}", encoded(&json!({ "alg": algorithm, "kid": id, "typ": "JWT" })), encoded(claims));
+        let message =
+            format!("{}.{}", encoded(&json!({ "alg": algorithm, "kid": id, "typ": media_type })), encoded(claims));
         let signature = match self {
             Key::Rsa(_, pair) => {
                 let mut signature = vec![0; pair.public_modulus_len()];

@@ -30,9 +30,10 @@ pub struct WhoamiArgs {}
 
 /// Also works with nodes that belong to no cluster yet.
 pub async fn run(WhoamiArgs {}: WhoamiArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let whoami = connect_to_seed(global).await?.whoami(LIMIT).await;
-    let whoami = whoami.map_err(|error| Failure::from_client(error, Intent::Read, &Names::default()))?;
-    out.print(&WhoamiReport::from(whoami))?;
+    let control = connect_to_seed(global).await?;
+    let failure = |error| Failure::from_client(error, Intent::Read, &Names::default());
+    let whoami = control.whoami(LIMIT).await.map_err(failure)?;
+    out.print(&WhoamiReport::new(whoami, control.oidc_login(LIMIT).await.map_err(failure)?))?;
     warn_of_expiry(out);
     Ok(ExitCode::SUCCESS)
 }

@@ -1,15 +1,15 @@
 //! What the claims of a verified token say: for whom it is, when, and who its user is.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use starling_core::name::{RoleName, UserName};
 use starling_core::wall::WallTime;
 
-use super::OidcUser;
-use super::token::Rejection;
-use crate::config::Oidc;
+use super::token::{MAX_SUBJECT_BYTES, Rejection};
+use super::{OidcUser, names};
+use crate::config::{Oidc, TokenType};
+use crate::security::caller::OidcCredential;
 
 /// The clocks of the issuer and of the node may differ by this much.
 pub const LEEWAY: Duration = Duration::from_secs(30);
@@ -17,22 +17,34 @@ pub const LEEWAY: Duration = Duration::from_secs(30);
 /// All that does not depend on the present time.
 #[derive(Clone)]
 pub struct VerifiedClaims {
-    user: OidcUser,
+    pub user: OidcUser,
     begins: WallTime,
 }
 
 impl VerifiedClaims {
-    pub fn of(claims: &Value, config: &Oidc) -> Result<VerifiedClaims, Rejection> {
+    /// `media_type` is the `typ` of the token's header.
+    pub fn of(media_type: Option<&str>, claims: &Value, config: &Oidc) -> Result<VerifiedClaims, Rejection> {
         if claims["iss"].as_str() != Some(&config.issuer) {
             return Err(Rejection::Issuer);
         }
         if !texts(&claims["aud"]).any(|audience| audience == config.audience) {
             return Err(Rejection::Audience);
         }
+        check_type(media_type, claims, config.token_type)?;
         let expires = time(&claims["exp"])?.after(LEEWAY);
         let begins = claims.get("nbf").map_or(Ok(WallTime(0)), time)?.before(LEEWAY);
-        let roles = config.roles_claim.as_ref().map(|name| roles(claim(claims, name)));
-        Ok(VerifiedClaims { user: OidcUser { name: user(claims, &config.user_claim)?, roles, expires }, begins })
+        let subject = subject(claims, &config.user_claim)?;
+        let name = names::user(subject, config)?;
+        let (roles, warnings) = match config.roles_claim.as_ref().map(|claim_name| roles(claims, claim_name)) {
+            None => (None, Vec::new()),
+            Some(None) => (Some([].into()), vec!["the token lacks the node's oidc_roles_claim".to_owned()]),
+            Some(Some(listed)) => {
+                let (roles, warnings) = names::roles(&listed, config.role_map.as_ref());
+                (Some(roles), warnings)
+            }
+        };
+        let credential = Arc::new(OidcCredential { subject: subject.to_owned(), roles, warnings });
+        Ok(VerifiedClaims { user: OidcUser { name, credential, expires }, begins })
     }
 
     pub fn user_at(self, now: WallTime) -> Result<OidcUser, Rejection> {
@@ -46,25 +58,52 @@ impl VerifiedClaims {
     }
 }
 
-fn user(claims: &Value, claim_name: &str) -> Result<UserName, Rejection> {
-    let name: UserName =
-        claim(claims, claim_name).as_str().and_then(|name| name.parse().ok()).ok_or(Rejection::User)?;
+/// An issuer signs several types of tokens with one key (RFC 8725, 3.11). Most access tokens are not marked as such, so
+/// this looks for the marks of the other types. `nonce` and `at_hash` are no such marks: the access tokens of Dex have them.
+fn check_type(media_type: Option<&str>, claims: &Value, accepted: TokenType) -> Result<(), Rejection> {
+    let media_type = media_type.unwrap_or("jwt").to_ascii_lowercase();
+    let media_type = media_type.strip_prefix("application/").unwrap_or(&media_type);
+    // Keycloak has the claim `typ`, and Cognito `token_use`.
+    let marks = ["typ", "token_use"].map(|name| claims[name].as_str().unwrap_or_default().to_ascii_lowercase());
+    let is_marked = |types: &[&str]| marks.iter().any(|mark| types.contains(&mark.as_str()));
+    // Logout tokens and other security events have `events`, also where their header says only `JWT`.
+    if claims["events"].is_object() || is_marked(&["logout", "refresh", "offline"]) {
+        return Err(Rejection::Type);
+    }
+    let is_id_token = is_marked(&["id"]) || media_type == "id_token+jwt";
+    match (accepted, media_type) {
+        (TokenType::Access, _) if is_id_token => Err(Rejection::IdToken),
+        (TokenType::Access | TokenType::AccessOrId, "jwt" | "jose" | "at+jwt")
+        | (TokenType::AccessOrId, "id_token+jwt") => Ok(()),
+        (TokenType::MarkedAccess, "at+jwt") if !is_id_token => Ok(()),
+        _ => Err(Rejection::Type),
+    }
+}
+
+fn subject<'a>(claims: &'a Value, claim_name: &str) -> Result<&'a str, Rejection> {
+    let is_valid = |text: &&str| (1..=MAX_SUBJECT_BYTES).contains(&text.len()) && !text.contains(char::is_control);
+    let subject = claim(claims, claim_name).and_then(Value::as_str).filter(is_valid).ok_or(Rejection::User)?;
     // Some issuers let their users enter any address. Some write the flag as text.
     let is_true = |flag: &Value| flag.as_bool() == Some(true) || flag.as_str() == Some("true");
     if claim_name == "email" && !claims.get("email_verified").is_none_or(is_true) {
         return Err(Rejection::UnverifiedEmail);
     }
-    if name.is_root() { Err(Rejection::Root) } else { Ok(name) }
+    Ok(subject)
 }
 
-/// An issuer also lists the roles of other applications, whose names need not be valid here.
-fn roles(claim: &Value) -> BTreeSet<RoleName> {
-    texts(claim).filter_map(|name| name.parse().ok()).collect()
+/// Only scopes are separated by spaces (RFC 6749, 3.3). Elsewhere, `shop admin` is one role, and must not give `admin`.
+fn roles<'a>(claims: &'a Value, claim_name: &str) -> Option<Vec<&'a str>> {
+    Some(match claim(claims, claim_name)? {
+        Value::String(scopes) if matches!(claim_name, "scope" | "scp") => scopes.split_ascii_whitespace().collect(),
+        roles => texts(roles).collect(),
+    })
 }
 
-/// The claim of this name, or else at this dotted path. Null if there is none. Names can be URLs, which have dots too.
-fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
-    claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |value, part| &value[part]))
+/// The claim at a dotted path. The names on the path can contain dots too, as `kubernetes.io` and URLs do. The longest
+/// name that leads to a claim wins.
+fn claim<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
+    let nested = |(dot, _): (usize, &str)| claim(claims.get(&path[..dot])?, &path[dot + 1..]);
+    claims.get(path).or_else(|| path.rmatch_indices('.').find_map(nested))
 }
 
 /// One text, or those of a list.

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,12 +15,16 @@ use super::token::{Rejection, Token, decode};
 
 /// Further keys of a set are ignored.
 const MAX_KEYS: usize = 64;
+/// Of an RSA key with 2,048 to 8,192 bits. aws-lc-rs verifies with no others.
+const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// Verified tokens. At the limit, a new one replaces any other.
 const MAX_REMEMBERED: usize = 4096;
 
 /// A new set remembers no token, so withdrawing a key ends its tokens.
 pub struct KeySet {
     keys: Vec<(Jwk, DecodingKey)>,
+    /// For the log: the id of each key that is skipped, and why.
+    unusable: Vec<String>,
     /// By the hash of the token.
     verified: Mutex<HashMap<Box<[u8]>, VerifiedClaims>>,
 }
@@ -44,21 +50,38 @@ struct Jwk {
 }
 
 impl KeySet {
-    /// Skips keys that are symmetric, for encryption, or of an unknown kind. An empty set is valid: the issuer has withdrawn
-    /// all keys.
+    /// Skips the keys that cannot verify a signature. An empty set is valid: the issuer has withdrawn all keys.
     pub fn parse(json: &[u8]) -> anyhow::Result<KeySet> {
         // The parser's message could quote a file that was named by mistake.
         let document = serde_json::from_slice::<Document>(json).ok().context(r#"it is not a JWKS: {"keys": [...]}"#)?;
-        let usable = |value| {
-            let jwk: Jwk = serde_json::from_value(value).ok()?;
-            jwk.public_key().map(|key| (jwk, key))
-        };
-        let keys = document.keys.into_iter().filter_map(usable).take(MAX_KEYS).collect();
-        Ok(KeySet { keys, verified: Mutex::default() })
+        let (mut keys, mut unusable) = (Vec::new(), Vec::new());
+        for value in &document.keys {
+            let key = match Jwk::deserialize(value) {
+                Ok(jwk) if !jwk.is_for_signatures() => continue,
+                Ok(jwk) if keys.len() < MAX_KEYS => jwk.public_key().map(|key| (jwk, key)),
+                Ok(_) => Err("the set has too many keys"),
+                Err(_) => Err("it is not a JWK"),
+            };
+            match key {
+                Ok(key) => keys.push(key),
+                Err(reason) if unusable.len() < MAX_KEYS => {
+                    unusable.push(format!("kid {:.100}: {reason}", value["kid"].to_string()));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(KeySet { keys, unusable, verified: Mutex::default() })
+    }
+
+    pub fn log_unusable(&self) {
+        for key in &self.unusable {
+            tracing::warn!(key, "a key of the OpenID issuer cannot be used, so its tokens are refused");
+        }
     }
 
     pub fn has_same_keys(&self, other: &KeySet) -> bool {
-        self.keys.iter().map(|(jwk, _)| jwk).eq(other.keys.iter().map(|(jwk, _)| jwk))
+        self.unusable == other.unusable
+            && self.keys.iter().map(|(jwk, _)| jwk).eq(other.keys.iter().map(|(jwk, _)| jwk))
     }
 
     pub fn has_key_of(&self, token: &Token<'_>) -> bool {
@@ -104,16 +127,27 @@ impl KeySet {
 }
 
 impl Jwk {
-    fn public_key(&self) -> Option<DecodingKey> {
-        let verifies = self.purpose.as_ref().is_none_or(|purpose| purpose == "sig")
-            && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|name| name == "verify"));
-        let key = match self.kty.as_str() {
-            "RSA" => DecodingKey::from_rsa_components(self.n.as_ref()?, self.e.as_ref()?),
-            "EC" => DecodingKey::from_ec_components(self.x.as_ref()?, self.y.as_ref()?),
-            "OKP" => DecodingKey::from_ed_components(self.x.as_ref()?),
-            _ => return None,
+    fn is_for_signatures(&self) -> bool {
+        self.purpose.as_ref().is_none_or(|purpose| purpose == "sig")
+            && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|name| name == "verify"))
+    }
+
+    fn public_key(&self) -> Result<DecodingKey, &'static str> {
+        let (x, y) = (self.x.as_deref(), self.y.as_deref());
+        let key = match (self.kty.as_str(), self.crv.as_deref()) {
+            ("RSA", _) => {
+                let (modulus, exponent) = (integer(self.n.as_deref())?, integer(self.e.as_deref())?);
+                if !MODULUS_BYTES.contains(&modulus.len()) {
+                    return Err("an RSA key needs 2048 to 8192 bits");
+                }
+                Ok(DecodingKey::from_rsa_raw_components(&modulus, &exponent))
+            }
+            ("EC", Some("P-256")) => DecodingKey::from_ec_components(&coordinate(x, 32)?, &coordinate(y, 32)?),
+            ("EC", Some("P-384")) => DecodingKey::from_ec_components(&coordinate(x, 48)?, &coordinate(y, 48)?),
+            ("OKP", Some("Ed25519")) => DecodingKey::from_ed_components(&URL_SAFE_NO_PAD.encode(bytes(x)?)),
+            _ => return Err("it is none of RSA, P-256, P-384 and Ed25519"),
         };
-        key.ok().filter(|_| verifies)
+        key.map_err(|_| "its parameters are invalid")
     }
 
     fn fits(&self, algorithm: Algorithm) -> bool {
@@ -126,4 +160,22 @@ impl Jwk {
         };
         is_of_its_kind && self.alg.as_ref().is_none_or(|name| name.parse().ok() == Some(algorithm))
     }
+}
+
+/// A coordinate in the strict form: base64url of exactly `length` bytes.
+fn coordinate(text: Option<&str>, length: usize) -> Result<String, &'static str> {
+    let integer = integer(text)?;
+    let zeros = length.checked_sub(integer.len()).ok_or("a coordinate is too long for its curve")?;
+    Ok(URL_SAFE_NO_PAD.encode([vec![0; zeros], integer].concat()))
+}
+
+/// Big-endian, without the leading zero that some libraries add as a sign (RFC 7518, 6.3.1.1).
+fn integer(text: Option<&str>) -> Result<Vec<u8>, &'static str> {
+    Ok(bytes(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+/// Also takes padding and the standard alphabet, which some libraries write in place of base64url.
+fn bytes(text: Option<&str>) -> Result<Vec<u8>, &'static str> {
+    let text = text.ok_or("a parameter is missing")?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    URL_SAFE_NO_PAD.decode(text).map_err(|_| "a parameter is not base64")
 }

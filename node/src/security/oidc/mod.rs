@@ -1,7 +1,8 @@
 //! OpenID Connect: a JWT of the configured issuer logs its user in.
 //!
 //! A token passes these steps: `token.rs` takes it apart → `keys.rs` finds the issuer's key and checks the signature →
-//! `claims.rs` checks issuer, audience and times, and names the user. `source.rs` reads the keys, over HTTP with `fetch.rs`.
+//! `claims.rs` checks issuer, audience, type and times → `names.rs` names the user and the roles.
+//! `source.rs` reads the keys, over HTTP with `fetch.rs`.
 //!
 //! The token chooses nothing but one of the pinned algorithms and one of the issuer's keys. Keys and URLs in its header are
 //! ignored. Only one task fetches keys, so no number of tokens makes it ask the issuer more often.
@@ -9,18 +10,17 @@
 mod claims;
 mod fetch;
 mod keys;
+mod names;
 mod source;
 #[cfg(test)]
 mod tests;
 mod token;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use jsonwebtoken::{Algorithm, AlgorithmFamily};
-use starling_core::name::{RoleName, UserName};
 use starling_core::wall::WallTime;
 use starling_proto::login::{Denied, DeniedKind};
 use tokio::sync::{Notify, watch};
@@ -31,6 +31,8 @@ use self::keys::KeySet;
 use self::source::Source;
 use self::token::{MAX_TOKEN_BYTES, Rejection, Token};
 use crate::config::Oidc;
+use crate::log_throttle::LogThrottle;
+use crate::security::caller::{OidcCredential, Principal};
 
 /// A key that the issuer has withdrawn works for up to this long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -40,6 +42,8 @@ const REFRESH_PAUSE: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// A login with an unknown key waits this long for a fetch. Then it is told to try again.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
+/// The least time between two lines of the log about ignored roles.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Verifier {
     config: Oidc,
@@ -48,13 +52,13 @@ pub struct Verifier {
     known: watch::Sender<Known>,
     /// A token has named an unknown key.
     wanted: Notify,
+    ignored_roles_log: LogThrottle,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OidcUser {
-    pub name: UserName,
-    /// None without `oidc_roles_claim`.
-    pub roles: Option<BTreeSet<RoleName>>,
+pub(super) struct OidcUser {
+    pub name: Principal,
+    pub credential: Arc<OidcCredential>,
     /// Includes the leeway for clocks.
     pub expires: WallTime,
 }
@@ -82,7 +86,14 @@ impl Verifier {
         let source = Source::new(&config).map_err(|error| format!("{error:#}"))?;
         let keys = source.read_at_start().map_err(|error| format!("{error:#}"))?.map(Arc::new);
         let known = watch::Sender::new(Known { keys, ..Known::default() });
-        Ok(Arc::new(Verifier { config, algorithms, source, known, wanted: Notify::new() }))
+        Ok(Arc::new(Verifier {
+            config,
+            algorithms,
+            source,
+            known,
+            wanted: Notify::new(),
+            ignored_roles_log: LogThrottle::new(LOG_INTERVAL),
+        }))
     }
 
     /// Why the last fetch has failed, and what follows from that. None if it has not failed.
@@ -94,6 +105,8 @@ impl Verifier {
 
     /// Fetches the keys at once, then regularly and on demand, until it is dropped.
     pub async fn keep_keys_fresh(self: Arc<Self>) {
+        names::warn_of_shared_users(&self.config);
+        self.known.borrow().keys.iter().for_each(|keys| keys.log_unusable());
         let mut was_failing = false;
         loop {
             let failure = self.refresh().await.err().map(|error| format!("{error:#}"));
@@ -113,8 +126,8 @@ impl Verifier {
     }
 
     /// # Errors
-    /// `Unauthenticated` with the reason, which quotes nothing of the token. `NotReady` while the keys are missing.
-    pub async fn verify(&self, jwt: &str, now: WallTime) -> Result<OidcUser, Denied> {
+    /// `Unauthenticated` with the reason, which quotes at most the subject. `NotReady` while the keys are missing.
+    pub(super) async fn verify(&self, jwt: &str, now: WallTime) -> Result<OidcUser, Denied> {
         let user = self.identify(jwt).await.and_then(|identity| identity.user_at(now));
         user.map_err(|rejection| {
             let kind = if rejection == Rejection::NoKeys { DeniedKind::NotReady } else { DeniedKind::Unauthenticated };
@@ -133,7 +146,11 @@ impl Verifier {
         }
         let token = Token::parse(jwt, &self.algorithms)?;
         let keys = self.keys_for(&token).await?;
-        let identity = VerifiedClaims::of(&keys.verify(&token)?, &self.config)?;
+        let identity = VerifiedClaims::of(token.media_type.as_deref(), &keys.verify(&token)?, &self.config)?;
+        let OidcCredential { subject, warnings, .. } = &*identity.user.credential;
+        if !warnings.is_empty() && self.ignored_roles_log.admit(Instant::now().into_std()).is_some() {
+            tracing::info!(subject, reasons = warnings.join("; "), "roles of a token are missing or ignored");
+        }
         keys.remember(hash.as_ref(), identity.clone());
         Ok(identity)
     }
@@ -162,7 +179,10 @@ impl Verifier {
             match read {
                 // The present set remembers the tokens that it has verified.
                 Ok(keys) if known.keys.as_ref().is_some_and(|present| present.has_same_keys(&keys)) => {}
-                Ok(keys) => known.keys = Some(Arc::new(keys)),
+                Ok(keys) => {
+                    keys.log_unusable();
+                    known.keys = Some(Arc::new(keys));
+                }
                 Err(error) => outcome = Err(error),
             }
         });

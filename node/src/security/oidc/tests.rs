@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::claims::LEEWAY;
 use super::*;
+use crate::config::{NameMap, TokenType};
 
 const NOW: WallTime = WallTime(1_000_000);
 
@@ -45,6 +46,9 @@ impl Issuer {
             algorithms: vec!["EdDSA".to_owned()],
             user_claim: "sub".to_owned(),
             roles_claim: None,
+            user_map: None,
+            role_map: None,
+            token_type: TokenType::Access,
         }
     }
 
@@ -94,7 +98,10 @@ async fn each_wrong_claim_is_refused_for_its_own_reason() {
         (json!({ "nbf": "soon" }), Some(Rejection::Times)),
         (json!({ "exp": -1 }), Some(Rejection::Expired)),
         (json!({ "exp": 1e300, "nbf": 1e300 }), Some(Rejection::Early)),
-        (json!({ "sub": "a b" }), Some(Rejection::User)),
+        (json!({ "sub": "a b" }), Some(Rejection::InvalidName("a b".to_owned()))),
+        (json!({ "sub": "a\nb" }), Some(Rejection::User)),
+        (json!({ "sub": "" }), Some(Rejection::User)),
+        (json!({ "sub": "x".repeat(256) }), Some(Rejection::User)),
         (json!({ "sub": "root" }), Some(Rejection::Root)),
         (json!({ "filler": "x".repeat(MAX_TOKEN_BYTES) }), Some(Rejection::TooLong)),
     ] {
@@ -115,13 +122,58 @@ async fn a_remembered_token_is_valid_only_between_its_times_and_their_leeway() {
 }
 
 #[tokio::test]
-async fn roles_come_from_a_claim_or_a_dotted_path_and_invalid_names_are_ignored() {
+async fn roles_come_from_a_claim_or_a_dotted_path_and_each_ignored_one_is_explained() {
     let issuer = Issuer::with_keys(&[1]);
-    let claims = json!({ "realm": { "roles": ["reader", "/not a name", 7] }, "https://shop.example/role": "writer" });
-    for (claim, expected) in [("realm.roles", "reader"), ("https://shop.example/role", "writer"), ("sub.roles", "")] {
+    let claims = json!({
+        "realm": { "roles": ["reader", "/not a name", 7] }, "https://shop.example/role": "writer",
+        "resource_access": { "db.example": { "roles": ["operator"] } }, "resource_access.db": {},
+        "scope": "reader  writer", "group": "shop admin", "many": vec!["/"; 100],
+    });
+    for (claim, expected, warnings) in [
+        ("realm.roles", &["reader"][..], 1),
+        ("https://shop.example/role", &["writer"], 0),
+        ("resource_access.db.example.roles", &["operator"], 0),
+        ("sub.roles", &[], 1),
+        ("scope", &["reader", "writer"], 0),
+        ("group", &[], 1),
+        ("many", &[], 33),
+    ] {
         let verifier = Verifier::new(Oidc { roles_claim: Some(claim.to_owned()), ..issuer.config() }).unwrap();
-        let roles = check(&verifier, &token(1, claims.clone()), NOW).await.unwrap().roles.unwrap();
-        assert_eq!(roles.iter().map(RoleName::as_str).collect::<String>(), expected);
+        let credential = check(&verifier, &token(1, claims.clone()), NOW).await.unwrap().credential;
+        let roles: Vec<&str> = credential.roles.iter().flatten().map(|role| role.as_str()).collect();
+        assert_eq!((&roles[..], credential.warnings.len()), (expected, warnings), "{claim}");
+    }
+}
+
+#[tokio::test]
+async fn no_rule_makes_root_of_a_subject() {
+    let issuer = Issuer::with_keys(&[1]);
+    let user_map = Some(NameMap::of_users("sa:* -> *").unwrap());
+    let verifier = Verifier::new(Oidc { user_map, roles_claim: Some("roles".to_owned()), ..issuer.config() }).unwrap();
+    assert_eq!(check(&verifier, &token(1, json!({ "sub": "sa:root" })), NOW).await, Err(Rejection::Root));
+}
+
+#[tokio::test]
+async fn each_token_type_takes_only_its_tokens() {
+    let issuer = Issuer::with_keys(&[1]);
+    let verifiers = [TokenType::MarkedAccess, TokenType::Access, TokenType::AccessOrId]
+        .map(|token_type| Verifier::new(Oidc { token_type, ..issuer.config() }).unwrap());
+    for (media_type, claims, expected) in [
+        (Some("application/AT+JWT"), json!({}), [true, true, true]),
+        (Some("JWT"), json!({ "typ": "Bearer" }), [false, true, true]),
+        (None, json!({ "at_hash": "x", "nonce": "y" }), [false, true, true]),
+        (Some("JWT"), json!({ "typ": "ID" }), [false, false, true]),
+        (None, json!({ "token_use": "id" }), [false, false, true]),
+        (Some("id_token+jwt"), json!({}), [false, false, true]),
+        (Some("JWT"), json!({ "typ": "Refresh" }), [false; 3]),
+        (Some("JWT"), json!({ "events": { "http://schemas.openid.net/event/backchannel-logout": {} } }), [false; 3]),
+        (Some("logout+jwt"), json!({}), [false; 3]),
+        (Some("dpop+jwt"), json!({}), [false; 3]),
+    ] {
+        let jwt = signed(1, json!({ "alg": "EdDSA", "kid": "1", "typ": media_type }), claims.clone());
+        for (verifier, is_taken) in verifiers.iter().zip(expected) {
+            assert_eq!(check(verifier, &jwt, NOW).await.is_ok(), is_taken, "{media_type:?} {claims}");
+        }
     }
 }
 

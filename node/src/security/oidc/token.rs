@@ -6,11 +6,16 @@ use jsonwebtoken::Algorithm;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::config::UnmappedSubject;
+
+/// OpenID Connect Core, section 2.
+pub const MAX_SUBJECT_BYTES: usize = 255;
 /// A longer one would not fit a login of the native protocol.
 pub const MAX_TOKEN_BYTES: usize = 16_000;
 
-/// Why a token logs nobody in. Anybody can cause these, so they name nothing of the node's settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+/// Why a token logs nobody in. Anybody can cause these, so they quote none of the node's settings. They quote the
+/// subject only after the signature was verified.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("the token is longer than {MAX_TOKEN_BYTES} bytes: have the issuer put fewer claims into it")]
     TooLong,
@@ -34,8 +39,18 @@ pub enum Rejection {
     Expired,
     #[error("the token is not valid yet: check the clocks of the issuer and of the node")]
     Early,
-    #[error("the token has no valid name of a user in the node's oidc_user_claim")]
+    #[error("the token is an ID token: send the access token, or set the node's oidc_token_type to `access-or-id`")]
+    IdToken,
+    #[error("the token is of another type than the node's oidc_token_type: send an access token")]
+    Type,
+    #[error(
+        "the token has no text of 1 to {MAX_SUBJECT_BYTES} bytes without control characters in the node's oidc_user_claim"
+    )]
     User,
+    #[error("the token's subject `{0}` is not a valid user name: add a rule for it to the node's oidc_user_map")]
+    InvalidName(String),
+    #[error("the token's subject `{0}` is refused: {1}")]
+    Unmapped(String, UnmappedSubject),
     #[error("the issuer has not verified the token's email address")]
     UnverifiedEmail,
     #[error("root logs in only with its certificate")]
@@ -45,6 +60,8 @@ pub enum Rejection {
 pub struct Token<'a> {
     pub algorithm: Algorithm,
     pub key_id: Option<String>,
+    /// The `typ` of the header.
+    pub media_type: Option<String>,
     /// The header and the claims, as they were signed.
     pub message: &'a str,
     pub claims: &'a str,
@@ -55,6 +72,7 @@ pub struct Token<'a> {
 struct Header {
     alg: String,
     kid: Option<String>,
+    typ: Option<String>,
     /// Extensions that a verifier has to understand. We understand none.
     crit: Option<IgnoredAny>,
 }
@@ -63,9 +81,9 @@ impl<'a> Token<'a> {
     pub fn parse(jwt: &'a str, pinned: &[Algorithm]) -> Result<Token<'a>, Rejection> {
         let (message, signature) = jwt.rsplit_once('.').ok_or(Rejection::Malformed)?;
         let (header, claims) = message.split_once('.').ok_or(Rejection::Malformed)?;
-        let Header { alg, kid, crit: None } = decode(header)? else { return Err(Rejection::Malformed) };
+        let Header { alg, kid, typ, crit: None } = decode(header)? else { return Err(Rejection::Malformed) };
         let algorithm = alg.parse().ok().filter(|algorithm| pinned.contains(algorithm)).ok_or(Rejection::Algorithm)?;
-        Ok(Token { algorithm, key_id: kid, message, claims, signature })
+        Ok(Token { algorithm, key_id: kid, media_type: typ, message, claims, signature })
     }
 }
 
