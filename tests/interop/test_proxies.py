@@ -86,7 +86,7 @@ class Node:
 
 @pytest.fixture(scope="module")
 def node():
-    with Cluster(1, secure=True) as cluster:
+    with Cluster(1, "--http-trusted-proxies", "127.0.0.1", secure=True) as cluster:
         node = Node(cluster)
         with node.http:
             yield node
@@ -218,6 +218,13 @@ def test_the_configuration_of_the_guide_works(node, tmp_path, name):
         status, headers, _ = node.curl(keys, "-dnew")
         assert status == 201 and ("/starling/buckets/" in headers["location"]) == (name != "traefik")
         assert "<title>Starling</title>" in node.curl(url, "--location")[2]
+
+        # The audit log names the client, whatever address the client claims.
+        client = f"127.0.0.{10 + list(PROGRAMS).index(name)}"
+        assert node.curl(f"{url}/v1/users", "-4", "--interface", client, "-HX-Forwarded-For: 127.0.0.99")[0] == 403
+        (log,) = node.cluster.certs.parent.rglob("audit.log")
+        eventually("the audit log has the client", lambda: f'"from":"{client}"' in log.read_text())
+        assert "127.0.0.99" not in log.read_text()
 
 
 def test_the_compression_of_traefik_loses_no_sibling(node, tmp_path):
