@@ -128,7 +128,13 @@ impl Failure {
 
     /// "cannot {doing}: …".
     pub fn io(doing: impl fmt::Display, error: &io::Error) -> Failure {
-        Failure::failed(format!("cannot {doing}: {error}"))
+        let failure = Failure::failed(format!("cannot {doing}: {error}"));
+        match error.kind() {
+            io::ErrorKind::ReadOnlyFilesystem => {
+                failure.hint("use a path that can be written, such as one on a volume")
+            }
+            _ => failure,
+        }
     }
 
     /// Standard output cannot be written.

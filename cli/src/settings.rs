@@ -1,7 +1,7 @@
 //! The addresses to connect to: from --node, else STARLING_NODES, else the configuration file, else the local cluster.
 
 use std::path::{Path, PathBuf};
-use std::{env, fmt, fs, io};
+use std::{env, fmt, fs};
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -165,7 +165,8 @@ impl ConfigText {
         let origin = if config.is_none() && must_exist { format!(", named by {CONFIG}") } else { String::new() };
         let Some(path) = named.or_else(default) else { return Ok(None) };
         match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !must_exist => Ok(None),
+            // In a container, HOME may be a directory that this user cannot enter.
+            Err(_) if !must_exist && !path.exists() => Ok(None),
             Err(error) => Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
             Ok(text) => Ok(Some(ConfigText { path, origin, text })),
         }

@@ -50,7 +50,9 @@ impl Input {
         let folder = env::temp_dir();
         let file = copy.map_err(|error| {
             Failure::io(format_args!("copy {} to a temporary file in {}", path.display(), folder.display()), &error)
-                .hint("TMPDIR names another folder")
+                .hint(
+                    "set TMPDIR to a writable directory with room for the input; in a container, a volume or /dev/shm",
+                )
         })?;
         Ok(Input { path: path.to_owned(), is_piped: true, file: Arc::new(file) })
     }

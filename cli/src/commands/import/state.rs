@@ -1,16 +1,18 @@
 //! The file with the checkpoint of an import, so that the same command can continue it.
 //!
 //! There is a small TOML file for each cluster, bucket and input, in `$XDG_CACHE_HOME/starling/import` (or `~/.cache/…`; beside
-//! the input if there is neither). It has the fingerprint of the input and the options: with others, the number of finished
+//! the input if there is neither). If that cannot be written, as in a container with a read-only root, the file is in a private
+//! directory in `$TMPDIR` or `/dev/shm`. It has the fingerprint of the input and the options: with others, the number of finished
 //! records means nothing, so the import is refused. It also has all failures so far, so that the last run can report them. It is
 //! removed when the import is complete.
 
 use std::env;
-use std::fs::{self, File, Metadata, TryLockError};
+use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -66,7 +68,11 @@ impl StateFile {
     /// # Errors
     /// The input or the options differ from those in the file, or another import still runs.
     pub fn open(input: Fingerprint, options: Options, restart: bool) -> Result<(StateFile, Checkpoint), Failure> {
-        StateFile::open_in(cache_dir(), input, options, restart)
+        let cache = cache_dir();
+        let usual = cache.clone().unwrap_or_else(|| input.path.with_file_name("."));
+        let substitute = || [env::temp_dir(), "/dev/shm".into()].iter().find_map(|shared| private_dir_in(shared));
+        let folder = if is_writable(&usual) { cache } else { substitute().or(cache) };
+        StateFile::open_in(folder, input, options, restart)
     }
 
     fn open_in(
@@ -119,6 +125,19 @@ fn cache_dir() -> Option<PathBuf> {
     cache.map(|cache| cache.join("starling/import"))
 }
 
+fn is_writable(folder: &Path) -> bool {
+    fs::create_dir_all(folder).is_ok() && rustix::fs::access(folder, Access::WRITE_OK).is_ok()
+}
+
+/// This user's directory within one that all users share. Another user may have taken its name.
+fn private_dir_in(shared: &Path) -> Option<PathBuf> {
+    let user = rustix::process::geteuid().as_raw();
+    let folder = shared.join(format!("starling-import-{user}"));
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder).ok()?;
+    let found = fs::symlink_metadata(&folder).ok()?;
+    (found.is_dir() && found.uid() == user && found.mode() & 0o077 == 0 && is_writable(&folder)).then_some(folder)
+}
+
 fn path_for(cache: Option<PathBuf>, input: &Path, options: &Options) -> PathBuf {
     let mut hash = Xxh3::new();
     for part in [options.cluster.as_bytes(), options.bucket.as_bytes(), input.as_os_str().as_encoded_bytes()] {
@@ -137,7 +156,10 @@ fn lock_for(path: &Path) -> PathBuf {
 }
 
 fn take_lock(path: &Path) -> Result<File, Failure> {
-    let failed = |error: io::Error| Failure::io(format_args!("write {}", path.display()), &error);
+    let failed = |error: io::Error| {
+        Failure::io(format_args!("write {}", path.display()), &error)
+            .hint("set XDG_CACHE_HOME to a writable directory for the checkpoint")
+    };
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).map_err(failed)?;
     }
@@ -337,6 +359,16 @@ mod tests {
         assert!(!is_at(&late, &lock_for(&path)).unwrap());
         let _next = fixture.open(options(), false).unwrap();
         assert!(!is_at(&late, &lock_for(&path)).unwrap(), "it is another file now");
+    }
+
+    #[test]
+    fn a_directory_for_checkpoints_that_others_can_change_is_not_used() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let shared = tempfile::tempdir().unwrap();
+        let folder = private_dir_in(shared.path()).unwrap();
+        assert_eq!(private_dir_in(shared.path()).as_ref(), Some(&folder));
+        fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).unwrap();
+        assert_eq!(private_dir_in(shared.path()), None);
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl Shell {
         let mut editor: Editor<Completer, DefaultHistory> =
             Editor::with_config(config).map_err(|error| terminal(&error))?;
         editor.set_helper(Some(completer));
-        let history = history_file();
+        let mut history = history_file();
         if let Some(path) = &history {
             // At first there is no file.
             editor.load_history(path).unwrap_or_default();
@@ -120,8 +120,13 @@ impl Shell {
                 Err(error) => return Err(terminal(&error)),
             };
             let kept = editor.add_history_entry(line.as_str()).map_err(|error| terminal(&error))?;
-            if let Some(path) = history.as_deref().filter(|_| kept) {
-                save_history(&mut editor, path).unwrap_or_else(|failure| out.fail(&failure));
+            if let Some(path) = history.as_deref().filter(|_| kept)
+                && let Err(Failure { message, .. }) = save_history(&mut editor, path)
+            {
+                out.warn(format!(
+                    "{message}; the history ends with this shell, unless XDG_STATE_HOME names a writable directory"
+                ));
+                history = None;
             }
             if self.run_line(&line).await.is_none() {
                 break;
