@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::counters::Counters;
 use crate::latency::Latency;
+use crate::memory::{ByteBudget, Share};
 
 /// With this many requests in flight, background work waits.
 const BUSY: usize = 16;
@@ -20,8 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Admission {
     requests: Arc<Semaphore>,
     max_requests: usize,
-    kibibytes: Arc<Semaphore>,
-    max_kibibytes: u32,
+    bytes: ByteBudget,
     /// How long requests take.
     latency: Latency,
     counters: Arc<Counters>,
@@ -31,17 +31,15 @@ pub struct Admission {
 #[derive(Debug)]
 pub struct Admitted {
     _request: OwnedSemaphorePermit,
-    kibibytes: OwnedSemaphorePermit,
+    bytes: Share,
 }
 
 impl Admission {
     pub fn new(max_requests: usize, max_bytes: u64, counters: &Arc<Counters>) -> Arc<Admission> {
-        let kibibytes = usize::try_from(max_bytes.div_ceil(1 << 10)).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         Arc::new(Admission {
             requests: Arc::new(Semaphore::new(max_requests)),
             max_requests,
-            kibibytes: Arc::new(Semaphore::new(kibibytes)),
-            max_kibibytes: u32::try_from(kibibytes).unwrap_or(u32::MAX),
+            bytes: ByteBudget::new(usize::try_from(max_bytes).unwrap_or(usize::MAX)),
             latency: Latency::default(),
             counters: Arc::clone(counters),
         })
@@ -54,26 +52,23 @@ impl Admission {
     }
 
     fn try_admit(&self, bytes: usize) -> Option<Admitted> {
-        let kibibytes = u32::try_from(bytes.div_ceil(1 << 10)).ok()?;
         Some(Admitted {
             _request: Arc::clone(&self.requests).try_acquire_owned().ok()?,
-            kibibytes: Arc::clone(&self.kibibytes).try_acquire_many_owned(kibibytes).ok()?,
+            bytes: self.bytes.try_take(bytes)?,
         })
     }
 
-    /// Adds the bytes that a read has found. An object above the limit is admitted when it is alone, or it could never
+    /// Counts the bytes that a read has found. An object above the limit is admitted when it is alone, or it could never
     /// be read.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] at the limit.
     pub fn enlarge(&self, admitted: &mut Admitted, bytes: usize) -> Result<(), RequestError> {
-        let kibibytes = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.max_kibibytes);
-        let more = Arc::clone(&self.kibibytes).try_acquire_many_owned(kibibytes).map_err(|_full| self.overloaded())?;
-        admitted.kibibytes.merge(more);
-        Ok(())
+        if self.bytes.try_grow(&mut admitted.bytes, bytes) { Ok(()) } else { Err(self.overloaded()) }
     }
 
-    fn overloaded(&self) -> RequestError {
+    /// Counts a refusal.
+    pub fn overloaded(&self) -> RequestError {
         self.counters.requests_refused.add(1);
         RequestError::Refused(Refusal::Overloaded)
     }

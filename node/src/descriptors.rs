@@ -20,7 +20,7 @@ const SHORTAGE_PERCENT: u64 = 90;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this process may have {limit} files and connections open at once, and needs {needed}: raise the limit with \
-     `ulimit -n`, or LimitNOFILE= of its systemd unit"
+     `ulimit -n`, LimitNOFILE= of its systemd unit, or `--ulimit nofile=` of its container"
 )]
 pub struct TooFew {
     pub limit: usize,

@@ -1,4 +1,4 @@
-//! The problems of a node's process that only files show: whether it would start again, and its open files.
+//! The problems of a node's process that only files show: whether it would start again, its open files, and its memory.
 //!
 //! A node reads its configuration and most secrets only at its start. A mistake in them would stay hidden until the next
 //! restart, which may be a reboot at night. So this repeats the checks of a start, and changes nothing.
@@ -13,6 +13,7 @@ use starling_storage::DataDirectory;
 use crate::config::Config;
 use crate::descriptors;
 use crate::health::kinds::{Kind, Problem};
+use crate::memory::limit;
 use crate::run::refuse_to_drop_tls;
 use crate::security::SecurityParts;
 
@@ -31,7 +32,8 @@ pub fn inspect(running: &Config, next: &NextStart) -> Vec<Problem> {
         Kind::WouldNotStart.because(format!("it would not start again: {reason}"))
     });
     let descriptors = descriptors::shortage().map(|cause| Kind::DescriptorsLow.because(cause));
-    [refusal, descriptors].into_iter().flatten().collect()
+    let memory = running.memory.shortage(limit::of_this_process()).map(|cause| Kind::MemoryLimitLow.because(cause));
+    [refusal, descriptors, memory].into_iter().flatten().collect()
 }
 
 fn check_start(running: &Config, next: &NextStart) -> anyhow::Result<()> {

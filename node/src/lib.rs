@@ -6,7 +6,7 @@
 //!
 //! The layers, from below. No module uses one above it:
 //!
-//! 1. [`environment`], [`config`], `tasks`, `http_client`: clock, network, settings.
+//! 1. [`environment`], [`config`], [`memory`], `tasks`, `http_client`: clock, network, settings, memory budgets.
 //! 2. [`local_store`]: reads and changes of this node's store, with the pace of background transfers (`transfer_pace`).
 //! 3. [`cluster`]: the ring, connections, who is alive, whether this node may serve.
 //! 4. `tree_sync` (comparing and fetching data), `proposer` (entries of the layout log), [`telemetry`] (metrics and
@@ -21,8 +21,6 @@
 mod admission;
 mod anti_entropy;
 mod bucket_settings;
-#[cfg(feature = "rocksdb")]
-mod cache_size;
 pub mod chaos;
 pub mod cluster;
 pub mod config;
@@ -52,8 +50,11 @@ mod local_listing;
 pub mod local_store;
 mod log_throttle;
 pub mod logging;
+pub mod memory;
 pub mod node;
 mod own_address;
+#[cfg(feature = "rocksdb")]
+mod probe;
 #[cfg(feature = "rocksdb")]
 pub mod program;
 mod proposer;

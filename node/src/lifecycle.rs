@@ -260,7 +260,8 @@ mod tests {
         };
         drop(open());
         disk.refuse_writes(true);
-        let store = LocalStore::new(open(), Environment::production(), 1 << 20);
+        let store =
+            LocalStore::new(open(), Environment::production(), 1 << 20, &crate::memory::MemoryBudgets::of(1 << 30));
         assert!(store.is_read_only());
         let restart = tokio::time::timeout(10 * SPACE_INTERVAL, space_changed(&store)).await;
         assert!(restart.is_err(), "a restart does not help while the disk refuses writes");

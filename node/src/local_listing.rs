@@ -32,6 +32,7 @@ pub struct ScanLimits<Now> {
     until: Instant,
     /// An answer that is begun later would not arrive in time.
     latest: Instant,
+    deadline: Instant,
     now: Now,
     /// Keys without a value at this time do not count towards the limit of the request.
     wall: WallTime,
@@ -42,7 +43,7 @@ impl<Now: Fn() -> Instant> ScanLimits<Now> {
     pub fn new(deadline: Instant, wall: WallTime, now: Now) -> ScanLimits<Now> {
         let began = now();
         let share = deadline.saturating_duration_since(began) / 2;
-        ScanLimits { until: began + share.min(SCAN_TIME), latest: began + share, now, wall }
+        ScanLimits { until: began + share.min(SCAN_TIME), latest: began + share, deadline, now, wall }
     }
 
     /// When to stop. On a slow node, finding the first keys can take all the time, and the next request would have to repeat
@@ -77,7 +78,11 @@ pub fn list_partitions<Now: Fn() -> Instant>(
         .partitions
         .iter()
         .skip(left_out)
-        .map(|partition| Cursor::open(store, request, *partition, read_ahead))
+        .map(|partition| match (limits.now)() > limits.deadline {
+            // Among large values this step alone takes seconds, and other reads wait for its thread.
+            true => Err(StoreError::Refused(Refusal::DeadlinePassed)),
+            false => Cursor::open(store, request, *partition, read_ahead),
+        })
         .collect();
     let mut cursors = cursors?;
     let mut nearest: BinaryHeap<Reverse<(Bytes, usize)>> =

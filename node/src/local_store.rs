@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use self::read_batches::ReadBatches;
 use crate::environment::Environment;
+use crate::memory::{ByteBudget, MemoryBudgets, Share};
 use crate::transfer_pace::TransferPace;
 
 /// Reads of the disk that run at once; in production each occupies a thread.
@@ -33,6 +34,9 @@ pub struct LocalStore {
     store: Arc<Store>,
     environment: Environment,
     disk_reads: Arc<Semaphore>,
+    /// Those among them that load whole objects by their keys.
+    object_reads: Arc<Semaphore>,
+    background_sends: ByteBudget,
     batches: Arc<ReadBatches>,
     pub pace: Arc<TransferPace>,
 }
@@ -46,13 +50,15 @@ impl Deref for LocalStore {
 }
 
 impl LocalStore {
-    pub fn new(store: Arc<Store>, environment: Environment, bytes_a_second: u64) -> LocalStore {
+    pub fn new(store: Arc<Store>, environment: Environment, bytes_a_second: u64, memory: &MemoryBudgets) -> LocalStore {
         if let Ok(runtime) = Handle::try_current() {
             store.answer_on(runtime);
         }
         let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
+        let object_reads = Arc::new(Semaphore::new(memory.object_reads));
+        let background_sends = ByteBudget::new(memory.background_sends);
         let (batches, pace) = (Arc::new(ReadBatches::new()), Arc::new(TransferPace::new(bytes_a_second)));
-        LocalStore { store, environment, disk_reads, batches, pace }
+        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pace }
     }
 
     /// This node's id.
@@ -84,6 +90,19 @@ impl LocalStore {
             result
         };
         self.environment.block(read).await.unwrap_or_else(|panic| Err(StoreError::Damaged(panic.to_string())))
+    }
+
+    /// As [`LocalStore::read`], for objects of unknown size. With little memory, few of these reads run at once.
+    async fn read_objects<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let permit = Arc::clone(&self.object_reads).acquire_owned().await;
+        self.read(move |store| {
+            let _permit = permit;
+            read(store)
+        })
+        .await
     }
 
     /// As [`LocalStore::read`], in this epoch only: a read by an old ring must not continue under a new one.
@@ -128,6 +147,23 @@ impl LocalStore {
         let object = object.filter(|object| !self.store.will_delete(epoch, &key, object));
         self.check_epoch(epoch)?;
         Ok((standing, object))
+    }
+
+    /// Reads an object that is sent in the background, once there is memory for it. Keep the share until it is sent.
+    ///
+    /// # Errors
+    /// Those of the read.
+    pub async fn read_to_send(&self, key: &ObjectKey) -> Result<Option<(Object, Share)>, StoreError> {
+        let read = |key: ObjectKey| self.read_objects(move |store| store.get(&key));
+        let Some(object) = read(key.clone()).await? else { return Ok(None) };
+        let bytes = object.value_bytes();
+        if let Some(share) = self.background_sends.try_take(bytes) {
+            return Ok(Some((object, share)));
+        }
+        // It must not wait in memory. The sends that hold the budget have deadlines.
+        drop(object);
+        let share = self.background_sends.take(bytes).await;
+        Ok(read(key.clone()).await?.map(|object| (object, share)))
     }
 
     /// Runs a change of the node's own state that may block.

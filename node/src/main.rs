@@ -1,6 +1,6 @@
 //! `starling-node`: one node of a Starling cluster.
 
-use std::ffi::{c_int, c_long};
+use std::ffi::{c_int, c_long, c_ulong};
 
 /// RocksDB uses it too. It is faster than that of glibc, and returns the memory of large values.
 #[global_allocator]
@@ -13,11 +13,19 @@ const PURGE_DELAY: c_int = 15;
 const PURGE_DELAY_MILLIS: c_long = 5_000;
 
 unsafe extern "C" {
-    // SAFETY: mimalloc is linked, and this function ignores unknown options. `main` calls it before other threads exist.
+    // SAFETY: mimalloc is linked, and this function ignores unknown options. It is called before other threads exist.
     safe fn mi_option_set_default(option: c_int, value: c_long);
 }
 
 fn main() -> std::process::ExitCode {
     mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS);
-    starling_node::program::main()
+    starling_node::program::main(save_memory)
+}
+
+/// Returns free memory at once, and turns off huge pages, of which a few used bytes keep 2 MiB resident.
+fn save_memory() {
+    mi_option_set_default(PURGE_DELAY, 0);
+    let (on, unused): (c_ulong, c_ulong) = (1, 0);
+    // SAFETY: this option takes integers only. If the call fails, huge pages stay on.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
 }

@@ -102,7 +102,7 @@ impl Node {
             None => Arc::new(named),
         };
         let network = secured.as_ref().map_or_else(|| below_tls.clone(), |secured| secured.network(below_tls.clone()));
-        let store = LocalStore::new(store, environment.clone(), config.handoff_rate);
+        let store = LocalStore::new(store, environment.clone(), config.handoff_rate, &config.memory);
         let counters: Arc<Counters> = Arc::default();
         let admission = Admission::new(config.max_requests, config.max_request_bytes, &counters);
         let cluster = Cluster::new(config, store, names, network, gossip);
@@ -137,7 +137,7 @@ impl Node {
             started: Instant::now(),
         };
         Arc::new(Node {
-            replica: Replica::new(&cluster.store, &counters),
+            replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
             tombstone_gc: TombstoneGc::new(cluster.clone(), proposer.clone(), counters.clone()),

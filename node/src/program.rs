@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -17,9 +18,9 @@ use starling_proto::names::MAX_LOOKUPS;
 use crate::config::{Config, KEYS, Key, Settings};
 use crate::inspection::NextStart;
 use crate::lifecycle::Ended;
-use crate::logging;
 use crate::run::run;
 use crate::threads::Threads;
+use crate::{logging, probe};
 
 /// Threads for blocking work: the disk, and name lookups. They start when needed, and end when idle.
 const MAX_BLOCKING_THREADS: usize = 40 + MAX_LOOKUPS;
@@ -27,14 +28,16 @@ const MAX_BLOCKING_THREADS: usize = 40 + MAX_LOOKUPS;
 /// Blocking work may take this long to finish before the process ends or restarts.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the command line.
-pub fn main() -> ExitCode {
+/// Runs the command line. `save_memory` tunes the allocator for a tight memory limit, and is called before other threads
+/// exist.
+pub fn main(save_memory: fn()) -> ExitCode {
     let matches = command().get_matches();
     ExitCode::from(match matches.subcommand() {
         Some(("config", of_config)) => report(print_config(of_config)),
         Some(("man", _)) => report(print_manual()),
+        Some(("probe", of_probe)) => report(probe_node(of_probe)),
         _ => {
-            let code = report(serve(&matches));
+            let code = report(serve(&matches, save_memory));
             logging::flush();
             // A normal exit waits for the threads of RocksDB, which may wait for a disk that does not answer.
             _exit(code.into())
@@ -72,6 +75,9 @@ fn command() -> Command {
              starling-node --config /etc/starling/starling.toml\n  starling-node config --name n1",
         )
         .subcommand(config)
+        .subcommand(Command::new("probe").about("Succeed if the node in this container is alive").after_help(
+            "It needs only the setting `listen`. If exactly one node runs here, the probe takes the flags of that node.",
+        ))
         .subcommand(Command::new("man").about("Print the manual page"))
 }
 
@@ -138,20 +144,36 @@ fn print_config(matches: &ArgMatches) -> anyhow::Result<()> {
     config(&settings).map(drop)
 }
 
-fn serve(matches: &ArgMatches) -> anyhow::Result<()> {
+fn probe_node(of_probe: &ArgMatches) -> anyhow::Result<()> {
+    let parsed = probe::command_lines("starling-node").into_iter().map(|words| command().try_get_matches_from(words));
+    let nodes: Vec<ArgMatches> = parsed.flatten().filter(|matches| matches.subcommand().is_none()).collect();
+    let is_named = of_probe.contains_id("listen") || of_probe.value_source("config") == Some(ValueSource::CommandLine);
+    let settings = settings(match &nodes[..] {
+        [only] if !is_named => only,
+        _ => of_probe,
+    })?;
+    let (listen, from) = settings.get("listen").expect("it has a default");
+    let invalid = |_| Usage(format!("listen ({from}): `{listen}` is not an address such as 127.0.0.1:7401"));
+    probe::probe(listen.parse().map_err(invalid)?)
+}
+
+fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
     // An upgrade replaces the file. After that the system knows the running program only as a deleted one.
     let program = std::env::current_exe();
     // Everything that this process creates holds data.
     umask(Mode::RWXG | Mode::RWXO);
     let settings = settings(matches)?;
     let config = config(&settings)?;
+    if config.memory.is_tight {
+        save_memory();
+    }
     logging::install(&config.log).map_err(|error| Usage(format!("log: {error}")))?;
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .worker_threads(config.threads.unwrap_or_else(|| Threads::of_this_machine().requests))
+        .worker_threads(config.threads.unwrap_or_else(|| Threads::of_this_machine(&config.memory).requests))
         .max_blocking_threads(MAX_BLOCKING_THREADS)
         .build()
         .context("cannot start the runtime")?;

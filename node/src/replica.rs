@@ -6,7 +6,7 @@ use std::time::Instant;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::report::Role;
+use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
 use starling_proto::peer::Offer;
@@ -14,21 +14,24 @@ use starling_storage::{Store, StoreError};
 
 use crate::counters::Counters;
 use crate::local_store::LocalStore;
+use crate::memory::ByteBudget;
 
 pub struct Replica {
     store: LocalStore,
     counters: Arc<Counters>,
+    /// For the copies that wait for the store.
+    waiting: ByteBudget,
 }
 
 impl Replica {
-    pub fn new(store: &LocalStore, counters: &Arc<Counters>) -> Replica {
-        Replica { store: store.clone(), counters: Arc::clone(counters) }
+    pub fn new(store: &LocalStore, counters: &Arc<Counters>, max_waiting_bytes: usize) -> Replica {
+        Replica { store: store.clone(), counters: Arc::clone(counters), waiting: ByteBudget::new(max_waiting_bytes) }
     }
 
     /// Merges an object into this node's copy. Returns when it is durable.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Those of the store; [`Refusal::Overloaded`] if too many bytes wait for it.
     pub async fn store(
         &self,
         epoch: Epoch,
@@ -37,6 +40,7 @@ impl Replica {
         object: Object,
         role: Role,
     ) -> Result<(), StoreError> {
+        let _share = self.waiting.try_take(object.value_bytes()).ok_or(StoreError::Refused(Refusal::Overloaded))?;
         let began = Instant::now();
         self.store.merge(epoch, gc_fence, key, object, role).await?;
         self.store.pace.note_request(LocalWork::Write, began);

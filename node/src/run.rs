@@ -39,7 +39,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Result<Ended> {
     descriptors::provide(&mut config)?;
     disk_reserve::provide(&mut config);
-    config.store.writers = Threads::of_this_machine().writers;
+    tracing::info!(limit = %bytesize::ByteSize(config.memory.limit), "chose the budgets by the memory limit");
+    config.store.writers = Threads::of_this_machine(&config.memory).writers;
     let mut stop = pin!(Stop::listen()?.asked());
     let path = config.data_dir.clone();
     let tls = load_tls(&config)?;

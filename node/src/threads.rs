@@ -2,6 +2,8 @@
 
 use std::thread::available_parallelism;
 
+use crate::memory::MemoryBudgets;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Threads {
     /// Unless the setting `threads` says otherwise.
@@ -10,8 +12,9 @@ pub struct Threads {
 }
 
 impl Threads {
-    pub fn of_this_machine() -> Threads {
-        Threads::with_processors(available_parallelism().map_or(1, usize::from))
+    pub fn of_this_machine(memory: &MemoryBudgets) -> Threads {
+        let Threads { requests, writers } = Threads::with_processors(available_parallelism().map_or(1, usize::from));
+        Threads { requests: requests.min(memory.threads), writers: if memory.is_tight { 1 } else { writers } }
     }
 
     fn with_processors(processors: usize) -> Threads {

@@ -10,6 +10,7 @@
 
 pub mod client;
 pub mod server;
+pub(crate) mod unsent;
 
 use bytes::BytesMut;
 

@@ -13,6 +13,7 @@ use tarpc::{ClientMessage, Response, Transport};
 use tokio::task::JoinSet;
 use tokio_serde::formats::Bincode;
 
+pub use crate::calls::unsent::UnsentAnswers;
 use crate::frames::Frames;
 pub(crate) use crate::frames::MessageLimits;
 pub use crate::frames::ReceiveBudget;

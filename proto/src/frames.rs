@@ -23,9 +23,11 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::codec::{Decoder, Encoder, Framed};
 use tokio_util::sync::PollSemaphore;
 
+use crate::connection::UnsentAnswers;
+
 pub(crate) const HEADER_BYTES: usize = 4;
 /// Messages up to this length do not count against the budget.
-const SMALL: usize = 64 << 10;
+pub(crate) const SMALL: usize = 64 << 10;
 /// Buffer for one read of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.
 const FIRST_READ_BYTES: usize = 8 << 10;
 /// Buffer for one read of a longer message.
@@ -48,18 +50,23 @@ pub struct MessageLimits {
     pub sent: usize,
 }
 
-/// Memory for messages that are being received, shared between connections.
+/// Memory for messages that are being received, shared between connections. Their unsent answers get as much.
 #[derive(Debug, Clone)]
 pub struct ReceiveBudget {
     kibibytes: Arc<Semaphore>,
     total: u32,
+    unsent: Arc<UnsentAnswers>,
 }
 
 impl ReceiveBudget {
-    /// `bytes` should be at least the longest message.
+    /// A message that is longer than `bytes` takes the whole budget.
     pub fn new(bytes: usize) -> ReceiveBudget {
         let total = kibibytes(bytes);
-        ReceiveBudget { kibibytes: Arc::new(Semaphore::new(total as usize)), total }
+        ReceiveBudget { kibibytes: Arc::new(Semaphore::new(total as usize)), total, unsent: UnsentAnswers::new(bytes) }
+    }
+
+    pub fn unsent(&self) -> Arc<UnsentAnswers> {
+        Arc::clone(&self.unsent)
     }
 }
 

@@ -361,6 +361,8 @@ impl NodeProcess {
             ("zone", format!("z{}", self.network.host().0 % ZONES + 1)),
             // Slow enough for faults to hit a ring change while it copies the few small keys.
             ("handoff_rate", if ring_changes { "1KiB" } else { "32MiB" }.to_owned()),
+            // A seed must give the same run on each machine.
+            ("memory_limit", "16GiB".to_owned()),
             ("anti_entropy_interval", "2s".to_owned()),
             ("replace_disk_after", "0s".to_owned()),
             ("reap_after", "1s".to_owned()),

@@ -161,7 +161,8 @@ pub trait Engine: Send + Sync + 'static {
     /// The values of `keys`, in the same order.
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError>;
 
-    /// The first `limit` entries with `from <= key < until`, ascending. Without `until` the range has no end.
+    /// The first `limit` entries with `from <= key < until`, ascending. Without `until` the range has no end. Of large
+    /// records there may be fewer, so only an empty result shows the end of [`Space::Objects`].
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError>;
 
     /// Returns when the batch is synced.

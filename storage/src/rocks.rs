@@ -47,10 +47,11 @@ use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
 pub use self::options::RocksOptions;
-use self::options::{MAX_NEW_TABLES, database, families};
+use self::options::{database, families};
 use self::parallel_reads::ParallelReads;
 pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
+use self::scan_limit::ScanLimit;
 use self::synced_mark::SyncedMark;
 use self::working_space::CompactionRoom;
 use self::write_stall::WriteStall;
@@ -66,6 +67,7 @@ mod options;
 mod parallel_reads;
 mod reclaimer;
 mod record_cache;
+mod scan_limit;
 mod synced_mark;
 mod working_space;
 mod write_stall;
@@ -97,6 +99,8 @@ pub struct RocksEngine {
     in_memory: ReadOptions,
     misses: MissStreak,
     parallel_reads: ParallelReads,
+    scans: ScanLimit,
+    max_new_tables: u64,
     mark: SyncedMark,
     stall: WriteStall,
     cache: RecordCache,
@@ -158,6 +162,8 @@ impl RocksEngine {
             in_memory,
             misses: MissStreak::default(),
             parallel_reads: ParallelReads::default(),
+            scans: ScanLimit::new(options),
+            max_new_tables: options.max_new_tables().unsigned_abs().into(),
             mark,
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
@@ -177,7 +183,7 @@ impl RocksEngine {
         let began = Instant::now();
         while !self.try_commit(batch)? {
             let lacks_room = || self.free_bytes().is_some_and(|free| free < self.compaction_room());
-            if self.new_tables() >= MAX_NEW_TABLES as u64 && lacks_room() {
+            if self.new_tables() >= self.max_new_tables && lacks_room() {
                 return Err(EngineError::DiskFull);
             }
             self.stall.pause(began)?;
@@ -393,9 +399,12 @@ impl Engine for RocksEngine {
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
         }
-        let entries =
-            self.db.iterator_cf_opt(self.family(space), options, IteratorMode::From(from, Direction::Forward));
-        entries.take(limit).map(|entry| entry.map(|(key, value)| (key.into(), value.into())).map_err(failed)).collect()
+        let open = || {
+            let start = IteratorMode::From(from, Direction::Forward);
+            let entries = self.db.iterator_cf_opt(self.family(space), options, start).take(limit);
+            entries.map(|entry| entry.map(|(key, value)| (key.into(), value.into())).map_err(failed))
+        };
+        if space == Space::Objects { self.scans.page(open) } else { open().collect() }
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {

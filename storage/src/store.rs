@@ -84,6 +84,9 @@ pub struct StoreLimits {
     /// Number of writers, at least 1. With two, one can apply a batch while the other syncs. One makes larger batches, which
     /// is faster if the writers have no processor for themselves.
     pub writers: usize,
+    /// Whether the stored records count towards the size of a batch, too. Many small changes of large records then need
+    /// little memory, but a writer reads its records one after another.
+    pub weighs_records: bool,
 }
 
 impl Default for StoreLimits {
@@ -94,6 +97,7 @@ impl Default for StoreLimits {
             queue: 4096,
             disk_reserve: 256 << 20,
             writers: 2,
+            weighs_records: false,
         }
     }
 }

@@ -37,7 +37,7 @@ use self::early_sends::EarlySends;
 pub(crate) use self::early_sends::EndedHistories;
 use self::job::Outcome;
 pub(crate) use self::job::{Change, Job};
-use crate::engine::Batch;
+use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::keys::RecordKey;
 use crate::record_batch::{Changes, RecordBatch};
@@ -127,14 +127,23 @@ impl Writer {
     }
 
     fn fill_batch(&mut self, first: Job) -> Jobs {
-        let mut bytes = first.bytes();
+        let mut bytes = self.weight_of(&first);
         let mut jobs = vec![first];
         while jobs.len() < BATCH_JOBS && bytes < BATCH_BYTES {
             let Ok(job) = self.queue.try_recv() else { break };
-            bytes += job.bytes();
+            bytes += self.weight_of(&job);
             jobs.push(job);
         }
         Jobs(jobs)
+    }
+
+    /// The bytes that a job adds to its batch. A record that cannot be read fails later, when the batch loads it.
+    fn weight_of(&self, job: &Job) -> usize {
+        let stored = || {
+            let key = RecordKey::new(self.shared.ring()?.read().partition_of(&job.key), &job.key);
+            self.shared.engine.get(Space::Objects, key.as_bytes()).ok()?.map(|record| record.len())
+        };
+        job.bytes() + if self.shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
     }
 
     /// Applies the jobs to the records. A batch must be committed before the next one is prepared, which is based on

@@ -256,15 +256,14 @@ impl AntiEntropy {
     async fn send_to_peer(&self, link: &Link, epoch: Epoch, difference: Difference) -> Result<bool, Failure> {
         let Difference { key, theirs, .. } = difference;
         let gc_fence = self.cluster.store.gc_rounds_over(epoch, &key).map_err(store_failure)?;
-        let wanted = key.clone();
-        let held = match self.cluster.store.read(move |store| store.get(&wanted)).await {
+        let held = match self.cluster.store.read_to_send(&key).await {
             Err(StoreError::Damaged(reason)) => {
                 tracing::error!(reason, "cannot read an object that a peer lacks");
                 return Ok(false);
             }
             held => held.map_err(store_failure)?,
         };
-        let Some(object) = held.filter(|object| Some(Fingerprint::of(object.clock())) != theirs) else {
+        let Some((object, _share)) = held.filter(|(object, _)| Some(Fingerprint::of(object.clock())) != theirs) else {
             return Ok(true);
         };
         if !link.can_carry(&key, &object) {

@@ -21,8 +21,9 @@ pub struct Http {
 }
 
 impl Reader<'_> {
-    pub fn http(&mut self) -> Option<Http> {
-        let max_connections = self.bounded("max_http_connections", MAX_RESERVED);
+    pub fn http(&mut self, automatic_connections: usize) -> Option<Http> {
+        let max_connections =
+            self.bounded_or_auto("max_http_connections", MAX_RESERVED).unwrap_or(automatic_connections);
         let trusted_proxies = self.trusted_proxies("http_trusted_proxies");
         let is_default = self.settings.get("http_listen").is_some_and(|(_, source)| *source == Source::Default);
         let listen = self.unless_off("http_listen", "an address such as 127.0.0.1:7480, or `off`")?;

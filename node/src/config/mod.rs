@@ -35,6 +35,7 @@ use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
 use self::reader::usize_of;
 pub use self::traces::{Collector, ExportOptions, PAIRS, Tracing, parse_pairs};
+use crate::memory::MemoryBudgets;
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
 const MAX_VALUE_BYTES: usize = 16 << 20;
@@ -79,6 +80,8 @@ pub struct Config {
     pub reap_after: Duration,
     /// How long a value has to be expired by this node's clock before it agrees to the removal (R12).
     pub expiry_margin: Duration,
+    /// Where a budget has a setting of its own, the field of that setting applies.
+    pub memory: MemoryBudgets,
     /// Requests coordinated at once. Further ones are refused as overloaded.
     pub max_requests: usize,
     /// Bytes of their values.
@@ -153,12 +156,12 @@ impl Config {
         let mut read = Reader { settings, mistakes: settings.mistakes.clone() };
         let listen: Option<SocketAddr> = read.value("listen", "an address such as 127.0.0.1:7401");
         let name: Option<NodeName> = read.checked("name");
-        let max_connections = read.bounded("max_connections", MAX_RESERVED);
-        let is_automatic = |key| settings.get(key).is_some_and(|(value, _)| value == "auto");
-        let has_automatic_reserve = is_automatic("disk_reserve");
+        let memory = read.memory();
+        let max_connections = read.bounded_or_auto("max_connections", MAX_RESERVED).unwrap_or(memory.connections);
+        let has_automatic_reserve = read.is_auto("disk_reserve");
         let disk_reserve = if has_automatic_reserve { MIN_RESERVE } else { read.size("disk_reserve") };
         #[cfg(feature = "rocksdb")]
-        let write_buffer = read.size("write_buffer");
+        let write_buffer = read.size_or("write_buffer", memory.write_buffer);
         let config = Config {
             data_dir: read.text("data_dir").unwrap_or_default().into(),
             zone: read.checked("zone").unwrap_or_else(placeholder),
@@ -166,7 +169,7 @@ impl Config {
             seeds: read.addresses("seeds"),
             cluster_name: read.words("cluster_name"),
             log: Log { json: read.one_of("log_format", &["human", "json"]) == Some(1), filter: read.filter("log") },
-            http: read.http(),
+            http: read.http(memory.http_connections),
             slow_request: read
                 .unless_off::<humantime::Duration>("slow_request", "a duration such as 500ms, or `off`")
                 .map(Into::into),
@@ -180,8 +183,9 @@ impl Config {
             replace_disk_after: read.any_duration("replace_disk_after"),
             reap_after: read.duration("reap_after"),
             expiry_margin: read.duration("expiry_margin"),
+            memory,
             max_requests: read.bounded("max_requests", MAX_REQUESTS),
-            max_request_bytes: read.size("max_request_bytes"),
+            max_request_bytes: read.size_or("max_request_bytes", memory.requests),
             max_connections,
             accepted_connections: max_connections,
             intake: IntakeLimits {
@@ -200,6 +204,7 @@ impl Config {
                 hints_per_target: read.count("max_hints_per_node") as u64,
                 queue: read.bounded("write_queue", MAX_RESERVED),
                 disk_reserve,
+                weighs_records: memory.is_tight,
                 ..StoreLimits::default()
             },
             has_automatic_reserve,
@@ -207,13 +212,10 @@ impl Config {
             threads: read.bounded_or_auto("threads", MAX_THREADS),
             #[cfg(feature = "rocksdb")]
             rocks: RocksOptions {
-                block_cache: usize_of(if is_automatic("block_cache") {
-                    crate::cache_size::automatic()
-                } else {
-                    read.size("block_cache")
-                }),
+                block_cache: usize_of(read.size_or("block_cache", memory.block_cache)),
                 write_buffer: usize_of(write_buffer),
                 min_free: room_for_tables(disk_reserve, write_buffer),
+                saves_memory: memory.is_tight,
             },
             security: read.security(name.as_ref()),
             name: name.unwrap_or_else(placeholder),
@@ -300,6 +302,17 @@ mod tests {
         assert_eq!(reserve("auto"), Ok((true, MIN_RESERVE)));
         assert_eq!(reserve("10MiB"), Ok((false, 10 << 20)));
         assert!(reserve("automatic").is_err());
+    }
+
+    #[test]
+    fn budgets_follow_the_memory_limit_unless_they_are_set() {
+        let small = [("name", "n1"), ("memory_limit", "256MiB"), ("max_connections", "7"), ("max_value_size", "16MiB")];
+        let config = Config::from_settings(&settings(&small)).unwrap();
+        assert_eq!((config.max_request_bytes, config.max_connections), (16 << 20, 7));
+        assert_eq!(config.http.unwrap().max_connections, 512);
+        let Mistakes(mistakes) =
+            Config::from_settings(&settings(&[("name", "n1"), ("memory_limit", "256")])).unwrap_err();
+        assert_eq!(mistakes[0].to_string(), "memory_limit (--memory-limit): must be at least 256.0 MiB");
     }
 
     #[test]

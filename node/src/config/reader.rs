@@ -8,6 +8,7 @@ use starling_gossip::Address;
 use tracing_subscriber::EnvFilter;
 
 use super::{Config, Mistake, Settings, Source, TlsMode};
+use crate::memory::{AMPLE_LIMIT, MIN_LIMIT, MemoryBudgets, limit};
 
 pub(super) struct Reader<'a> {
     pub settings: &'a Settings,
@@ -75,6 +76,25 @@ impl Reader<'_> {
             self.note(key, format!("`{value}` is neither `auto` nor a number from 1 to {most}"));
         }
         count
+    }
+
+    pub fn is_auto(&self, key: &str) -> bool {
+        self.settings.get(key).is_some_and(|(value, _)| value == "auto")
+    }
+
+    pub fn size_or(&mut self, key: &'static str, automatic: usize) -> u64 {
+        if self.is_auto(key) { automatic as u64 } else { self.size(key) }
+    }
+
+    pub fn memory(&mut self) -> MemoryBudgets {
+        if self.is_auto("memory_limit") {
+            return MemoryBudgets::of(limit::of_this_process().unwrap_or(AMPLE_LIMIT));
+        }
+        let memory = MemoryBudgets::of(self.size("memory_limit"));
+        if memory.limit < MIN_LIMIT && !self.is_noted("memory_limit") {
+            self.note("memory_limit", format!("must be at least {}", bytesize::ByteSize(MIN_LIMIT)));
+        }
+        memory
     }
 
     pub fn rate(&mut self, key: &'static str) -> u64 {

@@ -13,39 +13,59 @@ use starling_core::preference::move_slow_ones_last;
 use starling_core::quorum::Quorum;
 use starling_core::report::Failure;
 use starling_core::ring::Phase;
-use starling_proto::data::Get;
+use starling_proto::data::{Get, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Digest, Read};
 
+use self::Abandoned::NoReply;
+use crate::admission::Admitted;
 use crate::cluster::link::Link;
 use crate::coordinator::{Coordinator, Request};
 use crate::local_store::store_failure;
 use crate::telemetry::labels::LegCall;
 
-/// A replica has failed, or is late.
-struct NoReply;
+/// Why the fast path ends early.
+enum Abandoned {
+    /// A replica has failed, or is late.
+    NoReply,
+    /// The object does not fit the memory for requests.
+    Overloaded(RequestError),
+}
 
 impl Coordinator {
     /// None if a full read is necessary. Nothing has changed then.
-    pub(super) async fn fast_read(&self, request: &Request, get: &Get, quorum: Quorum) -> Option<Answer> {
+    ///
+    /// # Errors
+    /// The node is overloaded.
+    pub(super) async fn fast_read(
+        &self,
+        request: &Request,
+        get: &Get,
+        quorum: Quorum,
+        admitted: &mut Admitted,
+    ) -> Result<Option<Answer>, RequestError> {
         let is_settled = request.ring.phase() == Phase::Settled;
         if get.wait_for_repair || !is_settled || self.full_reads.chooses_next() {
-            return None;
+            return Ok(None);
         }
         let primaries = request.ring.read().primaries_of(&get.key);
-        let peers = self.peers_to_ask(&primaries, quorum)?;
+        let Some(peers) = self.peers_to_ask(&primaries, quorum) else { return Ok(None) };
         // The other half is for the full read.
         let patience = self.patience_with(&peers).min(request.time_left() / 2);
         let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
-        let own = tokio::time::timeout(patience, self.read_own_copy(request, get));
+        let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
         let own = async { own.await.unwrap_or(Err(NoReply)) };
-        let (mut replies, (own, object)) = try_join(replies, own).await.ok()?;
+        let (mut replies, (own, object)) = match try_join(replies, own).await {
+            Ok(all) => all,
+            Err(NoReply) => return Ok(None),
+            Err(Abandoned::Overloaded(error)) => return Err(error),
+        };
         replies.push(own);
-        let answer = agreed(object, replies, quorum, self.cluster.expiry_time().now)?;
         // The write may be on a node that holds it for one of the primaries (R8).
-        let may_be_elsewhere =
-            answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node));
-        (!may_be_elsewhere).then_some(answer)
+        let may_be_elsewhere = |answer: &Answer| {
+            answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node))
+        };
+        Ok(agreed(object, replies, quorum, self.cluster.expiry_time().now).filter(|answer| !may_be_elsewhere(answer)))
     }
 
     /// The peers whose copies, with this node's, meet the quorum. None if this node is no primary, or if too few of the
@@ -76,12 +96,21 @@ impl Coordinator {
         usual.filter(|_| self.hedges.earn()).unwrap_or(self.cluster.config.replica_timeout)
     }
 
-    async fn read_own_copy(&self, request: &Request, get: &Get) -> Result<(PrimaryReply, Option<Object>), NoReply> {
+    async fn read_own_copy(
+        &self,
+        request: &Request,
+        get: &Get,
+        admitted: &mut Admitted,
+    ) -> Result<(PrimaryReply, Option<Object>), Abandoned> {
         let began = Instant::now();
         let leg = self.telemetry.leg(request.trace, LegCall::Read, self.cluster.id());
         let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await.map_err(store_failure);
         leg.end(read.as_ref().err().copied());
         let (state, object) = read.map_err(|_| NoReply)?;
+        // Already now, because the object stays in memory until the peers have answered.
+        self.admission
+            .enlarge(admitted, object.as_ref().map_or(0, Object::value_bytes))
+            .map_err(Abandoned::Overloaded)?;
         let clock = object.as_ref().map(|object| object.clock().clone());
         Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
     }
@@ -92,7 +121,7 @@ impl Coordinator {
         request: &Request,
         get: &Get,
         patience: Duration,
-    ) -> Result<PrimaryReply, NoReply> {
+    ) -> Result<PrimaryReply, Abandoned> {
         let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
         let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
         let digest = link.read_digest(read, leg.trace(), patience).await;

@@ -109,10 +109,9 @@ impl Coordinator {
         let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
         let quorum = Quorum::of_read(r, pr, copies).map_err(invalid)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
-        let answer = match self.fast_read(&request, &get, quorum).await {
+        let answer = match self.fast_read(&request, &get, quorum, &mut admitted).await? {
             Some(answer) => {
                 self.counters.reads_coordinated.add(1);
-                self.admission.enlarge(&mut admitted, answer.object.value_bytes())?;
                 answer
             }
             None => Box::pin(self.full_read(request, Get { r, pr, ..get }, quorum, admitted)).await?,

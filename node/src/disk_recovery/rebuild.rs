@@ -23,7 +23,6 @@ use crate::failing_peers::{FailedSources, FailingPeers};
 use crate::local_store::store_failure;
 use crate::tree_sync::{KEYS_PER_FETCH, PartitionSync, SyncError, TreeSync};
 
-const PARALLEL_PARTITIONS: usize = 4;
 /// Objects merged at once, so that they share syncs.
 const PARALLEL_MERGES: usize = 64;
 /// Pause between two rounds.
@@ -80,7 +79,8 @@ impl Rebuild {
         let failed = FailedSources::default();
         let rebuild = |(partition, peers)| self.rebuild_partition(partition, peers, &failed);
         let left = stream::iter(self.cluster.store.left_to_compare());
-        let rebuilt = left.map(rebuild).buffer_unordered(PARALLEL_PARTITIONS).try_collect::<()>().await;
+        let at_once = self.cluster.config.memory.parallel_partitions;
+        let rebuilt = left.map(rebuild).buffer_unordered(at_once).try_collect::<()>().await;
         self.failing().end_round(&failed.get());
         rebuilt
     }

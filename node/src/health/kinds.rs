@@ -44,6 +44,8 @@ kinds! {
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";
+    MemoryLimitLow = "memory_limit_low", Limits, Critical,
+        "raise the memory limit of its container or systemd unit, or lower `memory_limit` to it, and restart it";
     WouldNotStart = "would_not_start", Restart, Critical, "correct this before the node stops or restarts";
     CertificateOverdue = "certificate_overdue", Security, Warning,
         "renew it (`starling certs renew`), or find out why its automatic renewal has not happened";

@@ -209,9 +209,8 @@ impl HintedHandoff {
             return Ok(None);
         }
         let gc_fence = self.cluster.store.gc_rounds_over(epoch, key).map_err(store_failure)?;
-        let wanted = key.clone();
-        let held = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(store_failure)?;
-        let Some(object) = held else { return Ok(None) };
+        let held = self.cluster.store.read_to_send(key).await.map_err(store_failure)?;
+        let Some((object, _share)) = held else { return Ok(None) };
         if !link.can_carry(key, &object) {
             return Err(Failure::Refused(Refusal::TooLarge));
         }

@@ -1,6 +1,5 @@
 //! The bodies of requests and responses, bounded in size, in time, and in the memory of all of them together.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -8,13 +7,11 @@ use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::error::HttpError;
+use crate::memory::{ByteBudget, Share};
 
-/// Of all bodies in one direction.
-const BUDGET_BYTES: usize = 256 << 20;
 /// The kernel takes a response up to this size at once, so it needs no part of the budget.
 const SMALL_BYTES: usize = 16 << 10;
 /// A body may pause for this long.
@@ -22,10 +19,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// Beyond one such pause, it has to arrive at this many bytes a second.
 const MIN_RATE: f64 = 32_768.0;
 
-pub struct BodyBudget(Arc<Semaphore>);
-
-/// A part of a budget, until it is dropped.
-pub type Share = OwnedSemaphorePermit;
+/// For all bodies in one direction.
+pub struct BodyBudget(ByteBudget);
 
 /// The most bytes of a body, and the name of that limit.
 #[derive(Debug, Clone, Copy)]
@@ -40,13 +35,11 @@ struct Held {
     _share: Share,
 }
 
-impl Default for BodyBudget {
-    fn default() -> BodyBudget {
-        BodyBudget(Arc::new(Semaphore::new(BUDGET_BYTES)))
-    }
-}
-
 impl BodyBudget {
+    pub fn new(bytes: usize) -> BodyBudget {
+        BodyBudget(ByteBudget::new(bytes))
+    }
+
     /// Reads the body of a request. Memory is taken for the bytes that arrive, not for those that were announced.
     ///
     /// # Errors
@@ -55,6 +48,8 @@ impl BodyBudget {
     pub async fn receive(&self, mut body: Body, limit: Limit) -> Result<(Bytes, Share), HttpError> {
         let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         limit.check(announced)?;
+        // A body that cannot fit now would only displace those that are arriving.
+        drop(self.take(announced)?);
         let (began, mut share) = (Instant::now(), self.take(0)?);
         // A copy, because a small value would keep the buffer of the connection alive.
         let mut received = Vec::with_capacity(announced.min(SMALL_BYTES));
@@ -64,7 +59,9 @@ impl BodyBudget {
             let Some(frame) = timeout_at(due, body.frame()).await.map_err(|_elapsed| too_slow())? else { break };
             let Ok(bytes) = frame.map_err(|_| incomplete())?.into_data() else { continue };
             limit.check(received.len() + bytes.len())?;
-            share.merge(self.take(bytes.len())?);
+            if !self.0.try_grow(&mut share, received.len() + bytes.len()) {
+                return Err(HttpError::overloaded(Duration::ZERO));
+            }
             received.extend_from_slice(&bytes);
         }
         Ok((received.into_boxed_slice().into(), share))
@@ -78,12 +75,11 @@ impl BodyBudget {
         if bytes.len() <= SMALL_BYTES {
             return Ok(bytes);
         }
-        Ok(Bytes::from_owner(Held { _share: self.take(bytes.len().min(BUDGET_BYTES))?, bytes }))
+        Ok(Bytes::from_owner(Held { _share: self.take(bytes.len())?, bytes }))
     }
 
     fn take(&self, bytes: usize) -> Result<Share, HttpError> {
-        let share = u32::try_from(bytes).ok().and_then(|bytes| Arc::clone(&self.0).try_acquire_many_owned(bytes).ok());
-        share.ok_or_else(|| HttpError::overloaded(Duration::ZERO))
+        self.0.try_take(bytes).ok_or_else(|| HttpError::overloaded(Duration::ZERO))
     }
 }
 
@@ -120,6 +116,7 @@ mod tests {
 
     use super::*;
 
+    const BUDGET_BYTES: usize = 16 << 20;
     const LIMIT: Limit = Limit { bytes: 1 << 20, name: "a limit" };
 
     /// The status for a body of 30 parts of this size, one each second.
@@ -128,7 +125,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Ok::<_, std::io::Error>(vec![0; part])
         });
-        let received = BodyBudget::default().receive(Body::from_stream(parts), LIMIT).await;
+        let received = BodyBudget::new(BUDGET_BYTES).receive(Body::from_stream(parts), LIMIT).await;
         received.err().map(|error| error.into_response().status())
     }
 
@@ -141,7 +138,7 @@ mod tests {
 
     #[test]
     fn large_responses_are_refused_while_others_have_not_left() {
-        let (budget, large) = (BodyBudget::default(), Bytes::from(vec![0; BUDGET_BYTES / 2]));
+        let (budget, large) = (BodyBudget::new(BUDGET_BYTES), Bytes::from(vec![0; BUDGET_BYTES / 2]));
         let waiting = [budget.send(large.clone()).unwrap(), budget.send(large.clone()).unwrap()];
         assert!(budget.send(large.clone()).is_err() && budget.send(large.slice(..SMALL_BYTES)).is_ok());
         drop(waiting);

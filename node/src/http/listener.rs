@@ -78,8 +78,8 @@ impl HttpListener {
             node: Arc::clone(node),
             transport,
             connections: ConnectionLimit::of_clients(max_connections, node.cluster.config.request_timeout),
-            incoming: BodyBudget::default(),
-            outgoing: BodyBudget::default(),
+            incoming: BodyBudget::new(node.cluster.config.memory.http_bodies),
+            outgoing: BodyBudget::new(node.cluster.config.memory.http_bodies),
             responses: Default::default(),
             surveys: Default::default(),
         });

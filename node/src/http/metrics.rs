@@ -58,6 +58,11 @@ impl Scrape {
         let build = [([config.name.as_str(), config.zone.as_str(), BUILD], 1.0)];
         self.gauges("starling_build_info", "The node and its build", ["node", "zone", "version"], build);
         self.gauge("starling_uptime_seconds", "Time since the start", node.stats.started.elapsed().as_secs_f64());
+        self.gauge(
+            "starling_memory_limit_bytes",
+            "Memory that the budgets are derived from",
+            config.memory.limit as f64,
+        );
         self.counter("process_cpu_seconds_total", "CPU time of the process", usage.cpu().as_secs_f64());
         self.gauges::<0, &str>(
             "process_resident_memory_bytes",

@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::coordinator::put::Write;
 use crate::coordinator::response::seen_by_writer;
 use crate::coordinator::{Coordinator, Request, without_read_results};
-use crate::http::body::{Limit, Share};
+use crate::http::body::Limit;
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
 use crate::http::error::HttpError;
@@ -41,6 +41,7 @@ use crate::http::parameters::Parameters;
 use crate::http::representation::{SiblingsAs, Snapshot, validators};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
+use crate::memory::Share;
 use crate::telemetry::labels::{Outcome, Verb};
 
 /// A write as its URL and headers state it.

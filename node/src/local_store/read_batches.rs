@@ -50,7 +50,7 @@ impl ReadBatches {
         let _task = begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), batch))));
         match found.await {
             Ok(found) => found,
-            Err(_left_out) => store.read(move |store| store.get(&key)).await,
+            Err(_left_out) => store.read_objects(move |store| store.get(&key)).await,
         }
     }
 
@@ -97,7 +97,7 @@ async fn answer(store: LocalStore, batch: Arc<Batch>) {
         let reads = lock(&batch).take().unwrap_or_default();
         Ok(batches.read_some(reads, |key| store.get(key)))
     };
-    for (reply, found) in store.read(read).await.unwrap_or_default() {
+    for (reply, found) in store.read_objects(read).await.unwrap_or_default() {
         // The caller may have gone.
         drop(reply.send(found));
     }

@@ -39,7 +39,6 @@ use crate::failing_peers::{FailedSources, FailingPeers};
 use crate::local_store::store_failure;
 use crate::tree_sync::{CALL_TIMEOUT, KEYS_PER_FETCH, PAGE_BYTES, PartitionSync, SyncError, TreeSync, unreadable};
 
-const PARALLEL_PARTITIONS: usize = 4;
 /// Objects of a page that are stored at once, so that they share syncs.
 const PARALLEL_STORES: usize = 64;
 /// Pause before a failed round is repeated.
@@ -161,7 +160,8 @@ impl Streaming {
         }
         let failed = FailedSources::default();
         let copy = |remaining| self.copy_partition(version, remaining, &failed);
-        let copied = stream::iter(partitions).map(copy).buffer_unordered(PARALLEL_PARTITIONS).try_collect::<()>().await;
+        let at_once = self.cluster.config.memory.parallel_partitions;
+        let copied = stream::iter(partitions).map(copy).buffer_unordered(at_once).try_collect::<()>().await;
         let failures = failed.get().clone();
         let first = failures.first_key_value().map(|(_, failure)| *failure);
         self.update_progress(|progress| progress.failing.end_round(&failures));

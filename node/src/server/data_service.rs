@@ -13,7 +13,7 @@ use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, ReplicaReport};
 use starling_proto::CallContext;
-use starling_proto::connection::MAX_LARGE_BYTES;
+use starling_proto::connection::{MAX_LARGE_BYTES, UnsentAnswers};
 use starling_proto::data::{
     ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, Get, GetReply,
     GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
@@ -35,11 +35,12 @@ use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 pub struct Data {
     node: Arc<Node>,
     caller: Caller,
+    unsent: Arc<UnsentAnswers>,
 }
 
 impl Data {
-    pub fn new(node: &Arc<Node>, caller: Caller) -> Data {
-        Data { node: Arc::clone(node), caller }
+    pub fn new(node: &Arc<Node>, caller: Caller, unsent: Arc<UnsentAnswers>) -> Data {
+        Data { node: Arc::clone(node), caller, unsent }
     }
 
     /// Answers a call. The frequent methods get futures of their own, as in the peer service.
@@ -81,7 +82,14 @@ impl Data {
     async fn read(&self, trace: Trace, deadline: Instant, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", %trace);
         let request = self.node.coordinator.request(trace, deadline)?;
-        Arc::clone(&self.node.coordinator).get(request, get, MAX_LARGE_BYTES).instrument(span).await
+        let reply = Arc::clone(&self.node.coordinator).get(request, get, MAX_LARGE_BYTES).instrument(span).await?;
+        self.check_room_for(&reply.got.got).map(|()| reply)
+    }
+
+    /// An answer stays in memory until its client has taken it.
+    fn check_room_for(&self, reply: &GetReply) -> Result<(), RequestError> {
+        let bytes = reply.siblings.iter().map(|sibling| sibling.value.len()).sum();
+        if self.unsent.has_room_for(bytes) { Ok(()) } else { Err(self.node.admission.overloaded()) }
     }
 
     async fn list<T, F>(
@@ -196,7 +204,8 @@ impl DataService for Data {
 
     async fn get_own_lasting(self, context: CallContext, key: ObjectKey) -> Result<GetReplyWithExpiry, RequestError> {
         let span = self.span("get_own", &context);
-        self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await
+        let reply = self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await?;
+        self.check_room_for(&reply.got).map(|()| reply)
     }
 
     async fn keys(self, context: CallContext, keys: Keys) -> Result<KeysPage, RequestError> {

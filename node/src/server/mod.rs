@@ -18,7 +18,7 @@ use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
 use starling_core::ring::Membership;
-use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, channel, drive};
+use starling_proto::connection::{ReceiveBudget, channel, drive};
 use starling_proto::control::NodeStanding;
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello,
@@ -49,10 +49,6 @@ const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
 const MAX_PEER_CONNECTIONS: usize = 3 * MAX_MEMBERS;
 /// Clients cannot keep an operator out either. A user who may not operate counts as a client.
 pub const MAX_CONTROL_CONNECTIONS: usize = 64;
-/// Bytes of messages that are being received from clients and operators.
-const CLIENT_RECEIVE_BUDGET: usize = 256 << 20;
-/// Bytes of messages that are being received from peers.
-const PEER_RECEIVE_BUDGET: usize = 2 * MAX_LARGE_BYTES;
 /// Refused connections get one line of the log in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -109,12 +105,12 @@ pub(crate) async fn accept_connections(node: Arc<Node>, mut listener: Box<dyn Li
 
 impl Server {
     fn new(node: Arc<Node>) -> Server {
-        let Config { accepted_connections, request_timeout, .. } = node.cluster.config;
+        let Config { accepted_connections, request_timeout, memory, .. } = node.cluster.config;
         let patience = if node.security.tls().is_some() { HANDSHAKE_PATIENCE } else { Duration::ZERO };
         Server {
             node,
-            client_budget: ReceiveBudget::new(CLIENT_RECEIVE_BUDGET),
-            peer_budget: ReceiveBudget::new(PEER_RECEIVE_BUDGET),
+            client_budget: ReceiveBudget::new(memory.client_messages),
+            peer_budget: ReceiveBudget::new(memory.peer_messages),
             handshakes: ConnectionLimit::new(MAX_HANDSHAKES, patience),
             clients: ConnectionLimit::of_clients(accepted_connections, request_timeout),
             peers: Arc::new(Semaphore::new(MAX_PEER_CONNECTIONS)),
@@ -133,6 +129,8 @@ impl Server {
         match accepted {
             Ok(Ok(Some(accepted))) => self.serve_accepted(accepted).await,
             Ok(Ok(None)) => {}
+            // Health checks close the connection without a hello.
+            Ok(Err(HelloError::Io(error))) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
             Ok(Err(error)) => self.log_refused(&error),
             Err(_elapsed) => self.log_refused(&HelloError::TimedOut),
         }
@@ -153,7 +151,8 @@ impl Server {
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
-                let (stream, service) = (TrackedStream { stream, slot }, Data::new(&self.node, caller));
+                let (stream, service) =
+                    (TrackedStream { stream, slot }, Data::new(&self.node, caller, self.client_budget.unsent()));
                 let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
                     () = calls::server::serve(stream, class, &self.client_budget, handle) => {}
@@ -162,7 +161,8 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service = Peer::new(&self.node, node, cluster, Capacity::of(class, features));
+                let service =
+                    Peer::new(&self.node, node, cluster, Capacity::of(class, features), self.peer_budget.unsent());
                 // A peer reads this node's clock as soon as it uses a connection.
                 let mut is_first = class == Class::Peer;
                 let handle = |context, request| {

@@ -21,6 +21,7 @@ use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
 use starling_core::tree::Answer;
 use starling_proto::CallContext;
+use starling_proto::connection::UnsentAnswers;
 use starling_proto::data::{ConditionalPut, Put, PutReply, RequestError};
 use starling_proto::peer::{
     Accept, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService,
@@ -49,11 +50,18 @@ pub struct Peer {
     /// of the same length.
     cluster: ClusterId,
     capacity: Capacity,
+    unsent: Arc<UnsentAnswers>,
 }
 
 impl Peer {
-    pub fn new(node: &Arc<Node>, from: NodeId, cluster: ClusterId, capacity: Capacity) -> Peer {
-        Peer { node: Arc::clone(node), from, cluster, capacity }
+    pub fn new(
+        node: &Arc<Node>,
+        from: NodeId,
+        cluster: ClusterId,
+        capacity: Capacity,
+        unsent: Arc<UnsentAnswers>,
+    ) -> Peer {
+        Peer { node: Arc::clone(node), from, cluster, capacity, unsent }
     }
 
     /// Answers a call. The future of tarpc's `serve` is as large as that of the largest method, so the frequent ones get
@@ -143,6 +151,9 @@ impl PeerService for Peer {
             self.read_copy(&context, request.clone()).instrument(self.span("read", &context)).await?;
         if object.as_ref().is_some_and(|object| !self.capacity.takes(&request.key, object)) {
             return Err(PeerError::Refused(Refusal::TooLarge));
+        }
+        if !self.unsent.has_room_for(object.as_ref().map_or(0, Object::value_bytes)) {
+            return Err(PeerError::Refused(Refusal::Overloaded));
         }
         Ok(ReadReply { standing, object })
     }

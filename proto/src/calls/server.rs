@@ -20,9 +20,10 @@ use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Sleep;
 
 use crate::CallContext;
+use crate::calls::unsent::UnsentShare;
 use crate::calls::{MAX_UNSENT, MESSAGES_AT_ONCE, shrink};
 use crate::connection::{MAX_LARGE_BYTES, MessageLimits, ReceiveBudget, calls_at_once, clamp_deadline};
-use crate::frames::Frames;
+use crate::frames::{Frames, SMALL};
 use crate::hello::Class;
 use crate::network::ByteStream;
 
@@ -39,6 +40,7 @@ pub async fn serve<Req, Resp, F>(
 {
     let mut server = Server {
         frames: Frames::new(stream, MessageLimits::of_server(class), Some(budget.clone())),
+        unsent: UnsentShare::new(budget.unsent()),
         calls_at_once: calls_at_once(class),
         handle,
         running: FuturesUnordered::new(),
@@ -54,6 +56,7 @@ pub async fn serve<Req, Resp, F>(
 
 struct Server<S, H, F, Req> {
     frames: Frames<S>,
+    unsent: UnsentShare,
     /// Further calls are rejected.
     calls_at_once: usize,
     handle: H,
@@ -140,7 +143,8 @@ where
         while *left > 0 && (self.has_room() || self.frames.is_receiving()) {
             match self.frames.poll_next_unpin(cx)? {
                 Poll::Ready(Some(message)) => {
-                    *left -= 1;
+                    // A large message counts as many, so that its handler admits or refuses it before more arrive.
+                    *left = left.saturating_sub(1 + message.len() / SMALL);
                     let message = codec::decode(&message, MAX_LARGE_BYTES, "a call").map_err(io::Error::other)?;
                     self.start(clamp_deadline(message))?;
                     received = Poll::Ready(Ok(true));
@@ -191,6 +195,7 @@ where
                 Some(Err(_panic)) => tracing::error!("the handler of a call has panicked"),
                 None => {}
             }
+            self.unsent.update(self.frames.unsent().len());
         }
         Ok(has_answered)
     }
@@ -201,6 +206,7 @@ where
         {
             flushed?;
             shrink(self.frames.unsent());
+            self.unsent.update(0);
         }
         Ok(())
     }

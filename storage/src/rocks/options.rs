@@ -17,17 +17,25 @@ pub struct RocksOptions {
     pub write_buffer: usize,
     /// Free space on the disk below which an existing store writes nothing.
     pub min_free: u64,
+    /// Fewer SST files wait in level 0, and records are scanned by one thread at a time. This is slower.
+    pub saves_memory: bool,
 }
 
 impl RocksOptions {
     pub(super) fn record_cache(self) -> usize {
         self.block_cache / 2
     }
+
+    /// Compactions of new tables take all of them at once, with a block of each in memory. Commits wait while there are
+    /// more.
+    pub(super) fn max_new_tables(self) -> i32 {
+        if self.saves_memory { 4 } else { 12 }
+    }
 }
 
 impl Default for RocksOptions {
     fn default() -> Self {
-        RocksOptions { block_cache: 64 << 20, write_buffer: 32 << 20, min_free: 0 }
+        RocksOptions { block_cache: 64 << 20, write_buffer: 32 << 20, min_free: 0, saves_memory: false }
     }
 }
 
@@ -35,8 +43,6 @@ impl Default for RocksOptions {
 pub(super) const MAX_COMPACTION_BUFFERS: usize = 8;
 /// The first level below the write buffers has as many tables as one compaction merges into it.
 const FIRST_LEVEL_BUFFERS: usize = 4;
-/// Compactions of new tables take all of them at once. Commits wait while there are more.
-pub(super) const MAX_NEW_TABLES: i32 = 12;
 
 /// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
 /// record by record, and they take space on the disk. RocksDB writes larger ones to tables.
@@ -102,8 +108,9 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
     options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
     // RocksDB only stops writes. `write_stall.rs` slows them down.
     options.set_soft_pending_compaction_bytes_limit(0);
-    options.set_level_zero_slowdown_writes_trigger(MAX_NEW_TABLES);
-    options.set_level_zero_stop_writes_trigger(MAX_NEW_TABLES);
+    options.set_level_zero_file_num_compaction_trigger(if sizes.saves_memory { 2 } else { 4 });
+    options.set_level_zero_slowdown_writes_trigger(sizes.max_new_tables());
+    options.set_level_zero_stop_writes_trigger(sizes.max_new_tables());
     // Tables of the first release use zstd, so that codec has to stay linked.
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_level_compaction_dynamic_level_bytes(true);

@@ -49,6 +49,23 @@ fn a_change_is_applied_only_when_its_writer_is_driven() {
 }
 
 #[test]
+fn a_store_that_weighs_records_loads_few_large_ones_for_a_batch() {
+    let machine = MemoryMachine::default();
+    let limits = StoreLimits { writers: 1, weighs_records: true, ..StoreLimits::default() };
+    let (store, mut writers) = Store::open_driven(machine.engine(), identity(), limits).unwrap();
+    store.adopt(layout()).unwrap();
+    let (keys, large) = (our_keys::<4>(), "v".repeat(3 << 20));
+    for key in &keys {
+        let written = queue(store.coordinate(EPOCH, key.clone(), put(1, &large), None));
+        drive(&mut writers);
+        written.wait().unwrap();
+    }
+    let mut small = keys.map(|key| queue(store.coordinate(EPOCH, key, put(2, "a"), None)));
+    drive(&mut writers);
+    assert_eq!(small.each_mut().map(|write| write.is_answered()), [true, true, true, false]);
+}
+
+#[test]
 fn a_write_whose_deadline_has_passed_in_the_queue_is_not_applied() {
     let machine = MemoryMachine::default();
     let (store, mut writers) = open(&machine);

@@ -33,7 +33,8 @@ mod rocks {
     use super::*;
 
     /// Small buffers, which are fast to allocate.
-    pub const SMALL: RocksOptions = RocksOptions { block_cache: 1 << 20, write_buffer: 1 << 20, min_free: 0 };
+    pub const SMALL: RocksOptions =
+        RocksOptions { block_cache: 1 << 20, write_buffer: 1 << 20, min_free: 0, saves_memory: false };
 
     pub struct RocksMachine {
         directory: TempDir,

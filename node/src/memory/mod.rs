@@ -1,0 +1,134 @@
+//! Divides the memory limit of a node into budgets.
+//!
+//! Each budget is a share of the limit, up to a size beyond which more would not help. The shares leave much room, for
+//! three reasons. A value is copied several times on its way to the disk. A compaction holds a block of each of its SST
+//! files, and a block is at least one object. And the kernel's page cache holds the compressed SST files.
+
+mod byte_budget;
+pub mod limit;
+
+use bytesize::ByteSize;
+
+pub use self::byte_budget::{ByteBudget, Share};
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
+/// With less memory, the largest values and a password hash (19 MiB) no longer fit beside the budgets.
+pub const MIN_LIMIT: u64 = 256 * MIB;
+/// Below this limit, a node gives up some speed to stay within it.
+const TIGHT_BELOW: u64 = GIB;
+/// The limit if the system does not tell. From here on, only the cache grows.
+pub const AMPLE_LIMIT: u64 = 16 * GIB;
+
+/// Sizes are in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryBudgets {
+    pub limit: u64,
+    /// The default of `block_cache`.
+    pub block_cache: usize,
+    /// The default of `write_buffer`. All memtables together have up to 3.5 times this size.
+    pub write_buffer: usize,
+    /// The default of `max_request_bytes`.
+    pub requests: usize,
+    /// The default of `max_connections`.
+    pub connections: usize,
+    /// The default of `max_http_connections`.
+    pub http_connections: usize,
+    /// For HTTP bodies that are being received, and as much for those that are being sent.
+    pub http_bodies: usize,
+    /// For messages that are being received from clients, and as much for answers that they have not taken yet.
+    pub client_messages: usize,
+    /// The same for peers.
+    pub peer_messages: usize,
+    /// Copies from other nodes that wait for the store.
+    pub replica_writes: usize,
+    /// Objects that hinted handoff and anti-entropy are sending.
+    pub background_sends: usize,
+    /// Partitions that a ring change or a rebuild copies at once.
+    pub parallel_partitions: usize,
+    /// Objects that are read from the disk at once. The size of an object is known only after it was read.
+    pub object_reads: usize,
+    /// The most threads for requests that the node chooses. Each has a heap of its own.
+    pub threads: usize,
+    /// The allocator returns free memory at once, and the store holds few records at a time.
+    pub is_tight: bool,
+}
+
+impl MemoryBudgets {
+    /// A limit below [`MIN_LIMIT`] gets the budgets of that minimum.
+    pub fn of(limit: u64) -> MemoryBudgets {
+        let share =
+            |divisor: u64, most: u64| usize::try_from((limit.max(MIN_LIMIT) / divisor).min(most)).unwrap_or(usize::MAX);
+        MemoryBudgets {
+            limit,
+            block_cache: share(16, u64::MAX),
+            write_buffer: share(32, 32 * MIB),
+            requests: share(16, 256 * MIB),
+            connections: share(2 * MIB, 1024),
+            http_connections: share(512 * KIB, 16_384),
+            http_bodies: share(16, 256 * MIB),
+            client_messages: share(32, 256 * MIB),
+            peer_messages: share(16, GIB),
+            replica_writes: share(8, 2 * GIB),
+            background_sends: share(32, 512 * MIB),
+            parallel_partitions: share(256 * MIB, 4),
+            object_reads: share(128 * MIB, 32),
+            threads: share(128 * MIB, 1024),
+            is_tight: limit < TIGHT_BELOW,
+        }
+    }
+
+    /// Why the budgets do not fit the memory that the process may use now. A limit can be lowered while it runs.
+    pub fn shortage(&self, available: Option<u64>) -> Option<String> {
+        let available = available?;
+        let [has, minimum, planned] = [available, MIN_LIMIT, self.limit].map(ByteSize);
+        if available < MIN_LIMIT {
+            return Some(format!("it may use {has} of memory, and needs at least {minimum}"));
+        }
+        // A machine reports a little less memory than it has.
+        (available < self.limit / 10 * 9)
+            .then(|| format!("it may use {has} of memory, but its budgets are for {planned}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counted_bytes(of: MemoryBudgets) -> u64 {
+        let both_ways = 2 * (of.http_bodies + of.client_messages + of.peer_messages);
+        let store = of.block_cache + of.write_buffer * 7 / 2;
+        (store + of.requests + both_ways + of.replica_writes + of.background_sends) as u64
+    }
+
+    #[test]
+    fn the_budgets_leave_room_at_every_limit() {
+        for limit in (MIN_LIMIT..=2 * AMPLE_LIMIT).step_by(64 << 20) {
+            assert!(counted_bytes(MemoryBudgets::of(limit)) <= limit * 3 / 4, "{limit}");
+        }
+    }
+
+    #[test]
+    fn with_ample_memory_only_the_cache_and_the_threads_grow() {
+        let (ample, more) = (MemoryBudgets::of(AMPLE_LIMIT), MemoryBudgets::of(4 * AMPLE_LIMIT));
+        assert_eq!(more, MemoryBudgets { limit: more.limit, block_cache: 4 << 30, threads: 512, ..ample });
+        assert_eq!((ample.requests, ample.write_buffer, ample.peer_messages), (256 << 20, 32 << 20, 1 << 30));
+        assert_eq!((ample.connections, ample.http_connections, ample.is_tight), (1024, 16_384, false));
+    }
+
+    #[test]
+    fn a_limit_below_the_minimum_gets_the_budgets_of_the_minimum() {
+        let (least, none) = (MemoryBudgets::of(MIN_LIMIT), MemoryBudgets::of(0));
+        assert_eq!(none, MemoryBudgets { limit: 0, ..least });
+    }
+
+    #[test]
+    fn memory_is_short_below_the_minimum_and_below_the_limit_of_the_budgets() {
+        let shortage = |limit, available| MemoryBudgets::of(limit * MIB).shortage(Some(available * MIB));
+        assert_eq!([shortage(256, 256), shortage(256, 4096), shortage(4096, 3900)], [None, None, None]);
+        assert_eq!(shortage(128, 128).unwrap(), "it may use 128.0 MiB of memory, and needs at least 256.0 MiB");
+        assert_eq!(shortage(1024, 512).unwrap(), "it may use 512.0 MiB of memory, but its budgets are for 1.0 GiB");
+    }
+}

@@ -1,0 +1,46 @@
+//! A node stays within its memory limit. Nothing enforces the limit here: `scripts/hardened-containers` does that.
+
+use bytes::Bytes;
+use futures::future::join_all;
+use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
+use starling_core::quorum::Level;
+use starling_proto::data::{Get, Put, RequestError};
+use starling_tests::{Cluster, eventually, put_request};
+
+const LIMIT_MIB: u64 = 256;
+const VALUE_BYTES: usize = 4 << 20;
+/// Their values together are larger than the limit.
+const AT_ONCE: u128 = 96;
+
+fn peak_mib(cluster: &Cluster, index: usize) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(index))).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+    peak.trim().parse::<u64>().unwrap() >> 10
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bursts_of_large_reads_and_writes_are_refused_within_the_limit() {
+    let cluster = Cluster::start_with_flags(3, &["--memory-limit", &format!("{LIMIT_MIB}MiB")]).await;
+    let (direct, http) = (cluster.direct(1).await, cluster.http(1));
+    let key = |n: u128| ObjectKey::new("large".parse().unwrap(), n.to_string()).unwrap();
+    let first = put_request("large", "0", &"v".repeat(VALUE_BYTES), RequestId(0));
+    let put = |n| direct.try_put(Put { key: key(n), request: RequestId(n), ..first.clone() });
+    eventually("the first value is written", || async {
+        put(0).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    })
+    .await;
+
+    let get = Get { key: key(0), r: Level::Default, pr: Level::Default, wait_for_repair: false };
+    let is_refused = async || matches!(direct.try_get(get.clone()).await, Ok(Err(RequestError::Overloaded { .. })));
+    assert!(join_all((0..AT_ONCE).map(|_| is_refused())).await.contains(&true));
+    // A loaded machine may be too slow for some answers, so only the memory is judged.
+    join_all((1..=AT_ONCE).map(put)).await;
+    let body = Bytes::from(vec![0; VALUE_BYTES]);
+    let upload = async |n| http.connect().await?.send("PUT", &format!("/buckets/b/keys/{n}"), &[], body.clone()).await;
+    join_all((0..AT_ONCE).map(upload)).await;
+
+    for index in 1..=3 {
+        assert!(peak_mib(&cluster, index) <= LIMIT_MIB, "n{index} took {} MiB", peak_mib(&cluster, index));
+    }
+}
