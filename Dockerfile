@@ -5,9 +5,14 @@
 # Where no image registry can be reached, `scripts/base-images` makes the two images that this begins with.
 
 FROM debian:bookworm-slim AS runtime
-# With a home, where `starling` keeps its history, and how far an import is.
+# The public CAs are for OpenID issuers and trace collectors.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
+# With a home, where `starling` keeps its history, and how far an import is. A new volume inherits the mode of the data
+# directory, so a container with any uid can use it. The node's own files are private.
 RUN useradd --uid 7401 --user-group --create-home --shell /usr/sbin/nologin starling \
-    && install -d -o starling -g starling -m 700 /var/lib/starling
+    && install -d -o starling -g starling -m 1777 /var/lib/starling
 # Each node needs a name of its own (STARLING_NAME), and others have to know where it is (STARLING_ADVERTISE, STARLING_SEEDS).
 ENV STARLING_DATA_DIR=/var/lib/starling \
     STARLING_LISTEN=0.0.0.0:7401 \
@@ -17,8 +22,8 @@ VOLUME /var/lib/starling
 EXPOSE 7401/tcp 7401/udp 7480/tcp
 # It ends what it has begun: give it 30 s before it is killed (`docker stop -t 30`).
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
-    CMD ["starling", "node", "info", "127.0.0.1:7401", "-o", "json"]
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 \
+    CMD ["starling-node", "probe"]
 ENTRYPOINT ["starling-node"]
 
 FROM rust:1.95-slim-bookworm AS builder
@@ -36,4 +41,5 @@ RUN cargo build --release --locked --package starling-cli --package starling-nod
 
 FROM runtime
 COPY --from=builder /out/ /usr/local/bin/
-USER starling
+# A number, because Kubernetes cannot check a name for `runAsNonRoot`.
+USER 7401

@@ -42,8 +42,9 @@ test-package:    ## Try what `make package` built in containers: install, upgrad
 demo: build      ## Start five nodes, load a real data set, kill a node, and lose nothing
 	scripts/demo $(DEMO)
 
-containers: build ## Three nodes in containers: one is killed, one cut off, and nothing is lost (skipped without an engine)
+containers: build ## Nodes in containers: killed, cut off, hardened, and overloaded in 256 MiB (skipped without an engine)
 	scripts/containers
+	scripts/hardened-containers
 
 at-rest: build   ## The runbook for encryption at rest, on disk images with a real node (the images need root)
 	@scripts/setup --at-rest

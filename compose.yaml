@@ -12,6 +12,12 @@ x-node: &node
   image: starling
   restart: unless-stopped
   stop_grace_period: 30s
+  # A node derives its caches and budgets from this limit. It needs at least 256m.
+  mem_limit: 1g
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  tmpfs: [/tmp]
 
 services:
   n1:
