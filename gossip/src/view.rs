@@ -31,6 +31,8 @@ pub struct Peer {
     pub run: GossipRun,
     pub announcement: Arc<Announcement>,
     pub alive: bool,
+    /// This run has been alive at some time. Gossip hears of a new run some rounds before it calls the run alive.
+    pub was_alive: bool,
     /// When `alive` last changed, by the clock of this process. For a node that was already dead when this one first
     /// heard of it, the time of that.
     pub since: Instant,

@@ -51,6 +51,7 @@ struct KnownRun {
     version: (u64, u64),
     announcement: Result<Arc<Announcement>, Unreadable>,
     alive: bool,
+    was_alive: bool,
     /// When `alive` last changed.
     since: Instant,
     /// Since when chitchat calls it dead.
@@ -95,7 +96,8 @@ impl ViewBuilder {
     fn readable_runs(&self) -> impl Iterator<Item = Peer> {
         self.runs.iter().filter_map(|(id, run)| {
             let announcement = Arc::clone(run.announcement.as_ref().ok()?);
-            Some(Peer { node: run.node?, run: gossip_run(id), announcement, alive: run.alive, since: run.since })
+            let KnownRun { alive, was_alive, since, .. } = *run;
+            Some(Peer { node: run.node?, run: gossip_run(id), announcement, alive, was_alive, since })
         })
     }
 
@@ -169,7 +171,7 @@ impl KnownRun {
             tracing::warn!(id = ?current.id, "gossip comes from a node that is not a Starling node");
         }
         let (version, alive) = (current.state.monotonic_property(), current.alive);
-        KnownRun { node, version, announcement: read(current), alive, since: now, called_dead: None }
+        KnownRun { node, version, announcement: read(current), alive, was_alive: alive, since: now, called_dead: None }
     }
 
     fn updated(mut self, current: &ChitchatNode<'_>, grace: Duration, now: Instant) -> KnownRun {
@@ -182,6 +184,7 @@ impl KnownRun {
         if self.alive != alive {
             tracing::info!(id = ?current.id, name = self.name(), "node is {}", if alive { "alive" } else { "dead" });
             self.alive = alive;
+            self.was_alive |= alive;
             self.since = now;
         }
         self

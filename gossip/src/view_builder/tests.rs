@@ -292,3 +292,14 @@ fn a_process_that_pauses_again_and_again_still_detects_dead_nodes() {
     chitchat.view_after(PATIENCE);
     assert!(!chitchat.view_after(PATIENCE).is_alive(NodeId(2)));
 }
+
+#[test]
+fn a_run_that_is_not_alive_yet_differs_from_a_dead_one() {
+    let (mut chitchat, n2) = (FakeChitchat::new(), id(2, 1, 7002));
+    chitchat.add(&n2, Some("n2"), false);
+    let states = [false, true, false].map(|alive| {
+        chitchat.set_alive(&n2, alive);
+        chitchat.view_after(ROUND).peer(NodeId(2)).map(|peer| (peer.alive, peer.was_alive)).unwrap()
+    });
+    assert_eq!(states, [(false, false), (true, true), (false, true)]);
+}

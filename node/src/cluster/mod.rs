@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Whether a node can probably be reached: gossip says so, or this node is connected to a run of it that gossip
-    /// does not know yet. What gossip says of an earlier run, such as that it was leaving, does not apply to the new
+    /// has not seen alive yet. What gossip says of an earlier run, such as that it was leaving, does not apply to the new
     /// one.
     ///
     /// The connection has to answer. If the run dies before gossip has seen it, gossip never declares it dead, and TCP
@@ -150,7 +150,7 @@ impl Cluster {
         let is_willing = peer.is_some_and(|peer| {
             peer.alive && matches!(peer.announcement.standing, Standing::Starting | Standing::Serving)
         });
-        let known_run = peer.map(|peer| peer.announcement.run.nonce);
+        let known_run = peer.filter(|peer| peer.was_alive).map(|peer| peer.announcement.run.nonce);
         let has_new_run = || self.connected_run(node).is_some_and(|run| Some(run) != known_run);
         let answers = || self.links.get(node, Class::Peer).is_some_and(|link| link.problem().is_none());
         node == self.id() || is_willing || (has_new_run() && answers())

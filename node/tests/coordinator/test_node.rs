@@ -323,7 +323,7 @@ fn all_alive(own: &Announcement) -> View {
     let peer = |Member { node, name, directory, address, .. }| {
         let announcement = Announcement { name, run: Run { directory, counter: 1, nonce: RUN }, ..own.clone() };
         let (run, since) = (GossipRun { generation: 1, gossip: address.parse().unwrap() }, Instant::now().into());
-        (node, Peer { node, run, announcement: Arc::new(announcement), alive: true, since })
+        (node, Peer { node, run, announcement: Arc::new(announcement), alive: true, was_alive: true, since })
     };
     View { peers: (1..=5).map(member).map(peer).collect(), ..View::default() }
 }
