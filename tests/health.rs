@@ -101,6 +101,22 @@ async fn a_full_disk_and_a_wrong_clock_fail_the_doctor_and_leave_the_node_ready(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_does_not_end_fails_the_doctor_and_leaves_the_node_ready_for_reads() {
+    let cluster = Cluster::start_with_flags(1, &["--chaos"]).await;
+    let (control, http) = (cluster.control(1).await.unwrap(), cluster.http(1));
+    let hanging = InjectedFaults { slow_disk: 10 * MINUTE, ..InjectedFaults::default() };
+    control.inject_faults(Some(hanging.clone()), MINUTE).await.unwrap();
+    http.put(STRICT_PUT, "figs").await.expect(503);
+    eventually("the metric shows the stall", || async {
+        control.inject_faults(Some(hanging.clone()), MINUTE).await.unwrap();
+        has_problem(&cluster, 1, "writes_stalled", true).await
+    })
+    .await;
+    assert_doctor(&cluster, 1, "n1: its store has finished no write for");
+    http.get("/readyz").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_and_a_nearly_full_disk_fail_the_doctor() {
     let mut cluster = Cluster::start(1).await;
     assert_doctor(&cluster, 0, "no node is excluded");

@@ -26,9 +26,7 @@ use crate::coordinator::Coordinator;
 use crate::environment::Environment;
 use crate::security::Security;
 
-/// Space is low below this multiple of `disk_reserve`.
-const LOW_RESERVES: u64 = 2;
-/// A disk that takes this long to tell its free space does not answer.
+/// A disk may take this long to tell its free space, or to finish a commit.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
 
 pub struct Health {
@@ -71,7 +69,7 @@ impl Health {
     pub fn problems(&self) -> Vec<Problem> {
         let drained = self.coordinator.is_drained().then(|| Kind::Drained.because("it is being drained"));
         let mut problems: Vec<Problem> =
-            [self.membership(), drained, self.disk(), self.clock()].into_iter().flatten().collect();
+            [self.membership(), drained, self.disk(), self.stall(), self.clock()].into_iter().flatten().collect();
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems
@@ -116,19 +114,26 @@ impl Health {
     }
 
     fn disk(&self) -> Option<Problem> {
-        let DiskState { asked, free, is_full } = *lock(&self.disk);
+        let DiskState { asked, free, reserve, is_low, is_full } = *lock(&self.disk);
         if let Some(waited) = asked.map(|asked| asked.elapsed()).filter(|waited| *waited >= DISK_PATIENCE) {
             return Some(
                 Kind::DiskNotAnswering.because(format!("its disk has not answered for {} s", waited.as_secs())),
             );
         }
-        let reserve = self.cluster.config.store.disk_reserve;
-        let space =
-            |free| format!("{} are free on its disk, and `disk_reserve` is {}", ByteSize(free), ByteSize(reserve));
-        if is_full {
-            return Some(Kind::DiskFull.because(format!("it refuses writes: {}", space(free.unwrap_or(0)))));
-        }
-        free.filter(|free| *free < reserve.saturating_mul(LOW_RESERVES)).map(|free| Kind::DiskLow.because(space(free)))
+        let (kind, state) = match (is_full, is_low) {
+            (true, _) => (Kind::DiskFull, "it refuses new values"),
+            (false, true) => (Kind::DiskLow, "its disk is nearly full"),
+            (false, false) => return None,
+        };
+        let (free, reserve) = (ByteSize(free.unwrap_or(0)), ByteSize(reserve));
+        Some(kind.because(format!("{state}: {free} are free on its disk, and the reserve is {reserve}")))
+    }
+
+    fn stall(&self) -> Option<Problem> {
+        let stalled = self.cluster.store.stalled_for();
+        (stalled >= DISK_PATIENCE).then(|| {
+            Kind::WritesStalled.because(format!("its store has finished no write for {} s", stalled.as_secs()))
+        })
     }
 
     fn clock(&self) -> Option<Problem> {

@@ -27,6 +27,9 @@ pub struct DiskState {
     /// When it was asked again, if it has not answered that yet.
     pub asked: Option<Instant>,
     pub free: Option<u64>,
+    /// The reserve in effect, which can exceed the setting.
+    pub reserve: u64,
+    pub is_low: bool,
     pub is_full: bool,
 }
 
@@ -66,10 +69,10 @@ impl Health {
         loop {
             lock(&self.disk).asked = Some(Instant::now());
             let cluster = Arc::clone(&self.cluster);
-            let ask = move || DiskState {
-                asked: None,
-                free: cluster.store.free_bytes(),
-                is_full: cluster.store.disk_is_full(),
+            let ask = move || {
+                let (store, space) = (&cluster.store, cluster.store.disk_space());
+                let (free, reserve) = (store.free_bytes(), space.reserve());
+                DiskState { asked: None, free, reserve, is_low: space.is_low(), is_full: store.disk_is_full() }
             };
             let answer = self.environment.block(ask).await;
             *lock(&self.disk) = answer.unwrap_or_default();
