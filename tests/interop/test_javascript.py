@@ -23,6 +23,10 @@ def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials(
     run("node", "--test", "--test-reporter=spec", "test/transport.test.js", "test/credentials.test.js")
 
 
+def test_the_client_reads_zstd_values():
+    run("node", "--test", "--test-reporter=spec", "test/compression.test.js")
+
+
 def test_the_client_notices_altered_requests_and_answers():
     with Cluster(1) as cluster:
         env = cluster.env | {"TEST_CLUSTER_URLS": cluster.urls[0]}

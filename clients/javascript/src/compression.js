@@ -3,6 +3,8 @@
 import { promisify } from "node:util";
 import zlib from "node:zlib";
 
+import { HAS_ZSTD, decompressZstd, isZstd } from "./zstd.js";
+
 /** The most bytes of an answer, and of a value after decompression. A larger one is an error. */
 export const MAX_BYTES = 1 << 30;
 
@@ -17,7 +19,7 @@ const DECOMPRESSORS = new Map([
   ["deflate", (bytes, options) => inflate(bytes, options).catch(() => inflateRaw(bytes, options))],
   ["br", promisify(zlib.brotliDecompress)],
 ]);
-const ZSTD_MAGIC = Buffer.from([0x28, 0xb5, 0x2f, 0xfd]);
+if (HAS_ZSTD) DECOMPRESSORS.set("zstd", (bytes) => decompressZstd(/** @type {Buffer} */ (bytes), MAX_BYTES));
 
 /** @param {string | undefined} encoding */
 export function canDecompress(encoding) {
@@ -40,12 +42,12 @@ export async function decompress(compressed, encoding) {
 }
 
 /**
- * `fetch` removes the encodings that it knows, and cannot be told not to. Only newer releases of Node know zstd.
+ * `fetch` removes the encodings that it knows, and cannot be told not to. It may not know zstd.
  * @param {Buffer} body
  * @param {string | undefined} encoding
  */
 export function isRemovedByFetch(body, encoding) {
-  return encoding === "zstd" ? !ZSTD_MAGIC.equals(body.subarray(0, ZSTD_MAGIC.length)) : canDecompress(encoding);
+  return encoding === "zstd" ? !isZstd(body) : canDecompress(encoding) && !codingsOf(encoding).includes("zstd");
 }
 
 /** @param {string | undefined} encoding */
