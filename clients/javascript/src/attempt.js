@@ -94,7 +94,8 @@ function guessEncodings(status, headers) {
 async function failureOfAnswer({ status, headers, body, isDecoded }) {
   const [kind, retryAfter] = [headers.get(ERROR_KIND), Number(headers.get("retry-after")) * 1000];
   if (!kind) {
-    const ofProxy = KINDS_OF_STATUSES.get(status) ?? (status < 500 ? "invalid" : "disconnected");
+    // A proxy sends 408 when it closes an idle connection, or when it gives up a request that it has passed on.
+    const ofProxy = KINDS_OF_STATUSES.get(status) ?? (status < 500 && status !== 408 ? "invalid" : "disconnected");
     return { kind: ofProxy, reason: reasonOfProxy(status), status, retryAfter };
   }
   if (kind === "not_found") throw new Misunderstood(`the status of an answer was changed to ${status}`);

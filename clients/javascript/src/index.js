@@ -117,7 +117,8 @@ class Bucket {
     do {
       const start = after ? nameBytes(after) : undefined;
       const query = { bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
-      const page = await this.#router.send({ method: "GET", path: "/v1/keys", query }, this.#router.deadline(), pageOf);
+      const request = { method: "GET", path: "/v1/keys", query };
+      const page = await this.#router.send(request, this.#router.deadline(), (response) => pageOf(response, start));
       yield* page.keys;
       after = page.next;
     } while (after);

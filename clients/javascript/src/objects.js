@@ -109,10 +109,13 @@ export function bucketsOf(response) {
   throw new Misunderstood("the answer is not a list of buckets");
 }
 
-export function pageOf(response) {
+export function pageOf(response, after = new Uint8Array()) {
   const page = jsonOf(response);
   if (!Array.isArray(page?.keys)) throw new Misunderstood("the answer is not a list of keys");
-  return { keys: page.keys.map(keyOf), next: page.next && keyOf(page.next) };
+  const next = page.next && keyOf(page.next);
+  // A page that does not advance would make the listing endless.
+  if (next && Buffer.compare(bytesOf(next), after) <= 0) throw new Misunderstood("the answer repeats a page of keys");
+  return { keys: page.keys.map(keyOf), next };
 }
 
 function expectStatus({ status }, statuses) {

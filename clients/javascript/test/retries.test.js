@@ -49,6 +49,7 @@ for (const [script, kind, attempts] of [
   [["resets", "condition_not_met"], OutcomeUnknown, 2],
   [["outcome_unknown", "quorum_not_met"], OutcomeUnknown, 3],
   [[504, "invalid"], OutcomeUnknown, 2],
+  [[408, "invalid"], OutcomeUnknown, 2],
 ]) {
   test(`a write fails with ${kind.name} after ${script.join(", ")}`, async () => {
     const { bucket, requests } = scripted(script, { patience: 10 });
@@ -174,6 +175,12 @@ test("an empty page does not end a listing", async () => {
   const { bucket, requests } = scripted([{ keys: [], next: { utf8: "a" } }, "resets", { keys: [{ utf8: "b" }] }]);
   assert.equal((await bucket.keys().next()).value, "b");
   assert.deepEqual(requests.map(({ searchParams }) => searchParams.get("after")), [null, "a", "a"]);
+});
+
+test("a listing that repeats a page ends", async () => {
+  const keys = scripted([{ keys: [{ utf8: "a" }], next: { utf8: "a" } }]).bucket.keys();
+  assert.equal((await keys.next()).value, "a");
+  await assert.rejects(keys.next(), { name: "UnexpectedAnswer" });
 });
 
 test("a wrong address is refused at once", () => {
