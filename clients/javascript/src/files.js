@@ -5,6 +5,9 @@ import { resolve } from "node:path";
 
 import { InvalidRequest } from "./errors.js";
 
+/** Unusable files are read again after this many milliseconds, because the cause may lie outside of them. */
+const RETRY_AFTER = 1000;
+
 /** @typedef {import("node:fs").PathLike} Path */
 
 /**
@@ -20,15 +23,18 @@ export function reloading(files, load) {
   const paths = files.map((file) => (typeof file === "string" ? resolve(file) : file));
   let version = paths.map(versionOf).join();
   let loaded = load(...paths);
+  let retryAt = Infinity;
   return () => {
     const present = paths.map(versionOf).join();
-    if (present === version) return loaded;
-    version = present;
+    if (present === version && performance.now() < retryAt) return loaded;
+    const isChanged = present !== version;
+    [version, retryAt] = [present, Infinity];
     try {
       loaded = load(...paths);
     } catch (error) {
+      retryAt = performance.now() + RETRY_AFTER;
       const reason = error instanceof InvalidRequest ? error.message : "a file has vanished";
-      process.emitWarning(`the client keeps its earlier credentials: ${reason}`, "StarlingWarning");
+      if (isChanged) process.emitWarning(`the client keeps its earlier credentials: ${reason}`, "StarlingWarning");
     }
     return loaded;
   };

@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { execFile, execFileSync, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import fs, { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -147,4 +148,22 @@ test("a secret on a read-only mount may have any mode", { skip }, async (t) => {
   const program = programThat(url, { tokenFile: replace("mounted", "stl_1", 0o644) });
   const script = 'mount --bind -o ro "$0" "$0" && exec node "$@"';
   await promisify(execFile)("unshare", ["-Urm", "sh", "-c", script, directory, ...program]);
+});
+
+test("a renewed file is read again after an error that was not the file's", async (t) => {
+  const { url } = await nodeWithLogins(t);
+  const bucket = bucketOf(url, { tokenFile: replace("token", "first") });
+  replace("token", "second");
+  const fail = () => {
+    throw Object.assign(new Error("too many open files"), { code: "EMFILE" });
+  };
+  const failing = t.mock.method(fs, "readFileSync", fail);
+  syncBuiltinESMExports();
+  const pending = textOf(bucket);
+  failing.mock.restore();
+  syncBuiltinESMExports();
+  assert.equal(await pending, "Bearer first");
+  const later = performance.now() + 2000;
+  t.mock.method(performance, "now", () => later);
+  assert.equal(await textOf(bucket), "Bearer second");
 });
