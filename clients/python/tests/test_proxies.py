@@ -129,6 +129,15 @@ def test_a_redirect_that_turns_a_write_into_a_read_acknowledges_nothing(proxy, n
             client.bucket(name).put("k", "figs")
 
 
+def test_the_user_agent_of_an_httpx_client_is_kept(proxy):
+    agents = []
+    proxy.change_request = lambda request: agents.append(request.headers["user-agent"])
+    for http in [None, httpx.Client(headers={"user-agent": "shop"})]:
+        with Client(proxy.url, http=http, **PATIENT) as client:
+            client.buckets()
+    assert agents == ["starling-python", "shop"]
+
+
 def test_a_size_limit_of_the_proxy_is_named(proxy, proxied):
     proxy.change_answer = page(413)
     with pytest.raises(InvalidRequest, match="413.*proxy's limit"):

@@ -161,7 +161,7 @@ class _Connection:
                 raise TimeoutError("the TLS handshake timed out")
 
     def exchange(self, origin: _Origin, step: Send) -> Waits[Response]:
-        headers = [(b"host", origin.host_header), *step.headers]
+        headers = [(b"host", origin.host_header), (b"user-agent", b"starling-python"), *step.headers]
         if step.body is not None:
             headers.append((b"content-length", b"%d" % len(step.body)))
         request = self._http.send(h11.Request(method=step.method, target=origin.prefix + step.target, headers=headers))

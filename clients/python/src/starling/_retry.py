@@ -44,11 +44,7 @@ MAX_MISSED_QUORUMS = 3
 UPLOAD_RATE = 128 << 10
 OBJECT_PATH = "/v1/object"
 IDEMPOTENCY_KEY = "idempotency-key"
-COMMON_HEADERS = [
-    (b"accept", b"multipart/mixed, */*"),
-    (b"accept-encoding", ACCEPTED_ENCODINGS),
-    (b"user-agent", b"starling-python"),
-]
+COMMON_HEADERS = [(b"accept", b"multipart/mixed, */*"), (b"accept-encoding", ACCEPTED_ENCODINGS)]
 FINAL_ERRORS = {
     "invalid": InvalidRequest,
     "condition_not_met": ConditionNotMet,
