@@ -13,7 +13,7 @@ from starling import AsyncClient, Client, InvalidRequest, Unavailable
 PIECES = 60
 VALUE = bytes(range(256)) * 4 * 100 * PIECES
 # A transfer takes longer than the patience, and each of its pauses is far shorter.
-PATIENCE, PAUSE = 1.0, 0.025
+PATIENCE, PAUSE = 3.0, 0.06
 
 
 def read_slowly(file, length):
@@ -50,7 +50,7 @@ def test_a_slow_upload_and_download_are_not_repeated(proxy, name):
 
 def test_a_transfer_that_outlasts_the_deadline_does_not_blame_the_node(proxy, name):
     with Client(proxy.url, timeout=60) as client:
-        client.bucket(name).put("k", VALUE)
+        client.bucket(name).put("k", bytes(1000))
         proxy.write = lambda file, body: [time.sleep(PAUSE) or file.write(b"x") for _ in body]
         with pytest.raises(Unavailable, match="during the transfer: raise the timeout"):
             client.bucket(name).get("k", timeout=2)
