@@ -13,7 +13,7 @@ use starling_core::wall::WallTime;
 #[derive(Debug, Clone, Eq)]
 pub struct Context {
     bytes: Bytes,
-    /// When the values that it covers expire, for [`Put::keep_ttl`](crate::Put::keep_ttl). Text and bytes leave this out.
+    /// When the values that it covers expire, for [`Put::keep_ttl`](crate::Put::keep_ttl). Not part of its text or bytes.
     pub(crate) expires: Option<WallTime>,
 }
 

@@ -44,7 +44,7 @@ impl TransferClock {
         self.advance(now);
     }
 
-    /// A write has begun or ended to wait for buffer space.
+    /// Notes that a write has started or stopped waiting for buffer space.
     pub fn set_blocked(&mut self, is_blocked: bool, now: Instant) {
         self.is_blocked = is_blocked;
         if is_blocked {

@@ -43,7 +43,7 @@ export interface ClientOptions {
   tokenFile?: string | undefined;
   /** The milliseconds for an operation with all its attempts. Default: 5000. */
   timeout?: number;
-  /** The milliseconds after which a silent node is left for another one. A transfer is no silence. Default: 1000. */
+  /** The milliseconds without any progress after which a node is left for another one. Default: 1000. */
   patience?: number;
   /** Returns the W3C `traceparent` for the request that is about to be sent. */
   traceparent?: () => string | undefined;

@@ -69,7 +69,7 @@ export function httpTransport(secureContext) {
  */
 export function fetchTransport(ownFetch) {
   return async (url, { noteConnected, ...request }, watchdog) => {
-    // It keeps its connections to itself.
+    // `fetch` does not tell when it has connected.
     noteConnected();
     watchdog.allowUpload(request.body?.length ?? 0, { isConfirmed: false });
     const answer = await ownFetch(url, { ...request, redirect: "manual", signal: watchdog.signal });

@@ -105,11 +105,12 @@ impl Coordinator {
                 let lifetime = Lifetime::try_from(lifetime);
                 self.expiring(put, lifetime.map_err(invalid)?)
             }
-            // `Ttl::Keep` needs a read: see `with_present_expiry`.
+            // The writer has sent the expiry time that it has read. `with_present_expiry` decides whether that time counts.
             (Ttl::Keep, value) if let Some(read) = value.until() => {
                 let left = self.cluster.expiry_time().now.until(read);
                 Lifetime::try_from(left.max(Lifetime::LEAST)).map(|_| put).map_err(invalid)
             }
+            // `Ttl::Keep` needs a read: see `with_present_expiry`.
             (Ttl::Never | Ttl::Keep, value) => check_permanent(value).map(|()| put),
             // Clients send a duration, because an absolute time would depend on their clocks.
             (Ttl::BucketDefault, Value::Expiring { .. } | Value::Annotated { until: Some(_), .. }) => {
@@ -146,8 +147,9 @@ impl Coordinator {
         self.with_expiry_of(put, &found.answer.object.present(mode, self.cluster.expiry_time().now))
     }
 
-    /// Gives a checked value the latest expiry time of these. If there are none, it keeps the expiry time that its writer has
-    /// read, so that a value which has expired since that read does not come back. Otherwise it gets the bucket's default.
+    /// Gives a checked value the latest expiry time of the `present` siblings. Without siblings, the value keeps the expiry time
+    /// that its writer has read, so that an expired value does not come back. If the writer has read no expiry time either, the
+    /// value gets the bucket's default.
     ///
     /// # Errors
     /// Those of [`Coordinator::check_put`].

@@ -1,6 +1,6 @@
 //! The header `X-Starling-Check`, by which a client and a node notice that a proxy has changed a message.
 //!
-//! A write whose condition was dropped on the way looks like any other write, and so does an answer without its metadata. So
+//! A write that has lost its condition on the way still looks valid, and so does an answer that has lost its metadata. So
 //! the sender lists the headers and parameters that matter, with a checksum of their values: `ID CRC NAME NAME …`. The answer
 //! repeats the id of the request, which exposes a cached or crossed answer. This detects accidents, not attackers.
 
@@ -27,7 +27,7 @@ const MAX_NAMES: usize = 128;
 pub enum Receipt {
     /// The id of the request, and a checksum of the answer.
     Checksum(String),
-    /// That the request had no check. A client that sent one learns that its proxy drops headers.
+    /// The request had no check. A client that sent one learns that its proxy drops headers.
     NoCheckArrived,
     Nothing,
 }

@@ -32,8 +32,8 @@ pub fn check_bucket_type(path: &str) -> Result<&str, HttpError> {
     Err(HttpError::refused(StatusCode::NOT_FOUND, message))
 }
 
-/// The usual form of a URL in which a `/` ends the path, as Riak's Erlang client writes it. That client also writes a space in a
-/// key as `+`, and a plus as `%2B`. None for any other URL.
+/// Rewrites a URL of Riak's Erlang client to the usual form. That client ends each path with `/`, and writes a space in a key
+/// as `+` and a plus as `%2B`. None for any other URL.
 pub fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
     let is_riaks = |path: &&str| !path.is_empty() && !path.ends_with('/') && !path.starts_with("/v1/");
     let path = uri.path().strip_suffix('/').filter(is_riaks)?;
