@@ -13,6 +13,8 @@ use starling_client::{Client, ClientTls, ControlClient, Login, LoginSource, Secr
 use starling_proto::access::{AccessRequest, NewToken};
 use starling_security::{CERTIFICATE_LIFETIME, write_secret};
 use starling_tests::{Cluster, Starling, blocking, eventually};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 
 use crate::security::WITHIN;
 
@@ -156,6 +158,33 @@ async fn a_connection_for_administration_outlives_its_certificate() {
     let has_expired = || async { witness.read("carts").await.kind().ok_or_else(String::new) };
     eventually("the first certificate has expired", has_expired).await;
     open.assert_works().await;
+}
+
+/// A node closes a connection whose login has ended, while its command waits for the user to confirm a plan.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_connection_for_administration_is_opened_again_but_not_to_a_restarted_node() {
+    let mut setup = Setup::start().await;
+    let (relay, node) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), setup.cluster.address(1).to_owned());
+    let (address, (close, mut closes)) = (relay.local_addr().unwrap().to_string(), mpsc::channel(1));
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = relay.accept().await {
+            let mut to = TcpStream::connect(&node).await.unwrap();
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut from, &mut to) => {}
+                _ = closes.recv() => {}
+            }
+        }
+    });
+    let control = ControlClient::connect_over(&setup.cluster.tls_of("root"), &address).await.unwrap();
+    let whoami = || async { control.whoami(WITHIN).await.map_err(|error| error.to_string()) };
+    close.send(()).await.unwrap();
+    // There is room again once the relay has taken the message.
+    drop(close.reserve().await);
+    eventually("it has connected again", whoami).await;
+
+    setup.cluster.stop(1);
+    setup.cluster.restart(1).await;
+    assert!(whoami().await.is_err() && whoami().await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
