@@ -1,14 +1,16 @@
 //! Passwords, tokens and certificates over the native protocol: who gets in, and when a login ends.
 
 use std::cell::Cell;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use starling_client::{ClientTls, ControlClient, Login, Secret};
 use starling_proto::access::{AccessRequest, LoginMethod};
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::network::{BoxedStream, Network};
 use starling_security::CERTIFICATE_LIFETIME;
 use starling_tests::{Admission, Cluster, UserConnection, eventually, password_login};
 
@@ -18,6 +20,19 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Of a login that ends during its test. If the machine is too slow to use it in time, the test takes a new one.
 const MOMENT: Duration = Duration::from_secs(3);
 const PASSWORD: &str = "correct horse battery";
+
+/// Over this network a client does not replace a connection that the node has closed.
+struct OneLogin(ClientTls);
+
+impl Network for OneLogin {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        self.0.connect(address)
+    }
+
+    fn extra_time(&self) -> Duration {
+        self.0.extra_time()
+    }
+}
 
 /// Alice may read and write `carts`, and has [`PASSWORD`].
 async fn cluster_with_alice(nodes: usize) -> Cluster {
@@ -297,7 +312,7 @@ fn containing<'a>(files: &'a [PathBuf], text: &str) -> Vec<&'a str> {
 async fn the_connection_of_a_removed_operator_is_closed_and_that_of_root_stays() {
     let cluster = Cluster::start_secure(1).await;
     cluster.add_user("olga", &["operate"], None).await;
-    let olga = ControlClient::connect_over(&cluster.tls_of("olga"), cluster.address(1)).await.unwrap();
+    let olga = ControlClient::connect_over(&OneLogin(cluster.tls_of("olga")), cluster.address(1)).await.unwrap();
     let root = cluster.control(1).await.unwrap();
     cluster.change_access(AccessRequest::RemoveUser("olga".parse().unwrap())).await;
     eventually("her connection is closed", || async {
