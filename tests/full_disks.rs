@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use starling_client::Bucket;
+use bytes::Bytes;
 use starling_core::change::Change;
-use starling_tests::{Cluster, PATIENT_NODES, SmallDisk, eventually, level};
+use starling_tests::{Cluster, Http, PATIENT_NODES, SmallDisk, eventually, level};
 
 const MIB: usize = 1 << 20;
 const DISK: usize = 72 * MIB;
@@ -36,20 +35,20 @@ async fn start(members: usize, nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)
     Some((cluster, disks))
 }
 
-/// Writes incompressible values to all replicas, under the keys `k0`, `k1` and so on.
+/// Writes incompressible values to all replicas, under the keys `k0`, `k1` and so on. It uses HTTP, because a client would repeat
+/// a refused write until its deadline.
 struct Writer {
-    bucket: Bucket,
-    ttl: Option<Duration>,
-    value: Vec<u8>,
+    node: Http,
+    ttl: &'static str,
+    value: Bytes,
     written: AtomicUsize,
 }
 
 impl Writer {
-    async fn new(cluster: &Cluster, ttl: Option<Duration>) -> Writer {
-        let bucket = cluster.patient_client().await.bucket("files").unwrap();
+    fn new(cluster: &Cluster, ttl: &'static str) -> Writer {
         let mut value = vec![0; VALUE];
         aws_lc_rs::rand::fill(&mut value).unwrap();
-        Writer { bucket, ttl, value, written: AtomicUsize::new(0) }
+        Writer { node: cluster.http(1), ttl, value: value.into(), written: AtomicUsize::new(0) }
     }
 
     /// Writes until a value is refused, and returns the number of all values.
@@ -63,14 +62,10 @@ impl Writer {
 
     async fn write_up_to(&self, count: usize) -> Result<(), String> {
         for number in self.written.load(Ordering::Relaxed)..count {
-            let put = self.bucket.put(format!("k{number}"), self.value.clone()).w(level("all"));
-            let put = match self.ttl {
-                Some(ttl) => put.ttl(ttl),
-                None => put,
-            };
-            if let Err(refused) = put.await {
-                assert!(refused.to_string().contains("disk full"), "a write is taken or refused as full: {refused}");
-                return Err(format!("k{number}: {refused}"));
+            let path = format!("/buckets/files/keys/k{number}?w=all&ttl={}", self.ttl);
+            let reply = self.node.send("PUT", &path, &[("Idempotency-Key", &path)], self.value.clone()).await;
+            if reply.status != 204 {
+                return Err(reply.expect_saying(503, "disk full").text());
             }
             self.written.store(number + 1, Ordering::Relaxed);
         }
@@ -89,20 +84,19 @@ async fn wait_until_smaller(cluster: &Cluster, index: usize, bytes: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_cluster_takes_deletes_and_then_writes_again() {
     let Some((mut cluster, _disks)) = start(3, 3).await else { return };
-    let writer = Writer::new(&cluster, None).await;
+    let (writer, files) = (Writer::new(&cluster, "never"), cluster.patient_client().await.bucket("files").unwrap());
     let full = writer.fill().await;
     for number in (0..full).step_by(2) {
-        writer.bucket.delete(format!("k{number}")).r(level("all")).w(level("all")).await.unwrap();
+        files.delete(format!("k{number}")).r(level("all")).w(level("all")).await.unwrap();
     }
     cluster.kill(2);
     cluster.restart(2).await;
 
     let count = full + full * 3 / 8;
     assert!(count * VALUE > ROOM, "without the space of the deleted values, these would not fit");
-    let writer = Writer { written: AtomicUsize::new(full), value: writer.value, ..Writer::new(&cluster, None).await };
     eventually("the cluster takes new values", || writer.write_up_to(count)).await;
     for number in 0..count {
-        let got = writer.bucket.get(format!("k{number}")).await.unwrap();
+        let got = files.get(format!("k{number}")).await.unwrap();
         let is_kept = number >= full || number % 2 == 1;
         assert_eq!(got.values().next().map(|value| value[..] == writer.value), is_kept.then_some(true), "k{number}");
     }
@@ -111,24 +105,23 @@ async fn a_full_cluster_takes_deletes_and_then_writes_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_starts_on_a_disk_full_of_expired_values_frees_it() {
     let Some((mut cluster, _disks)) = start(1, 1).await else { return };
-    Writer::new(&cluster, Some(Duration::from_secs(1))).await.fill().await;
+    Writer::new(&cluster, "1s").fill().await;
     cluster.kill(1);
     cluster.set_flags(&flags("1s"));
     cluster.restart(1).await;
     wait_until_smaller(&cluster, 1, ROOM / 8).await;
-    let writer = Writer::new(&cluster, None).await;
-    writer.write_up_to(10).await.unwrap();
+    Writer::new(&cluster, "never").write_up_to(10).await.unwrap();
 }
 
-/// Each member hands over two fifths of its data.
+/// Each zone gets a second node, which takes over half of its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_nodes_free_the_disks_of_a_full_cluster() {
-    let Some((cluster, _disks)) = start(3, 5).await else { return };
-    let writer = Writer::new(&cluster, None).await;
+    let Some((cluster, _disks)) = start(3, 6).await else { return };
+    let writer = Writer::new(&cluster, "never");
     let full = writer.fill().await;
-    cluster.change(1, [4, 5].map(|index| Change::Join { name: Cluster::name(index), weight: 1 }).into()).await;
+    cluster.change(1, [4, 5, 6].map(|index| Change::Join { name: Cluster::name(index), weight: 1 }).into()).await;
     for index in 1..=3 {
-        wait_until_smaller(&cluster, index, full * VALUE * 9 / 10).await;
+        wait_until_smaller(&cluster, index, full * VALUE * 3 / 4).await;
     }
     eventually("the cluster takes new values", || writer.write_up_to(full + 10)).await;
 }

@@ -10,7 +10,7 @@ use starling_proto::control::{NodeStanding, NodeStatus};
 pub enum State {
     Uninitialised,
     Serving,
-    /// Its disk is full: it serves reads only.
+    /// Its disk is full: it refuses new values.
     Full,
     /// It coordinates no requests.
     Drained,
@@ -29,7 +29,7 @@ pub enum State {
 const RESTORED: &str = "its data was damaged or outdated, so it is rebuilt from its peers. `db.old` in its data directory \
                         keeps the previous data: delete it once nothing is missing";
 const DISK_FULL: &str =
-    "less than `disk_reserve` is free on its disk: it answers reads, and takes no writes until there is room";
+    "its disk is full up to the reserve: it serves reads and deletes, and takes no new values until there is room";
 
 impl State {
     /// The state, and the reason where there is one.

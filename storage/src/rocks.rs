@@ -27,7 +27,7 @@
 //! - The space of deleted data returns without further writes (`reclaimer.rs`).
 
 use std::fmt::Display;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -53,7 +53,7 @@ pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
 use self::scan_limit::ScanLimit;
 use self::synced_mark::SyncedMark;
-use self::working_space::CompactionRoom;
+use self::working_space::Measurement;
 use self::write_stall::WriteStall;
 use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 use crate::shared::lock;
@@ -77,6 +77,9 @@ type Db = DBWithThreadMode<SingleThreaded>;
 
 /// Enough for what RocksDB adds to a change in its batch, in bytes.
 const CHANGE_HEADER: usize = 24;
+
+/// A killed process forgets at most this part of a write buffer of its garbage.
+const UNSAVED_GARBAGE_DIVISOR: u64 = 4;
 
 /// Opening a store and one flush of each space need fewer new files.
 const MIN_FREE_INODES: u64 = 32;
@@ -110,7 +113,7 @@ pub struct RocksEngine {
     write_buffer: u64,
     /// Bytes of all commits since the engine was opened.
     committed: AtomicU64,
-    room: CompactionRoom,
+    measurement: Mutex<Option<Measurement>>,
     garbage: Mutex<Garbage>,
     is_read_only: bool,
     /// Set by the first failed commit. RocksDB itself would accept later ones as soon as a full disk has room again.
@@ -172,7 +175,7 @@ impl RocksEngine {
             min_free,
             write_buffer: options.write_buffer as u64,
             committed: AtomicU64::new(0),
-            room: CompactionRoom::default(),
+            measurement: Mutex::default(),
             garbage,
             is_read_only,
             failed,
@@ -188,9 +191,11 @@ impl RocksEngine {
             }
             self.stall.pause(began)?;
         }
-        lock(&self.garbage).add(batch);
         // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
         self.mark.write(self.db.latest_sequence_number());
+        let mut garbage = lock(&self.garbage);
+        garbage.add(batch);
+        garbage.save(&self.path, self.write_buffer / UNSAVED_GARBAGE_DIVISOR);
         Ok(())
     }
 
@@ -248,12 +253,11 @@ impl RocksEngine {
         self.db.property_int_value_cf(self.family(space), name).ok().flatten().unwrap_or(0)
     }
 
-    /// The size of the store's files whose names pass the filter.
-    fn file_bytes(&self, filter: impl Fn(&Path) -> bool) -> u64 {
+    /// The store's files whose names pass the filter.
+    fn files(&self, filter: impl Fn(&Path) -> bool) -> impl Iterator<Item = Metadata> {
         // RocksDB may delete a file between the two calls.
         let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
-        let files = files.filter(|file| filter(file.file_name().as_ref()));
-        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+        files.filter(move |file| filter(file.file_name().as_ref())).filter_map(|file| file.metadata().ok())
     }
 
     fn family(&self, space: Space) -> &ColumnFamily {
@@ -425,7 +429,7 @@ impl Engine for RocksEngine {
     }
 
     fn used_bytes(&self) -> u64 {
-        self.file_bytes(|_| true)
+        self.files(|_| true).map(|file| file.len()).sum()
     }
 
     /// Half of `min_free` is for rounds of tombstone GC and the node's own state, after deletes have stopped.

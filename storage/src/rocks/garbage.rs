@@ -8,7 +8,8 @@
 //! causes or delays a compaction.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 
 use crate::engine::{Batch, Space, key_prefix};
@@ -27,9 +28,13 @@ const FULL_MIN_DIVISOR: u64 = 256;
 /// that are spread over a large store could use up their room before any range is worth it.
 const FULL_TOTAL_DIVISOR: u64 = 4;
 
-/// Uncompressed bytes of garbage.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Garbage(BTreeMap<(Space, u16), u64>);
+#[derive(Debug, Clone, Default)]
+pub(super) struct Garbage {
+    /// Uncompressed bytes.
+    counts: BTreeMap<(Space, u16), u64>,
+    /// Bytes that were added or removed since the counts were saved.
+    unsaved: u64,
+}
 
 /// The keys with one prefix. `start` and `end` are their place in the SST files of their space, in bytes from any origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,14 +64,24 @@ impl Garbage {
             let space = *Space::ALL.get(usize::from(space))?;
             Some(((space, u16::from_be_bytes([high, low])), u64::from_be_bytes(*count)))
         };
-        Garbage(bytes.as_chunks().0.iter().filter_map(entry).collect())
+        Garbage { counts: bytes.as_chunks().0.iter().filter_map(entry).collect(), unsaved: 0 }
     }
 
-    pub fn save(&self, store: &Path) -> io::Result<()> {
+    /// Writes the file if the counts have changed by more than `tolerance` bytes.
+    pub fn save(&mut self, store: &Path, tolerance: u64) {
+        if self.unsaved <= tolerance {
+            return;
+        }
         let entry = |(&(space, prefix), count): (&(Space, u16), &u64)| {
             [&[space as u8][..], &prefix.to_be_bytes(), &count.to_be_bytes()].concat()
         };
-        std::fs::write(store.join(NAME), self.0.iter().flat_map(entry).collect::<Vec<u8>>())
+        let bytes: Vec<u8> = self.counts.iter().flat_map(entry).collect();
+        // Overwritten in place, so that a kill leaves no empty file.
+        let file = File::options().write(true).create(true).truncate(false).open(store.join(NAME));
+        match file.and_then(|mut file| file.write_all(&bytes).and_then(|()| file.set_len(bytes.len() as u64))) {
+            Ok(()) => self.unsaved = 0,
+            Err(error) => tracing::debug!(%error, "cannot save the counts of deleted bytes"),
+        }
     }
 
     /// Adds what a committed batch has left behind.
@@ -74,22 +89,24 @@ impl Garbage {
         let deletes = batch.changes().iter().filter(|change| change.value.is_none());
         let keys = deletes.map(|change| (change.space, key_prefix(&change.key), change.key.len() as u64));
         for (space, prefix, bytes) in keys.chain(batch.garbage().iter().copied()) {
-            let count = self.0.entry((space, prefix)).or_default();
+            let count = self.counts.entry((space, prefix)).or_default();
             *count = count.saturating_add(bytes);
+            self.unsaved = self.unsaved.saturating_add(bytes);
         }
     }
 
     /// Forgets what a compaction of the span has removed: the garbage that was there `before` it.
     pub fn remove(&mut self, span: &Span, before: &Garbage) {
-        for (place, removed) in before.0.range((span.space, span.first)..=(span.space, span.last)) {
-            let left = self.0.remove(place).unwrap_or(0).saturating_sub(*removed);
-            self.0.extend((left > 0).then_some((*place, left)));
+        for (place, removed) in before.counts.range((span.space, span.first)..=(span.space, span.last)) {
+            let left = self.counts.remove(place).unwrap_or(0).saturating_sub(*removed);
+            self.counts.extend((left > 0).then_some((*place, left)));
+            self.unsaved = self.unsaved.saturating_add(*removed);
         }
     }
 
     /// Prefixes with their garbage, ascending.
     pub fn of(&self, space: Space) -> impl Iterator<Item = (u16, u64)> {
-        self.0.range((space, 0)..=(space, u16::MAX)).map(|((_, prefix), bytes)| (*prefix, *bytes))
+        self.counts.range((space, 0)..=(space, u16::MAX)).map(|((_, prefix), bytes)| (*prefix, *bytes))
     }
 }
 
@@ -175,7 +192,7 @@ mod tests {
         garbage.remove(&span, &before);
         assert_eq!(garbage.of(Space::Objects).collect::<Vec<_>>(), [(1, 100)]);
         garbage.remove(&span, &before);
-        assert_eq!(garbage, Garbage::default());
+        assert!(garbage.counts.is_empty());
     }
 
     /// A format on disk: if this fails, correct the code, not the test.
@@ -183,10 +200,10 @@ mod tests {
     fn the_file_of_counts_is_frozen_and_a_torn_entry_is_ignored() {
         const FIXTURE: &[u8] = b"\x01\x01\x02\0\0\0\0\0\0\x03\x04\x03\0\x05\0\0\0\0\0\0\0\x06";
         let store = tempfile::tempdir().unwrap();
-        let garbage = Garbage(BTreeMap::from([((Space::Objects, 0x0102), 0x0304), ((Space::Trees, 5), 6)]));
-        garbage.save(store.path()).unwrap();
+        let counts = BTreeMap::from([((Space::Objects, 0x0102), 0x0304), ((Space::Trees, 5), 6)]);
+        Garbage { counts: counts.clone(), unsaved: 1 }.save(store.path(), 0);
         assert_eq!(std::fs::read(store.path().join(NAME)).unwrap(), FIXTURE);
         std::fs::write(store.path().join(NAME), [FIXTURE, b"\x01\0"].concat()).unwrap();
-        assert_eq!(Garbage::load(store.path()), garbage);
+        assert_eq!(Garbage::load(store.path()).counts, counts);
     }
 }

@@ -45,16 +45,9 @@ impl Reclaimer {
             return Ok(None);
         }
         let (stop, stopped) = mpsc::channel();
-        let (saved, now) = (lock(&engine.garbage).clone(), Instant::now());
-        let worker = Worker {
-            engine: Arc::clone(&engine),
-            disk_reserve,
-            stopped,
-            saved,
-            flushed: 0,
-            last_pass: now,
-            not_before: now,
-        };
+        let now = Instant::now();
+        let worker =
+            Worker { engine: Arc::clone(&engine), disk_reserve, stopped, flushed: 0, last_pass: now, not_before: now };
         let thread = thread::Builder::new().name("reclaimer".to_owned()).spawn(move || worker.run())?;
         Ok(Some(Reclaimer { engine, running: Some((stop, thread)) }))
     }
@@ -75,8 +68,6 @@ struct Worker {
     disk_reserve: u64,
     /// Never gets a message. It is disconnected to end the thread.
     stopped: mpsc::Receiver<()>,
-    /// The counts in the file.
-    saved: Garbage,
     /// The engine's committed bytes at the last flush.
     flushed: u64,
     last_pass: Instant,
@@ -179,14 +170,8 @@ impl Worker {
         self.engine.db.compact_range_cf_opt(self.engine.family(span.space), Some(from), Some(to), &options);
     }
 
-    fn save(&mut self) {
-        let garbage = lock(&self.engine.garbage).clone();
-        if garbage != self.saved {
-            match garbage.save(&self.engine.path) {
-                Ok(()) => self.saved = garbage,
-                Err(error) => tracing::debug!(%error, "cannot save the counts of deleted bytes"),
-            }
-        }
+    fn save(&self) {
+        lock(&self.engine.garbage).save(&self.engine.path, 0);
     }
 }
 

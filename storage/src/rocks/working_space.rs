@@ -5,47 +5,50 @@
 //! level grows to many times its target. If that compaction finds no room, level 0 fills up and writes stop for good. So the
 //! size of the next compaction is measured, and that much is kept free.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rocksdb::properties::{
-    BASE_LEVEL, CUR_SIZE_ALL_MEM_TABLES, LEVELSTATS, LIVE_SST_FILES_SIZE, NUM_RUNNING_COMPACTIONS,
+    BASE_LEVEL, CUR_SIZE_ALL_MEM_TABLES, LEVELSTATS, LIVE_SST_FILES_SIZE, NUM_RUNNING_COMPACTIONS, NUM_RUNNING_FLUSHES,
 };
 
 use super::RocksEngine;
 use super::options::MAX_COMPACTION_BUFFERS;
 use crate::engine::{Engine as _, Space};
+use crate::shared::lock;
 
-/// A measurement is used for this long, or until this part of a write buffer has been committed.
+/// A measurement is used for this long, or until this part of a write buffer has been committed, taken or freed.
 const MAX_AGE: Duration = Duration::from_millis(100);
 const FRESH_BYTES_DIVISOR: u64 = 4;
 /// A compaction exceeds RocksDB's limit by up to one table, and allocates its last output in advance.
 const EXTRA_BUFFERS: u64 = 2;
+/// A finished file takes at most this many bytes more than its length.
+const MAX_ROUNDING: u64 = 128 << 10;
 
-/// The last measurement.
-#[derive(Default)]
-pub(super) struct CompactionRoom {
-    bytes: AtomicU64,
-    /// Its time, and how many bytes had been committed by then.
-    taken: Mutex<Option<(Instant, u64)>>,
+/// The room for compactions, and the state in which it was measured.
+#[derive(Clone, Copy)]
+pub(super) struct Measurement {
+    room: u64,
+    at: Instant,
+    committed: u64,
+    free: u64,
 }
 
 impl RocksEngine {
     /// Bytes that the largest compaction may still write.
     pub(super) fn compaction_room(&self) -> u64 {
-        // While one thread measures, the others use the last result.
-        if let Ok(mut taken) = self.room.taken.try_lock() {
-            let committed = self.committed.load(Ordering::Relaxed);
-            let is_fresh = |(at, then): (Instant, u64)| {
-                at.elapsed() < MAX_AGE && committed - then < self.write_buffer / FRESH_BYTES_DIVISOR
-            };
-            if !taken.is_some_and(is_fresh) {
-                self.room.bytes.store(self.measure_room(), Ordering::Relaxed);
-                *taken = Some((Instant::now(), committed));
-            }
-        }
-        self.room.bytes.load(Ordering::Relaxed)
+        let mut last = lock(&self.measurement);
+        let (committed, free) = (self.committed.load(Ordering::Relaxed), self.free_bytes().unwrap_or(u64::MAX));
+        let is_fresh = |last: &Measurement| {
+            let change = (committed - last.committed).max(free.abs_diff(last.free));
+            last.at.elapsed() < MAX_AGE && change < self.write_buffer / FRESH_BYTES_DIVISOR
+        };
+        let measure = || Measurement { room: self.measure_room(free), at: Instant::now(), committed, free };
+        let fresh = last.filter(is_fresh).unwrap_or_else(measure);
+        last.insert(fresh).room
     }
 
     pub(super) fn memtable_bytes(&self) -> u64 {
@@ -53,12 +56,13 @@ impl RocksEngine {
     }
 
     /// One compaction runs at a time, so the largest of any space counts.
-    fn measure_room(&self) -> u64 {
+    fn measure_room(&self, free: u64) -> u64 {
         let largest = Space::ALL.into_iter().map(|space| self.largest_compaction(space)).max().unwrap_or(0);
         // Reading the directory is slow for a large store, and matters only when space is short.
-        let is_short = self.free_bytes().is_some_and(|free| free / 4 < largest + self.min_free);
-        let is_compacting = self.property(Space::Objects, NUM_RUNNING_COMPACTIONS) > 0;
-        if is_short && is_compacting { largest.saturating_sub(self.unfinished_output()) } else { largest }
+        let is_short = free / 4 < largest + self.min_free;
+        let is_running = |jobs| self.property(Space::Objects, jobs) > 0;
+        let is_writing = || is_running(NUM_RUNNING_COMPACTIONS) || is_running(NUM_RUNNING_FLUSHES);
+        if is_short && is_writing() { largest.saturating_sub(self.unfinished_output()) } else { largest }
     }
 
     fn largest_compaction(&self, space: Space) -> u64 {
@@ -70,9 +74,12 @@ impl RocksEngine {
         input + self.property(space, CUR_SIZE_ALL_MEM_TABLES)
     }
 
-    /// What the running compaction has written so far. It is missing from the free space already.
+    /// What the running compaction and flush have taken so far. It is missing from the free space already.
     fn unfinished_output(&self) -> u64 {
-        let on_disk = self.file_bytes(|name| name.extension().is_some_and(|extension| extension == "sst"));
+        // The last output is allocated ahead of its length. Rounding to whole blocks is left out, as in RocksDB's sizes.
+        let taken = |file: Metadata| file.len().max((file.blocks() * 512).saturating_sub(MAX_ROUNDING));
+        let is_table = |name: &Path| name.extension().is_some_and(|extension| extension == "sst");
+        let on_disk: u64 = self.files(is_table).map(taken).sum();
         on_disk.saturating_sub(Space::ALL.into_iter().map(|space| self.property(space, LIVE_SST_FILES_SIZE)).sum())
     }
 }
@@ -105,6 +112,6 @@ mod tests {
             engine.commit(batch).unwrap();
             engine.db.flush_cf(engine.family(Space::Objects)).unwrap();
         }
-        assert_eq!(engine.measure_room() >> 20, 3);
+        assert_eq!(engine.measure_room(u64::MAX) >> 20, 3);
     }
 }
