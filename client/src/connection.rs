@@ -45,20 +45,23 @@ impl OpenConnection {
 
     /// Waits for an answer until `until`, plus the time that long messages occupy this connection meanwhile, and at most
     /// until `deadline`. So a slow link does not count as a silent node.
+    ///
+    /// # Errors
+    /// The time at which the wait has ended.
     pub async fn wait_for<T>(
         &self,
         mut answer: impl Future<Output = T> + Unpin,
         until: Instant,
         deadline: Instant,
-    ) -> Option<T> {
+    ) -> Result<T, Instant> {
         let (before, mut limit) = (self.liveness.transfer_time(), until);
         loop {
             if let Ok(answer) = timeout_at(limit, &mut answer).await {
-                return Some(answer);
+                return Ok(answer);
             }
             let extended = deadline.min(until + (self.liveness.transfer_time() - before));
             if extended <= limit {
-                return None;
+                return Err(limit);
             }
             limit = extended;
         }

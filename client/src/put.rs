@@ -296,8 +296,9 @@ impl Put {
     /// replaces.
     ///
     /// If the value has expired since the read that returned the [context](Put::context), the new value is expired too. If
-    /// that read found no value, the default of the bucket counts. A context that was parsed from text or bytes does not know
-    /// what its read found: with such a context, use [`Put::ttl`].
+    /// that read found no value, the default of the bucket counts. Two kinds of context do not know the expiry time:
+    /// those parsed from text or bytes, and those of a write whose [expiry](Stored::expiry) is unknown. With them, use
+    /// [`Put::ttl`], or read the key again.
     pub fn keep_ttl(mut self) -> Put {
         self.0.ttl = Ttl::Keep;
         self

@@ -190,7 +190,7 @@ impl Router {
             Some(connection) => connection,
             None => Box::pin(self.dial(address, until)).await?,
         };
-        let timed_out = || AttemptError::Unknown(no_answer_within(until.saturating_duration_since(began)));
+        let timed_out = |at: Instant| AttemptError::Unknown(no_answer_within(at.saturating_duration_since(began)));
         let call_over = |connection: Connection| async move {
             let _permit = connection.in_flight.acquire().await;
             call(Arc::clone(&connection), request.call()).await
@@ -214,7 +214,7 @@ impl Router {
         };
         let answer = connection.wait_for(pin!(answer), until.into(), request.deadline.into()).await;
         match answer {
-            Some(Ok(Ok(answer))) => {
+            Ok(Ok(Ok(answer))) => {
                 lock(&self.avoided).answered(address);
                 if matches!(request.target, Target::Coordinator(_)) {
                     lock(&self.slow_coordinators).note(address, began, Instant::now());
@@ -222,9 +222,9 @@ impl Router {
                 self.check_layout_in_background(address, &connection);
                 Ok(answer)
             }
-            Some(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
-            Some(Err(error)) => Err(self.call_failed(error, address, &connection, timed_out)),
-            None => Err(self.node_failed(address, timed_out())),
+            Ok(Ok(Err(error))) => Err(Box::pin(self.request_failed(error, address, request.deadline)).await),
+            Ok(Err(error)) => Err(self.call_failed(error, address, &connection, || timed_out(until))),
+            Err(ended) => Err(self.node_failed(address, timed_out(ended.into()))),
         }
     }
 

@@ -26,7 +26,7 @@ const DEAD_AFTER: Duration = Duration::from_secs(20);
 /// The kernel takes no more than this of a message before it can send it. With its default of some megabytes, a caller would
 /// not see the progress of an upload (`transfer_clock.rs`).
 #[cfg(target_os = "linux")]
-const MAX_UNSENT_BYTES: u32 = 256 << 10;
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 /// An idle connection is probed after this time, and then this often.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The next address of a host is tried if one has not answered for this long.

@@ -37,7 +37,8 @@ Examples:
 Without --context or --resolve, the value becomes a sibling of the values that are there.
 
 A time to live belongs to the value, not to the key: a value that is put later without --ttl stays, or lives as long as \
-its bucket says. With --keep-ttl it expires when the present value does.
+its bucket says. With --keep-ttl it expires when the present value does. Combine --keep-ttl with --resolve: with a context from \
+an earlier command, a value that has expired since then would come back without its time to live.
 
 With --if-absent and --if-context, exit code 6 says that the condition was not met and nothing was written. Of several \
 writers at the same time, only one succeeds, unless a failure hides the first primary of the key from some nodes. Then several \
