@@ -159,6 +159,8 @@ mod tests {
         let document: Value = serde_json::from_str(DOCUMENT).unwrap();
         let mut documented = BTreeSet::from(["get /page/{file} public".to_owned()]);
         for (path, item) in document["paths"].as_object().unwrap() {
+            // The connection removes this slash before a request is routed.
+            let path = path.strip_suffix("keys/").map_or(path.clone(), |start| format!("{start}keys"));
             let item = item["$ref"].as_str().map_or(item, |target| document.pointer(&target[1..]).unwrap());
             for (method, operation) in item.as_object().unwrap() {
                 if operation.get("responses").is_some() {
