@@ -34,7 +34,7 @@ pub struct LocalStore {
     store: Arc<Store>,
     environment: Environment,
     disk_reads: Arc<Semaphore>,
-    /// Those among them that load whole objects by their keys.
+    /// Limits the disk reads that load whole objects by their keys.
     object_reads: Arc<Semaphore>,
     background_sends: ByteBudget,
     batches: Arc<ReadBatches>,
@@ -160,7 +160,7 @@ impl LocalStore {
         if let Some(share) = self.background_sends.try_take(bytes) {
             return Ok(Some((object, share)));
         }
-        // It must not wait in memory. The sends that hold the budget have deadlines.
+        // The object is dropped during the wait, and read again. The wait ends, because sends have deadlines.
         drop(object);
         let share = self.background_sends.take(bytes).await;
         Ok(read(key.clone()).await?.map(|object| (object, share)))

@@ -126,7 +126,8 @@ impl<'a> RecordBatch<'a> {
             let Finished { record, before, after, .. } = &change;
             has_metadata |= record.as_ref().is_some_and(|record| record.object.has_metadata());
             let encoded = record.as_ref().map(record::encode);
-            // Compactions keep up with records that are overwritten by as much. On a full disk there is no room to wait.
+            // An overwrite of similar size is not counted, because its own bytes drive RocksDB's compactions. A full disk
+            // takes too few writes for that.
             let has_shrunk = encoded.as_ref().is_none_or(|encoded| encoded.len() <= bytes / 2);
             if bytes > 0 && (has_shrunk || self.context.room != DiskRoom::Enough) {
                 batch.note_garbage(Space::Objects, key.as_bytes(), bytes);

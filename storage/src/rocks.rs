@@ -78,7 +78,7 @@ type Db = DBWithThreadMode<SingleThreaded>;
 /// Enough for what RocksDB adds to a change in its batch, in bytes.
 const CHANGE_HEADER: usize = 24;
 
-/// A killed process forgets at most this part of a write buffer of its garbage.
+/// The garbage counts are saved once they have changed by this part of a write buffer, so a kill loses no more.
 const UNSAVED_GARBAGE_DIVISOR: u64 = 4;
 
 /// Opening a store and one flush of each space need fewer new files.

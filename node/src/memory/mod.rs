@@ -19,7 +19,7 @@ const GIB: u64 = 1 << 30;
 pub const MIN_LIMIT: u64 = 256 * MIB;
 /// Below this limit, a node gives up some speed to stay within it.
 const TIGHT_BELOW: u64 = GIB;
-/// The limit if the system does not tell. From here on, only the cache grows.
+/// Assumed if the system reports no limit. Above it, only the cache and the number of threads grow.
 pub const AMPLE_LIMIT: u64 = 16 * GIB;
 
 /// Sizes are in bytes.

@@ -295,7 +295,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
 }
 
 /// A peer has to be a member with its registered directory, in a run that is not older than the last known one. The run
-/// is recorded durably before the peer is accepted (R3). On a full disk, the welcome tells the peer that it is not.
+/// is recorded durably before the peer is accepted (R3). If a full disk prevents that, the welcome says so.
 async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, features: Features) -> Option<HelloRefused> {
     if matches!(cluster.standing(), NodeStanding::Excluded(_) | NodeStanding::Failed(_)) {
         return Some(HelloRefused::Retired);

@@ -1,6 +1,6 @@
 //! Counts the bytes that deletes have left in RocksDB's files, and decides which ranges of keys are worth a compaction.
 //!
-//! RocksDB cannot tell: a tombstone of Starling is an ordinary value to it, and it does not know how much a delete has freed.
+//! RocksDB cannot count them: it treats Starling's tombstones as ordinary values, and does not know how much a delete frees.
 //! Garbage is counted by space and by the first two bytes of the key. For records these bytes are the partition.
 //!
 //! The file `STARLING-GARBAGE` in a store keeps the counts across restarts. Each entry has the position of the space in
@@ -17,15 +17,15 @@ use crate::engine::{Batch, Space, key_prefix};
 const NAME: &str = "STARLING-GARBAGE";
 const ENTRY_BYTES: usize = 11;
 
-/// A range is compacted if at least this part of what the compaction rewrites is garbage,
+/// A range is compacted only if at least this part of what the compaction rewrites is garbage.
 const SHARE_DIVISOR: u64 = 10;
-/// and if the garbage is at least this part of a write buffer.
+/// The garbage of the range also has to be at least this part of a write buffer.
 const MIN_DIVISOR: u64 = 2;
-/// The same on a full disk.
+/// The two thresholds on a full disk.
 const FULL_SHARE_DIVISOR: u64 = 100;
 const FULL_MIN_DIVISOR: u64 = 256;
-/// On a full disk, this part of a write buffer in the whole store is enough to compact its best range. Otherwise deletes
-/// that are spread over a large store could use up their room before any range is worth it.
+/// On a full disk, the range with the largest share of garbage is compacted once the garbage of the whole store is this
+/// part of a write buffer. Otherwise scattered deletes could use up their room before any range reaches the thresholds.
 const FULL_TOTAL_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone, Default)]
