@@ -61,7 +61,7 @@ impl HttpsCertificate {
         Ok(has_changed)
     }
 
-    /// The certificate and its intermediates.
+    /// The certificate, and its issuer if the file has it.
     pub fn in_use(&self) -> Vec<CertificateInUse> {
         self.loaded.load().in_use.clone()
     }
@@ -84,11 +84,14 @@ impl Contents {
         let now = UnixTime::now();
         let Identity { chain, signer } =
             Identity::with_key(self.certificate.certificates()?, &self.certificate, &self.key)?;
-        if let Some(problem) = problem_of(&chain[0], now) {
+        // Only the certificate and its issuer count. Further links are often cross-signatures, which clients skip once
+        // they have expired.
+        let leaf = &chain[0];
+        let issuer = chain[1..].iter().filter(|link| leaf.is_signed_by(link)).max_by_key(|link| link.expires);
+        if let Some(problem) = problem_of(leaf, issuer, now) {
             return Err(self.certificate.unusable(problem));
         }
-        // Public chains may end with an expired cross-signature, which clients skip.
-        let links = chain.iter().filter(|link| !link.has_expired(now));
+        let links = std::iter::once(leaf).chain(issuer);
         let in_use =
             links.map(|link| CertificateInUse::of(CertificateRole::Node, &self.certificate.path, link)).collect();
         Ok(Loaded { contents: self, signer, in_use })
@@ -96,9 +99,12 @@ impl Contents {
 }
 
 /// Why every HTTPS client would refuse the certificate.
-fn problem_of(leaf: &Certificate, now: UnixTime) -> Option<String> {
+fn problem_of(leaf: &Certificate, issuer: Option<&Certificate>, now: UnixTime) -> Option<String> {
     if let Err(error) = leaf.check_validity(now) {
         return Some(reasons::of_certificate(&error.into()));
+    }
+    if let Some(Err(error)) = issuer.map(|issuer| issuer.check_validity(now)) {
+        return Some(format!("has an intermediate certificate that {}", reasons::of_certificate(&error.into())));
     }
     (!leaf.allows_server_auth()).then(|| "lacks the extended key usage serverAuth, which HTTPS needs".to_owned())
 }

@@ -5,7 +5,7 @@ use starling_security::{ClientFiles, ClientTls, HttpsFiles, NodeFiles, NodeTls, 
 use tempfile::TempDir;
 
 use crate::openssl::{AUTHORITY, EC_SEC1, LEAF, Openssl, RSA_PKCS1, RSA_PKCS8};
-use crate::support::{Acceptor, assert_says, name, node, user};
+use crate::support::{Acceptor, assert_says, name, node, now, user};
 
 /// The roots `nodes` and `clients`, and the node n1.
 fn prepared() -> (Openssl, TempDir) {
@@ -128,6 +128,31 @@ fn a_certificate_for_https_may_be_self_signed_but_has_to_be_valid_and_fit_its_ke
         std::fs::write(openssl.file("https.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
         assert_says(load("https.crt", "https.key").unwrap_err(), problem);
     }
+}
+
+#[test]
+fn a_certificate_for_https_depends_on_its_issuer_but_not_on_further_links() {
+    let (openssl, _directory) = prepared();
+    let [key, issuer_key, other_key] = [(); 3].map(|()| rcgen::KeyPair::generate().unwrap());
+    let until = |year| {
+        let mut params = rcgen::CertificateParams::default();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params
+    };
+    let leaf = until(3003).signed_by(&key, &rcgen::Issuer::new(until(3003), &issuer_key)).unwrap().pem();
+    starling_security::write_secret(&openssl.file("https.key"), key.serialize_pem().as_bytes()).unwrap();
+    let load = |issuer_ends, other_ends| {
+        let issuer = until(issuer_ends).self_signed(&issuer_key).unwrap().pem();
+        let other = until(other_ends).self_signed(&other_key).unwrap().pem();
+        std::fs::write(openssl.file("https.crt"), format!("{leaf}{issuer}{other}")).unwrap();
+        let https = Some(HttpsFiles { certificate: openssl.file("https.crt"), key: openssl.file("https.key") });
+        NodeTls::load(NodeFiles { https, ..files(&openssl, "n1") }, &name("n1"))
+    };
+    for other_ends in [2001, 3001] {
+        let in_use = load(3002, other_ends).unwrap().certificates(now());
+        assert_eq!(in_use.iter().filter(|used| used.file.ends_with("https.crt")).count(), 2, "{other_ends}");
+    }
+    assert_says(load(2001, 3001).unwrap_err(), "has an intermediate certificate that has expired at 2001");
 }
 
 #[test]
