@@ -43,7 +43,7 @@ pub struct ClientTls(Arc<Shared>);
 struct Shared {
     files: ClientFiles,
     source: LoginSource,
-    /// The last one that the source gave.
+    /// The last login that the source gave.
     login: ArcSwap<Login>,
     loaded: ArcSwap<Loaded>,
     has_warned: AtomicBool,
@@ -60,7 +60,7 @@ struct Loaded {
 struct Credentials {
     config: Arc<ClientConfig>,
     login: Arc<Login>,
-    /// Why these are earlier ones.
+    /// Why the renewal has failed, in which case these are the earlier credentials.
     failure: Option<String>,
 }
 
@@ -104,7 +104,7 @@ impl ClientTls {
         ClientTls::new(files, Login::Certificate)
     }
 
-    /// The login with which this was made.
+    /// The initial login. [`ClientTls::renewed_login`] returns the current one.
     pub fn login(&self) -> &Login {
         self.0.source.first()
     }

@@ -176,7 +176,8 @@ impl Pattern {
         std::iter::once(self.0[0].as_str()).chain(filled).collect()
     }
 
-    /// `*-*` makes `a-b-c` both of `a` and `b-c`, and of `a-b` and `c`. Neither pair passes.
+    /// Whether no other parts give this name. `*-*` makes `a-b-c` from `a` and `b-c`, and also from `a-b` and `c`, so both
+    /// pairs are refused.
     fn splits_only_into(&self, name: &str, parts: &[&str]) -> bool {
         let has_separator = |part: &&str| self.separators().iter().any(|separator| part.contains(separator.as_str()));
         !name.is_empty() && self.capture(name).as_deref() == Some(parts) && !parts.iter().any(has_separator)

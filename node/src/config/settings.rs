@@ -43,7 +43,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Flags override the environment, that the file, that the `OTEL_*` variables, and they the defaults.
+    /// The precedence, highest first: flags, `STARLING_*` variables, the file, `OTEL_*` variables, defaults.
     /// `file` is a path and its text.
     pub fn collect(
         file: Option<(&Path, &str)>,

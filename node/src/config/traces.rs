@@ -38,7 +38,7 @@ pub struct Collector {
     pub url: String,
 }
 
-/// What only variables set.
+/// Options that have an `OTEL_*` variable, but no setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportOptions {
     pub headers: Vec<(String, Secret)>,
@@ -50,7 +50,7 @@ pub struct ExportOptions {
     pub resource: BTreeMap<String, String>,
 }
 
-/// What the variables say.
+/// The parsed `OTEL_*` variables.
 #[derive(Default)]
 pub(super) struct Otel {
     /// Values for Starling's own settings.

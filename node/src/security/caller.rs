@@ -53,7 +53,7 @@ pub(super) enum Identity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Principal {
     User(UserName),
-    /// A subject of the OpenID issuer that is no valid user name, and so differs from every user. Its token has its roles.
+    /// A subject of the OpenID issuer that is not a valid user name. Its roles come only from its token.
     #[cfg_attr(not(feature = "http"), expect(dead_code))]
     Subject(String),
 }
@@ -75,7 +75,7 @@ pub(super) struct OidcCredential {
     pub subject: String,
     /// After `oidc_role_map`. None without `oidc_roles_claim`.
     pub roles: Option<BTreeSet<RoleName>>,
-    /// Why roles of the token are not among them.
+    /// Why some of the token's roles are ignored.
     pub warnings: Vec<String>,
 }
 
