@@ -21,7 +21,8 @@ impl Certs {
         let starling = Starling::without_cluster();
         let certs = Certs { dir: starling.home().join("certs").to_str().unwrap().to_owned(), starling };
         certs.run(&["authority"]);
-        certs.run(&["node", "n1", "--host", "db1.example.com", "--lifetime", "10d"]);
+        // It is valid since an hour ago, so its renewal is overdue.
+        certs.run(&["node", "n1", "--host", "db1.example.com", "--lifetime", "15m"]);
         certs.run(&["client", "alice"]);
         certs
     }
