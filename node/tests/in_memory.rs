@@ -15,6 +15,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_client::{Bucket, Client, ClientOptions, ControlClient};
 use starling_core::coordinate::Write;
+use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
 use starling_core::name::ObjectKey;
@@ -480,6 +481,14 @@ async fn a_node_with_a_full_disk_reads_from_a_peer_whose_restart_it_cannot_recor
 /// Otherwise an old copy of the directory could mint the same dots again, and no peer would notice (R3).
 #[tokio::test]
 async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_restart() {
+    assert_eq!(histories_after_an_unrecorded_restart().await, 2);
+    // No other test has a peer that cannot record a restart, so the fault may stay on.
+    fault::switch_on(Fault::CountUnrecordedRun);
+    assert_eq!(histories_after_an_unrecorded_restart().await, 1, "this test notices the fault");
+}
+
+/// The histories of a key that a member has written before and after its restart.
+async fn histories_after_an_unrecorded_restart() -> usize {
     let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
     let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
     tokio::time::timeout(TIMEOUT, cluster.init(2, &members)).await.unwrap();
@@ -504,7 +513,7 @@ async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_re
     let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];
     let is_connected = || members[1].node.cluster.links.connected() == [NodeId(1)];
     tokio::time::timeout(TIMEOUT, wait_until(is_connected)).await.unwrap();
-    assert_eq!(histories_after_write(&members[1], 2).await, 2);
+    histories_after_write(&members[1], 2).await
 }
 
 #[tokio::test]

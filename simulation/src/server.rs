@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::RngExt as _;
 use starling_core::keyring::{Keyring, SecretKey};
+use starling_core::replica::DiskRoom;
 use starling_core::wall::WallTime;
 use starling_gossip::Gossip;
 use starling_gossip::seal::{Seal, SealMode};
@@ -31,6 +32,8 @@ use crate::transcript::Transcript;
 pub const MAX_OBJECT_BYTES: usize = 64 << 10;
 /// Free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
+/// Free space of a full disk that still takes deletes.
+const BYTES_FOR_DELETES: u64 = 1 << 20;
 const ZONES: usize = 3;
 /// Real nodes exchange their key over TLS, which simulated nodes do not use.
 const GOSSIP_KEY: SecretKey = SecretKey([0x5e; 32]);
@@ -66,8 +69,12 @@ impl Disk {
         self.latency.slowdown.store(factor, Ordering::Relaxed);
     }
 
-    pub fn set_full(&self, is_full: bool) {
-        self.memory.set_free_bytes(if is_full { 0 } else { FREE_BYTES });
+    pub fn set_room(&self, room: DiskRoom) {
+        self.memory.set_free_bytes(match room {
+            DiskRoom::Enough => FREE_BYTES,
+            DiskRoom::ForDeletes => BYTES_FOR_DELETES,
+            DiskRoom::None => 0,
+        });
     }
 
     /// Makes one record unreadable; `position` is from 0 (the first record) to 1. False if the disk has no records.

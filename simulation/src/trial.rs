@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Faults that only show in coincidences too rare for the simulator, with the tests that find them.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 7] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -18,6 +18,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 7] = [
     (Fault::ForgetBindingAnswer, "core/tests/deliberate_faults.rs"),
     (Fault::MergeWithoutValues, "core/tests/deliberate_faults.rs"),
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
+    (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
 ];
 
 /// Faults that often take dozens of seeds. `--quick` leaves them out.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use starling_core::expiry::CLOCK_PRECISION;
+use starling_core::fault::{self, Fault};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
@@ -157,7 +158,7 @@ impl Cluster {
         if !self.is_expected_peer(link, &welcome).await {
             return Ok(None);
         }
-        if !welcome.features.include(Features::UNRECORDED_RUN) {
+        if !welcome.features.include(Features::UNRECORDED_RUN) || fault::is_on(Fault::CountUnrecordedRun) {
             self.note_run_recorded(link.node);
         }
         tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, "connected");
@@ -328,8 +329,8 @@ impl Cluster {
         }
     }
 
-    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once most peers have, the counters of earlier runs
-    /// are safe to continue (R3).
+    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once most peers have,
+    /// the counters of earlier runs are safe to continue (R3).
     fn note_run_recorded(&self, by: NodeId) {
         let others = self.store.layout().map_or(0, |layout| layout.members().len().saturating_sub(1));
         if self.count_run_recorded(by) == others / 2 + 1 {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use starling_core::replica::DiskRoom;
 use starling_storage::{Identity, MemoryEngine, inspect, salvage};
 
 use super::{DiskLoss, Simulation, lock};
@@ -150,7 +151,8 @@ impl Simulation {
         self.network.set_link_qualities(degraded);
         for (index, server) in self.servers.iter().enumerate() {
             server.disk.set_slowdown(factors[index]);
-            server.disk.set_full(full[index]);
+            let when_full = if index.is_multiple_of(2) { DiskRoom::ForDeletes } else { DiskRoom::None };
+            server.disk.set_room(if full[index] { when_full } else { DiskRoom::Enough });
             server.clock.drift(drifts[index]);
         }
     }
