@@ -11,8 +11,6 @@ pub mod availability;
 pub mod blob;
 pub mod bucket;
 pub mod busiest_keys;
-#[cfg(any(test, feature = "examples"))]
-pub mod examples;
 pub mod findings;
 pub mod hints;
 pub mod identity;
@@ -46,3 +44,10 @@ pub struct SilentNode {
 pub fn list<T>(items: impl IntoIterator<Item = T>, json: impl Fn(T) -> Value) -> Value {
     items.into_iter().map(json).collect()
 }
+
+// The examples name this crate as other crates do.
+#[cfg(test)]
+extern crate self as starling_admin;
+#[cfg(test)]
+#[path = "../tests/support/examples.rs"]
+mod examples;

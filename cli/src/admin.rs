@@ -148,7 +148,7 @@ pub fn members_seen(view: &ClusterView) -> impl Iterator<Item = &PeerView> {
 
 #[cfg(test)]
 mod tests {
-    use starling_admin::examples::{layout, peer};
+    use crate::examples::{layout, peer};
     use starling_core::ids::ClusterId;
 
     use super::*;

@@ -13,6 +13,9 @@ mod admin;
 mod analysis;
 mod args;
 mod commands;
+#[cfg(test)]
+#[path = "../../admin/tests/support/examples.rs"]
+mod examples;
 mod export_file;
 mod failure;
 mod login;

@@ -431,7 +431,7 @@ fn single_zone(layout: &Layout) -> Option<Problem> {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::{answer, layout, metrics, peer, status};
+    use crate::examples::{answer, layout, metrics, peer, status};
     use starling_core::wall::ClockSkew;
     use starling_proto::control::NodeMetrics;
 

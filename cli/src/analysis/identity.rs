@@ -46,7 +46,7 @@ pub fn node_named<'a>(
 
 #[cfg(test)]
 mod tests {
-    use starling_admin::examples::{layout, namesake, peer};
+    use crate::examples::{layout, namesake, peer};
 
     use super::*;
 

@@ -67,7 +67,7 @@ impl Report for BucketReport {
 pub mod tests {
     use std::collections::BTreeMap;
 
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
     use starling_admin::names::Names;
     use starling_core::ids::DirectoryId;
     use starling_core::layout::{BucketRules, Layout, NextLayout};

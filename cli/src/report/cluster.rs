@@ -80,7 +80,7 @@ impl Report for StatusReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::{answer, layout, metrics, peer, status};
+    use crate::examples::{answer, layout, metrics, peer, status};
     use starling_admin::probe::{Answer, NodeStats};
     use starling_admin::status::PendingHints;
     use starling_core::ids::{ClusterId, NodeId};

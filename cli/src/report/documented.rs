@@ -1,10 +1,10 @@
 //! `docs/json.md` against what is really written: each example has to be the line that the report makes, and each field in it
 //! has to be explained where the example stands, or where the document speaks of all of them.
 
+use crate::examples::layout;
 use serde::Serialize;
 use serde_json::Value;
 use starling_admin::access::{RolesReport, TokensReport, UsersReport};
-use starling_admin::examples::layout;
 use starling_admin::ring::RingReport;
 use starling_core::ids::NodeId;
 use starling_core::report::{Outcome, Repair, ReplicaReport, Role};

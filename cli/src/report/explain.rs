@@ -157,7 +157,7 @@ pub mod tests {
     }
 
     pub fn names() -> Names {
-        Names::of_layout(&starling_admin::examples::layout())
+        Names::of_layout(&crate::examples::layout())
     }
 
     pub fn a_write() -> Vec<ReplicaResult> {

@@ -85,7 +85,7 @@ impl Report for ForceReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
     use starling_core::ids::NodeId;
 
     use super::*;

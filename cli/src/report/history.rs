@@ -111,7 +111,7 @@ impl Report for HistoryReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
     use starling_core::ids::{ClusterId, DirectoryId, NodeId};
     use starling_core::layout::LayoutVersion;
     use starling_core::ring::Ring;

@@ -50,7 +50,7 @@ impl Report for LocateReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
     use starling_admin::names::Names;
     use starling_core::clock::History;
     use starling_core::ids::{Birth, DirectoryId};

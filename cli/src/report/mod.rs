@@ -110,7 +110,7 @@ pub fn as_text<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok,
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
     use starling_core::layout::{Layout, Member, NextLayout};
 
     use super::*;

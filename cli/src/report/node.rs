@@ -190,7 +190,7 @@ impl Report for ReplaceDiskReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::status;
+    use crate::examples::status;
     use starling_core::ids::NodeId;
     use starling_proto::conditions::Protection;
     use starling_proto::control::NodeStanding;

@@ -145,8 +145,8 @@ pub fn show_effect(is_settled: bool, took_ms: u64, page: &mut Page) {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::layout;
-    use starling_admin::examples::{peer, status};
+    use crate::examples::layout;
+    use crate::examples::{peer, status};
     use starling_admin::probe::NodeMoves;
     use starling_core::change::Change;
     use starling_core::ids::{DirectoryId, NodeId};

@@ -43,7 +43,7 @@ pub fn show_warnings(warnings: &[String], page: &mut Page) {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples;
+    use crate::examples;
     use starling_core::wall::WallTime;
     use starling_proto::conditions::SecurityConditions;
     use starling_proto::control::{NodeStanding, NodeStatus};

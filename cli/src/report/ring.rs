@@ -99,7 +99,7 @@ fn member_at(ring: &[Vec<String>], (circle, turn): (usize, f64)) -> Option<&Stri
 
 #[cfg(test)]
 mod tests {
-    use starling_admin::examples::layout;
+    use crate::examples::layout;
 
     use super::*;
     use crate::output::Terminal;

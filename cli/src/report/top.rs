@@ -38,7 +38,7 @@ impl Report for TopReport {
 
 #[cfg(test)]
 pub mod tests {
-    use starling_admin::examples::status;
+    use crate::examples::status;
     use starling_admin::probe::NodeStats;
     use starling_admin::top::Sample;
     use starling_proto::control::{LatencyHistogram, NodeMetrics};

@@ -67,7 +67,7 @@ impl Report for RingChange {
 
 #[cfg(test)]
 pub mod tests {
-    pub use starling_admin::examples::dual as report;
+    pub use crate::examples::dual as report;
 
     use crate::report::Report;
 

@@ -1,9 +1,12 @@
-//! Answers of an imagined cluster, for the tests of this crate and of the programs that show its reports.
-#![allow(clippy::unwrap_used, reason = "only tests call it")]
+//! Answers of an imagined cluster, for the unit tests of `admin` and `cli`. Both include this file as a module.
+#![allow(dead_code, reason = "each of the two crates uses a part of it")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_admin::names::Names;
+use starling_admin::probe::{Answer, NodeMoves, NodeStats, PeerMoves};
+use starling_admin::transfers::RingChange;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, LayoutVersion, Member};
 use starling_core::quorum::ReplicaCount;
@@ -15,10 +18,6 @@ use starling_proto::control::{
     CopyProgress, HintBacklog, HintsFor, NodeMetrics, NodeStanding, NodeStatus, PeerView, RebuildProgress, Transfers,
     Transition, Usage,
 };
-
-use crate::names::Names;
-use crate::probe::{Answer, NodeMoves, NodeStats, PeerMoves};
-use crate::transfers::RingChange;
 
 /// Five members in three zones, 8 partitions.
 pub fn layout() -> Layout {
