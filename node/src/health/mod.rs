@@ -34,10 +34,11 @@ pub struct Health {
     coordinator: Arc<Coordinator>,
     security: Arc<Security>,
     environment: Environment,
-    started: Instant,
+    /// When the node first served as a member. A new node may have run for long before it joined.
+    serving_since: OnceLock<Instant>,
     peers: Mutex<PeerContact>,
     disk: Mutex<DiskState>,
-    /// Set if the node is a process of its own.
+    /// Unset in the simulator, where a node has no process or files to inspect.
     inspection: OnceLock<Inspection>,
     /// Held while an inspection runs.
     inspecting: Arc<tokio::sync::Mutex<()>>,
@@ -57,7 +58,7 @@ impl Health {
             coordinator,
             security,
             environment,
-            started: Instant::now(),
+            serving_since: OnceLock::new(),
             peers: Mutex::default(),
             disk: Mutex::default(),
             inspection: OnceLock::new(),
@@ -110,7 +111,8 @@ impl Health {
             }
         });
         let quorum = usize::from(layout.replicas().at_most(layout.members().len()).majority());
-        lock(&self.peers).judge(&others.collect::<Vec<_>>(), quorum, self.started.elapsed())
+        let served = self.serving_since.get_or_init(Instant::now).elapsed();
+        lock(&self.peers).judge(&others.collect::<Vec<_>>(), quorum, served)
     }
 
     fn disk(&self) -> Option<Problem> {

@@ -11,8 +11,8 @@ use starling_core::ids::NodeId;
 
 use crate::health::kinds::{Kind, Problem};
 
-/// After this long since the start, a member that has not connected is a fault. A node looks a name up every 5 s, and dials
-/// every 2 s.
+/// Once the node has served for this long, a member that has not connected is a fault. A node looks a name up every 5 s,
+/// and dials every 2 s.
 const START_PATIENCE: Duration = Duration::from_secs(30);
 /// A shorter loss of the peers does not take a node out of a load balancer.
 const CUT_OFF_PATIENCE: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub struct PeerContact {
     callers: BTreeSet<NodeId>,
     /// All running members have called at some time. Members that start or join later do not undo this.
     has_arrived: bool,
-    /// The uptime at which the node last reached a quorum.
+    /// How long the node had served when it last reached a quorum.
     had_quorum: Duration,
 }
 
@@ -43,20 +43,20 @@ impl PeerContact {
         self.callers.insert(from);
     }
 
-    /// `quorum` is the number of nodes that a request needs by default.
-    pub fn judge(&mut self, others: &[Member], quorum: usize, uptime: Duration) -> Option<Problem> {
+    /// `quorum` is the number of nodes that a request needs by default. `served` is the time since this node began to serve.
+    pub fn judge(&mut self, others: &[Member], quorum: usize, served: Duration) -> Option<Problem> {
         let unreached: Vec<&Member> = others.iter().filter(|member| !member.is_reached).collect();
         let reached = others.len() - unreached.len();
         // If the rest cannot form a quorum either, a load balancer has no better node to choose.
         if reached + 1 < quorum && unreached.len() >= quorum {
             let cause = format!("it does not reach {}, so requests miss their quorum of {quorum}", names(&unreached));
-            return self.without_quorum(uptime).map(|kind| kind.because(cause));
+            return self.without_quorum(served).map(|kind| kind.because(cause));
         }
-        self.had_quorum = uptime;
+        self.had_quorum = served;
         let is_awaited = |member: &&Member| !self.has_arrived && member.may_run && !self.callers.contains(&member.node);
         let awaited: Vec<&Member> = others.iter().filter(is_awaited).collect();
         self.has_arrived = awaited.is_empty();
-        let kind = match uptime < START_PATIENCE {
+        let kind = match served < START_PATIENCE {
             _ if self.has_arrived => return None,
             true => Kind::AwaitingPeers,
             false if self.callers.is_empty() => Kind::Unreachable,
@@ -65,10 +65,10 @@ impl PeerContact {
         Some(kind.because(format!("it has had no connection from {} since its start", names(&awaited))))
     }
 
-    fn without_quorum(&self, uptime: Duration) -> Option<Kind> {
+    fn without_quorum(&self, served: Duration) -> Option<Kind> {
         match self.has_arrived {
-            true => (uptime >= self.had_quorum + CUT_OFF_PATIENCE).then_some(Kind::CutOff),
-            false if uptime < START_PATIENCE => Some(Kind::AwaitingPeers),
+            true => (served >= self.had_quorum + CUT_OFF_PATIENCE).then_some(Kind::CutOff),
+            false if served < START_PATIENCE => Some(Kind::AwaitingPeers),
             false => Some(Kind::CutOff),
         }
     }
