@@ -270,7 +270,7 @@ async fn wait_for_problem(cluster: &Cluster, index: usize, problem: &str) {
     eventually("the metric shows the problem", || has_problem(cluster, index, problem, true)).await;
 }
 
-async fn wait_ready(http: Http) {
+pub async fn wait_ready(http: Http) {
     wait_for_probe(http, |status, _| status == 200).await;
 }
 

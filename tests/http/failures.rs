@@ -7,6 +7,7 @@ use futures::future::join_all;
 use starling_tests::{Cluster, Http, HttpConnection, Reply, Starling, eventually};
 
 use super::ALICE;
+use crate::health::wait_ready;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missed_quorum_says_how_many_answered_and_how_to_repeat_a_write() {
@@ -110,6 +111,7 @@ async fn a_node_is_ready_only_while_it_serves_and_live_in_any_case() {
     assert_eq!(http.metric("starling_ready").await, 0.0);
 
     cluster.init(Default::default()).await;
+    wait_ready(http).await;
     assert_eq!(http.get("/readyz").await.expect(200).text(), "ok\n");
     http.get("/readyz?verbose").await.expect_saying(200, "[+] store ok\n[+] member ok\n");
     Starling::of(&cluster).json(0, &["node", "drain", "n1"]);
@@ -187,7 +189,7 @@ async fn during_a_rolling_restart_of_drained_nodes_one_retry_is_enough() {
         cluster.stop(index);
         ten_rounds().await;
         cluster.restart(index).await;
-        cluster.http(index).get("/readyz").await.expect(200);
+        wait_ready(cluster.http(index)).await;
     }
     ten_rounds().await;
     stop.store(true, Ordering::Relaxed);
