@@ -363,6 +363,7 @@ tests:
       - expr: *firing
         eval_time: 22h
         exp_samples:
+          - { labels: '{alertname="StarlingCertificateExpiring", instance="a"}', value: 1 }
           - { labels: '{alertname="StarlingNodeProblem", instance="a", problem="certificate_expiring", impact="critical"}', value: 1 }
 
   - name: the certificate of an earlier build fires from 30 days before its end, and a node without TLS does not

@@ -32,7 +32,7 @@ groups:
             {{ $labels.instance }} runs and takes no requests. Read its /readyz for the reason. If it is still
             drained, run `starling node drain NODE --undo`.
 
-      # The nodes name their problems, so this rule and the next cover new ones too. Those left out have rules of their own.
+      # This rule and the next also cover the problems of newer nodes. The excluded problems have rules of their own.
       - alert: StarlingNodeProblem
         expr: starling_problem{impact=~"critical|down", problem!~"disk_full|disk_not_answering"} == 1
         for: 2m
@@ -203,7 +203,7 @@ groups:
       # A node judges its certificates by their lifetimes. The second part is for earlier builds, which do not; 0 means no TLS.
       - alert: StarlingCertificateExpiring
         expr: |
-          max without (problem, impact) (starling_problem{problem="certificate_overdue"}) == 1
+          max without (problem, impact) (starling_problem{problem=~"certificate_(overdue|expiring)"}) == 1
             or (
               (starling_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 24 * 3600
                 unless on (job, instance) starling_problem
@@ -212,7 +212,7 @@ groups:
         annotations:
           summary: >-
             The renewal of a certificate that {{ $labels.instance }} uses is overdue. Run `starling doctor` for its
-            name and its end, and renew it.
+            name and expiry time, and renew it.
 
       - alert: StarlingNodeExposed
         expr: starling_protection{mode="exposed"} == 1
