@@ -86,6 +86,7 @@ async fn a_full_disk_and_a_wrong_clock_fail_the_doctor_and_leave_the_node_ready(
     let control = cluster.control(2).await.unwrap();
     for (faults, problem, finding) in [
         (InjectedFaults { disk_full: true, ..InjectedFaults::default() }, "disk_full", "n2 is full"),
+        (InjectedFaults { disk_full: true, ..InjectedFaults::default() }, "disk_full", "no room even for deletes"),
         (InjectedFaults { clock_ms: 8000, ..InjectedFaults::default() }, "clock_skew", "exceeds `max_clock_drift`"),
     ] {
         // A node ends faults that are not confirmed.

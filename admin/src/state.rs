@@ -29,7 +29,7 @@ pub enum State {
 const RESTORED: &str = "its data was damaged or outdated, so it is rebuilt from its peers. `db.old` in its data directory \
                         keeps the previous data: delete it once nothing is missing";
 const DISK_FULL: &str =
-    "its disk is full up to the reserve: it serves reads and deletes, and takes no new values until there is room";
+    "its disk is full up to the reserve: it serves reads, and takes no new values until there is room";
 
 impl State {
     /// The state, and the reason where there is one.

@@ -113,8 +113,10 @@ impl Failure {
 
     /// A right is missing.
     pub fn denied(message: impl Into<String>) -> Failure {
-        Failure::new(Kind::Denied, message)
-            .hint("`starling whoami` shows your rights; an administrator adds a role with `starling user grant`")
+        Failure::new(Kind::Denied, message).hint(
+            "`starling whoami` shows your rights; an administrator adds a role with `starling user grant`, or at the \
+                   OpenID issuer if roles come from there",
+        )
     }
 
     /// A certificate, key or secret that the options name cannot be used.

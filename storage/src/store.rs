@@ -193,7 +193,12 @@ impl Store {
 
     /// Whether new values are refused, because less is free than the reserve or the store only reads.
     pub fn disk_is_full(&self) -> bool {
-        self.shared.room_in(self.disk_space()) != DiskRoom::Enough
+        self.disk_room() != DiskRoom::Enough
+    }
+
+    /// Which writes the store takes now.
+    pub fn disk_room(&self) -> DiskRoom {
+        self.shared.room_in(self.disk_space())
     }
 
     /// How long commits have been waiting while none has got through; zero if none waits. It reads only memory.

@@ -257,7 +257,7 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
                 "`starling cluster init` makes a cluster",
             )),
             NodeStanding::Serving if state == State::Full => {
-                Some(Problem::failed(finding, "delete keys, make room on its disk, or add nodes: it goes on by itself"))
+                Some(Problem::failed(finding, "make room on its disk: it goes on by itself"))
             }
             NodeStanding::Serving if state == State::Drained => {
                 Some(Problem::failed(finding, format!("`starling node drain {name} --undo` ends this")))

@@ -6,8 +6,7 @@ use starling_proto::problems::{Impact, NodeProblem};
 use crate::analysis::diagnosis::{NodeProbe, Problem};
 
 /// The check `state` finds these in the status of any build, and has better advice because it knows the other nodes.
-const FOUND_IN_STATUS: [&str; 7] =
-    ["no_cluster", "left", "excluded", "drained", "stopping", "store_failed", "disk_full"];
+const FOUND_IN_STATUS: [&str; 6] = ["no_cluster", "left", "excluded", "drained", "stopping", "store_failed"];
 
 /// Each with the name of its check.
 pub fn reported_problems(probe: &NodeProbe) -> Vec<(&str, Problem)> {

@@ -39,7 +39,8 @@ kinds! {
         "open its TCP port to these members, and check that its name resolves there";
     StoreFailed = "store_failed", Store, Down, "see its log, repair its disk, and start it again";
     DiskNotAnswering = "disk_not_answering", Store, Down, "read the kernel's log, and check the disk or its mount";
-    DiskFull = "disk_full", Store, Critical, "delete keys, make room on its disk, or add nodes: it goes on by itself";
+    DiskFull = "disk_full", Store, Critical,
+        "make room on its disk, add nodes, or delete keys while it takes deletes: it goes on by itself";
     DiskLow = "disk_low", Store, Critical, "add disk space or nodes, or delete data, before it refuses writes";
     WritesStalled = "writes_stalled", Store, Critical,
         "check its disk with `iostat -x`; if compactions cannot keep up, write less or add nodes";

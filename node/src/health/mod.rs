@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use starling_core::ids::NodeId;
+use starling_core::replica::DiskRoom;
 use starling_core::ring::Ring;
 use starling_proto::control::NodeStanding;
 use starling_proto::hello::Class;
@@ -116,16 +117,17 @@ impl Health {
     }
 
     fn disk(&self) -> Option<Problem> {
-        let DiskState { asked, free, reserve, is_low, is_full } = *lock(&self.disk);
+        let DiskState { asked, free, reserve, is_low, room } = *lock(&self.disk);
         if let Some(waited) = asked.map(|asked| asked.elapsed()).filter(|waited| *waited >= DISK_PATIENCE) {
             return Some(
                 Kind::DiskNotAnswering.because(format!("its disk has not answered for {} s", waited.as_secs())),
             );
         }
-        let (kind, state) = match (is_full, is_low) {
-            (true, _) => (Kind::DiskFull, "it refuses new values"),
-            (false, true) => (Kind::DiskLow, "its disk is nearly full"),
-            (false, false) => return None,
+        let (kind, state) = match room? {
+            DiskRoom::None => (Kind::DiskFull, "it refuses new values, and has no room even for deletes"),
+            DiskRoom::ForDeletes => (Kind::DiskFull, "it refuses new values, and takes deletes"),
+            DiskRoom::Enough if is_low => (Kind::DiskLow, "its disk is nearly full"),
+            DiskRoom::Enough => return None,
         };
         let (free, reserve) = (ByteSize(free.unwrap_or(0)), ByteSize(reserve));
         Some(kind.because(format!("{state}: {free} are free on its disk, and the reserve is {reserve}")))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use starling_core::replica::DiskRoom;
 use starling_proto::problems::Impact;
 use tokio::time::{sleep, timeout};
 
@@ -30,7 +31,8 @@ pub struct DiskState {
     /// The reserve in effect, which can exceed the setting.
     pub reserve: u64,
     pub is_low: bool,
-    pub is_full: bool,
+    /// None before the first answer.
+    pub room: Option<DiskRoom>,
 }
 
 impl Health {
@@ -72,7 +74,7 @@ impl Health {
             let ask = move || {
                 let (store, space) = (&cluster.store, cluster.store.disk_space());
                 let (free, reserve) = (store.free_bytes(), space.reserve());
-                DiskState { asked: None, free, reserve, is_low: space.is_low(), is_full: store.disk_is_full() }
+                DiskState { asked: None, free, reserve, is_low: space.is_low(), room: Some(store.disk_room()) }
             };
             let answer = self.environment.block(ask).await;
             *lock(&self.disk) = answer.unwrap_or_default();

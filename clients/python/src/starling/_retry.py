@@ -219,7 +219,9 @@ def _failure_of(response: Response) -> Failure:
     if kind is None:
         # The body of a proxy's answer may quote the request. A proxy sends 408 when it closes an idle connection.
         kind = "invalid" if status < 500 and status != 408 else "disconnected"
-        advice = "raise the proxy's limit on the size of requests" if status in {413, 414, 431} else "check the URL"
+        advice = "check the URL" if status < 500 else "see the proxy's log"
+        if status in {413, 414, 431}:
+            advice = "raise the proxy's limit on the size of requests"
         reason = f"status {status} is not an answer of Starling, and may be a proxy's: {advice}"
     else:
         reason = f"status {status}, {kind}"
