@@ -52,6 +52,9 @@ impl Admission {
     }
 
     fn try_admit(&self, bytes: usize) -> Option<Admitted> {
+        if !self.bytes.could_hold(bytes) {
+            return None;
+        }
         Some(Admitted {
             _request: Arc::clone(&self.requests).try_acquire_owned().ok()?,
             bytes: self.bytes.try_take(bytes)?,
@@ -122,6 +125,8 @@ mod tests {
         assert_eq!(admission.in_flight(), 3);
         drop(small);
         assert!(admission.admit(2048).is_ok());
+        drop(third);
+        assert!(admission.admit(4097).is_err(), "a write above the limit is refused even when it is alone");
     }
 
     #[test]

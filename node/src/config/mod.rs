@@ -25,6 +25,7 @@ pub use name_map::{NameMap, UnmappedSubject};
 pub use security::{Oidc, SecurityConfig, TlsMode, TokenType};
 pub use settings::{Settings, Source};
 use starling_core::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
+use starling_core::metadata::MAX_METADATA_BYTES;
 use starling_core::name::{MAX_KEY_BYTES, NodeName, Zone};
 use starling_proto::connection::MAX_REQUESTS;
 #[cfg(feature = "rocksdb")]
@@ -162,7 +163,7 @@ impl Config {
         let disk_reserve = if has_automatic_reserve { MIN_RESERVE } else { read.size("disk_reserve") };
         #[cfg(feature = "rocksdb")]
         let write_buffer = read.size_or("write_buffer", memory.write_buffer);
-        let config = Config {
+        let mut config = Config {
             data_dir: read.text("data_dir").unwrap_or_default().into(),
             zone: read.checked("zone").unwrap_or_else(placeholder),
             advertise: listen.and_then(|_| read.address("advertise")).unwrap_or_default(),
@@ -221,6 +222,10 @@ impl Config {
             name: name.unwrap_or_else(placeholder),
             listen: listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 0))),
         };
+        if read.is_auto("max_request_bytes") {
+            let longest_put = config.intake.value.saturating_add(MAX_METADATA_BYTES);
+            config.max_request_bytes = config.max_request_bytes.max(longest_put as u64);
+        }
         read.check(&config);
         if read.mistakes.is_empty() { Ok(config) } else { Err(Mistakes(read.mistakes)) }
     }
@@ -306,10 +311,12 @@ mod tests {
 
     #[test]
     fn budgets_follow_the_memory_limit_unless_they_are_set() {
-        let small = [("name", "n1"), ("memory_limit", "256MiB"), ("max_connections", "7"), ("max_value_size", "16MiB")];
+        let small = [("name", "n1"), ("memory_limit", "256MiB"), ("max_connections", "7")];
         let config = Config::from_settings(&settings(&small)).unwrap();
         assert_eq!((config.max_request_bytes, config.max_connections), (16 << 20, 7));
         assert_eq!(config.http.unwrap().max_connections, 512);
+        let long_values = settings(&[("name", "n1"), ("memory_limit", "256MiB"), ("max_value_size", "20MiB")]);
+        assert_eq!(Config::from_settings(&long_values).unwrap().max_request_bytes, (20 << 20) + (8 << 10));
         let Mistakes(mistakes) =
             Config::from_settings(&settings(&[("name", "n1"), ("memory_limit", "256")])).unwrap_err();
         assert_eq!(mistakes[0].to_string(), "memory_limit (--memory-limit): must be at least 256.0 MiB");

@@ -21,6 +21,11 @@ impl ByteBudget {
         ByteBudget { kibibytes: Arc::new(Semaphore::new(total as usize)), total }
     }
 
+    /// Whether the bytes fit when nothing else is taken.
+    pub fn could_hold(&self, bytes: usize) -> bool {
+        kibibytes(bytes) <= self.total
+    }
+
     /// None if the bytes do not fit now.
     pub fn try_take(&self, bytes: usize) -> Option<Share> {
         Arc::clone(&self.kibibytes).try_acquire_many_owned(self.needed_for(bytes)).ok().map(Share)

@@ -15,7 +15,7 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// With less memory, the largest values and a password hash (19 MiB) no longer fit beside the budgets.
+/// With less memory, the largest values and a password hash (19 MiB) do not fit beside the budgets.
 pub const MIN_LIMIT: u64 = 256 * MIB;
 /// Below this limit, a node gives up some speed to stay within it.
 const TIGHT_BELOW: u64 = GIB;
