@@ -88,7 +88,9 @@ def test_the_document_has_exactly_the_routes_of_the_node() -> None:
         for route in routes
         for prefix in ["", "/types/{type}"]
     }
-    assert set(DOCUMENT["paths"]) == paths - {"/page/{file}"}
+    # The node removes this slash before it routes a request.
+    with_slash = {f"{path}/" for path in paths if path.endswith("{bucket}/keys")}
+    assert set(DOCUMENT["paths"]) == (paths | with_slash) - {"/page/{file}"}
 
 
 def test_a_node_serves_the_document(cluster: Cluster) -> None:
