@@ -106,7 +106,9 @@ function readSecret(option, file) {
   refuseLooseMode(option, file);
   if (size > MAX_SECRET_BYTES) throw new InvalidRequest(`${option} is longer than 1 MiB: check the path`);
   const text = explained(option, advice, () => readFileSync(file, "utf8"));
-  const lines = text.split(/[\r\n]/).filter((line) => line.trim());
+  if (/[\0\ufffd]/.test(text)) throw new InvalidRequest(`${option} is not UTF-8: save it as UTF-8`);
+  // Editors on Windows add a byte order mark.
+  const lines = text.replace(/^\ufeff/, "").split(/[\r\n]/).filter((line) => line.trim());
   if (lines.length !== 1) throw new InvalidRequest(`${option} has ${lines.length} lines: it must have one`);
   return lines[0];
 }

@@ -102,7 +102,7 @@ test("renewed token and password files are used", async (t) => {
   const withPassword = bucketOf(url, { user: "al", passwordFile: replace("password", "first") });
   await assert.rejects(withToken.get("k"), { name: "Denied" });
   replace("token", "new\n");
-  replace("password", " p:ä \r\n");
+  replace("password", "\ufeff p:ä \r\n");
   assert.equal(await textOf(withToken), "Bearer new");
   assert.equal(await textOf(withPassword), `Basic ${Buffer.from("al: p:ä ").toString("base64")}`);
   replace("token", "");
@@ -133,6 +133,7 @@ test("unusable secret files are refused at once", () => {
     [{ tokenFile: path("missing") }, /cannot use tokenFile \(ENOENT\)/],
     [{ tokenFile: replace("loose", "stl_1", 0o644) }, /tokenFile is open to other users/],
     [{ user: "al", passwordFile: replace("two", "a\nb\n") }, /passwordFile has 2 lines/],
+    [{ user: "al", passwordFile: replace("wide", Buffer.from("\ufeffa", "utf16le")) }, /passwordFile is not UTF-8/],
     [{ tokenFile: replace("huge", "a".repeat(2 << 20)) }, /longer than 1 MiB/],
     [{ tokenFile: path("loose"), token: "stl_1" }, /give either/],
     [{ passwordFile: path("two") }, /give either/],
