@@ -315,8 +315,8 @@ mod tests {
         let config = Config::from_settings(&settings(&small)).unwrap();
         assert_eq!((config.max_request_bytes, config.max_connections), (16 << 20, 7));
         assert_eq!(config.http.unwrap().max_connections, 512);
-        let long_values = settings(&[("name", "n1"), ("memory_limit", "256MiB"), ("max_value_size", "20MiB")]);
-        assert_eq!(Config::from_settings(&long_values).unwrap().max_request_bytes, (20 << 20) + (8 << 10));
+        let long_values = settings(&[("name", "n1"), ("memory_limit", "256MiB"), ("max_value_size", "16MiB")]);
+        assert_eq!(Config::from_settings(&long_values).unwrap().max_request_bytes, (16 << 20) + (8 << 10));
         let Mistakes(mistakes) =
             Config::from_settings(&settings(&[("name", "n1"), ("memory_limit", "256")])).unwrap_err();
         assert_eq!(mistakes[0].to_string(), "memory_limit (--memory-limit): must be at least 256.0 MiB");
