@@ -60,8 +60,8 @@ lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 	@# Nothing is linked, so libFuzzer need not be compiled.
-	CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target -- -D warnings
-	cargo clippy --locked --manifest-path mutants/Cargo.toml --target-dir target --all-targets -- -D warnings
+	CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path tests/fuzz/Cargo.toml --target-dir target -- -D warnings
+	cargo clippy --locked --manifest-path tests/mutants/Cargo.toml --target-dir target --all-targets -- -D warnings
 
 lint-scripts:    ## JavaScript and shell scripts: eslint, tsc --checkJs, shellcheck
 	@scripts/setup --lint
@@ -73,7 +73,7 @@ deny: setup-test ## Licences, bans and sources of all dependencies
 # Cargo builds the programs along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
-	cargo test --quiet --locked --manifest-path mutants/Cargo.toml --target-dir target
+	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
@@ -112,13 +112,13 @@ soak: setup-test ## The long variants of the process tests
 fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightly compiler, and cargo-fuzz)
 	@cargo fuzz --version >/dev/null 2>&1 || cargo install --quiet --locked cargo-fuzz
 	for target in contexts frames records; do \
-		cargo +nightly fuzz run $$target -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=4096 || exit 1; done
+		cargo +nightly fuzz run --fuzz-dir tests/fuzz $$target -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=4096 || exit 1; done
 
 mutants: FILES = core/src node/src/coordinator storage/src/record_batch.rs storage/src/trees.rs storage/src/trees \
 	storage/src/writer.rs storage/src/writer
 mutants: SEEDS = 20
 mutants: setup   ## Which small changes of the code does no test notice? [FILES=core/src/get.rs SEEDS=20 AGAIN=1]
-	cargo run --quiet --locked --manifest-path mutants/Cargo.toml --target-dir target/mutants/tool -- \
+	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
 bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/performance.md

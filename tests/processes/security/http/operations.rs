@@ -5,7 +5,7 @@ use starling_tests::Cluster;
 
 use super::{Session, wait_until_ready};
 
-const DOCUMENT: &str = include_str!("../../../node/src/http/openapi.json");
+const DOCUMENT: &str = include_str!("../../../../node/src/http/openapi.json");
 
 const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
 /// They show nothing, or only what the user's rights cover.

@@ -67,7 +67,7 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
 /// `first_release/README.txt` lists the commands that wrote the directories.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_the_first_release_open_with_all_their_data() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("first_release");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/227e1fb");
     let cluster = Cluster::start_on_copy_of(&folder, 4).await;
     let client = cluster.client().await;
     let read = async |bucket: &str, key: String| {

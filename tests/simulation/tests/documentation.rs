@@ -6,8 +6,8 @@ use starling_core::fault::Fault;
 use starling_core::settings::Setting;
 use starling_node::config::{KEYS, Settings, Source};
 
-const TESTING: &str = include_str!("../../docs/testing.md");
-const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
+const TESTING: &str = include_str!("../../../docs/testing.md");
+const CONFIGURATION: &str = include_str!("../../../docs/configuration.md");
 
 #[test]
 fn the_quoted_command_prints_the_quoted_transcript() {

@@ -13,7 +13,7 @@ mod load;
 mod local;
 mod recorder;
 mod relay;
-#[path = "../../storage/tests/support/small_disk.rs"]
+#[path = "../../../storage/tests/support/small_disk.rs"]
 mod small_disk;
 mod starling;
 mod user_connection;

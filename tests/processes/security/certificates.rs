@@ -1,6 +1,6 @@
 //! A node's certificates: those of other tools, their renewal while it serves, their end, and their files.
 
-#[path = "../../security/tests/tls/openssl.rs"]
+#[path = "../../../security/tests/tls/openssl.rs"]
 pub(super) mod openssl;
 
 use std::fs;

@@ -25,7 +25,7 @@ use tarpc::client::stub::Stub as _;
 
 use crate::security::WITHIN;
 
-const GOLDEN: &str = include_str!("../../../proto/tests/wire.golden");
+const GOLDEN: &str = include_str!("../../../../proto/tests/wire.golden");
 
 /// The bucket of all examples is `carts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
