@@ -114,7 +114,7 @@ fuzz:            ## Random bytes for what reads bytes: SECONDS=60 each (a nightl
 	for target in contexts frames records; do \
 		cargo +nightly fuzz run --fuzz-dir tests/fuzz $$target -- -max_total_time=$(SECONDS) -max_len=65536 -rss_limit_mb=4096 || exit 1; done
 
-mutants: FILES = core/src node/src/coordinator storage/src/record_batch.rs storage/src/trees.rs storage/src/trees \
+mutants: FILES = core/src node/src/services/coordinator storage/src/record_batch.rs storage/src/trees.rs storage/src/trees \
 	storage/src/writer.rs storage/src/writer
 mutants: SEEDS = 20
 mutants: setup   ## Which small changes of the code does no test notice? [FILES=core/src/get.rs SEEDS=20 AGAIN=1]

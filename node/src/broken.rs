@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         Ok(fault) => {
             eprintln!("This node makes a mistake on purpose, so do not keep data with it. {}", fault.mistake());
             fault::switch_on(fault);
-            starling_node::program::main(|| ())
+            starling_node::process::program::main(|| ())
         }
         Err(reason) => {
             eprintln!("starling-node-broken: {reason}");

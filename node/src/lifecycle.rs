@@ -11,14 +11,14 @@ use starling_storage::{Health, Store};
 use tracing::Instrument;
 
 use crate::cluster::Cluster;
+use crate::cluster::own_address;
 use crate::config::{Config, TlsMode};
-use crate::disk_recovery::RestartAs;
-use crate::environment::Environment;
 use crate::local_store::LocalStore;
 use crate::node::Node;
-use crate::own_address;
-use crate::security::SecurityParts;
+use crate::runtime::environment::Environment;
 use crate::server::accept_connections;
+use crate::services::disk_recovery::RestartAs;
+use crate::support::security::SecurityParts;
 
 /// How long a stopping node waits for requests in flight, and then for its tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -260,8 +260,12 @@ mod tests {
         };
         drop(open());
         disk.refuse_writes(true);
-        let store =
-            LocalStore::new(open(), Environment::production(), 1 << 20, &crate::memory::MemoryBudgets::of(1 << 30));
+        let store = LocalStore::new(
+            open(),
+            Environment::production(),
+            1 << 20,
+            &crate::runtime::memory::MemoryBudgets::of(1 << 30),
+        );
         assert!(store.is_read_only());
         let restart = tokio::time::timeout(10 * SPACE_INTERVAL, space_changed(&store)).await;
         assert!(restart.is_err(), "a restart does not help while the disk refuses writes");

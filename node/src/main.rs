@@ -19,7 +19,7 @@ unsafe extern "C" {
 
 fn main() -> std::process::ExitCode {
     mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS);
-    starling_node::program::main(save_memory)
+    starling_node::process::program::main(save_memory)
 }
 
 /// Returns free memory at once, and turns off huge pages, of which a few used bytes keep 2 MiB resident.

@@ -12,7 +12,7 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 
 use crate::cluster::Cluster;
-use crate::own_address::shares_family;
+use crate::cluster::own_address::shares_family;
 
 /// Pause before the node tries again to store addresses, for example because the disk was full.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

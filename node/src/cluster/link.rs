@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::capacity::Capacity;
 use crate::cluster::circuit_breaker::CircuitBreaker;
 use crate::cluster::recent_calls::{LEAST_PATIENCE, RecentCalls};
-use crate::latency::Latency;
+use crate::runtime::latency::Latency;
 
 pub struct Link {
     pub node: NodeId,

@@ -14,6 +14,7 @@ mod down_since;
 mod layout_log;
 pub mod link;
 mod links;
+pub(crate) mod own_address;
 mod peer_health;
 mod recent_calls;
 pub mod standing;
@@ -41,7 +42,7 @@ use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
-use crate::tasks::Tasks;
+use crate::runtime::tasks::Tasks;
 
 pub struct Cluster {
     pub config: Config,

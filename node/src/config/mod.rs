@@ -36,7 +36,7 @@ use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
 use self::reader::usize_of;
 pub use self::traces::{Collector, ExportOptions, PAIRS, Tracing, parse_pairs};
-use crate::memory::MemoryBudgets;
+use crate::runtime::memory::MemoryBudgets;
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
 const MAX_VALUE_BYTES: usize = 16 << 20;

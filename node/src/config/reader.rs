@@ -8,7 +8,7 @@ use starling_gossip::Address;
 use tracing_subscriber::EnvFilter;
 
 use super::{Config, Mistake, Settings, Source, TlsMode};
-use crate::memory::{AMPLE_LIMIT, MIN_LIMIT, MemoryBudgets, limit};
+use crate::runtime::memory::{AMPLE_LIMIT, MIN_LIMIT, MemoryBudgets, limit};
 
 pub(super) struct Reader<'a> {
     pub settings: &'a Settings,

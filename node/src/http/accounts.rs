@@ -24,7 +24,7 @@ use crate::http::guard::Authorized;
 use crate::http::parameters::parse_lifetime;
 use crate::http::target::segment;
 use crate::http::{Answer, Api, json};
-use crate::telemetry::labels::Outcome;
+use crate::support::telemetry::labels::Outcome;
 
 const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for users, roles and tokens" };
 /// The positions of the names in `/v1/users/USER/roles/ROLE`, and in the shorter paths.

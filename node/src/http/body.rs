@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::error::HttpError;
-use crate::memory::{ByteBudget, Share};
+use crate::runtime::memory::{ByteBudget, Share};
 
 /// The kernel takes a response up to this size at once, so it needs no part of the budget.
 const SMALL_BYTES: usize = 16 << 10;

@@ -11,12 +11,12 @@ use starling_proto::data::{Get, RequestError};
 use starling_proto::trace::Trace;
 use tracing::Instrument as _;
 
-use crate::coordinator::Request;
 use crate::http::error::HttpError;
 use crate::http::parameters::Defaults;
 use crate::http::representation::Snapshot;
 use crate::http::{Api, headers};
-use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
+use crate::services::coordinator::Request;
+use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 /// The coordinator answers by the deadline, and names the replicas that are to blame. The request is given up this much later.
 const GRACE: Duration = Duration::from_millis(100);

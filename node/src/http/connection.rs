@@ -31,7 +31,7 @@ use crate::http::target::without_trailing_slash;
 use crate::http::transport::{Channel, Peer, Unopened};
 use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswered, Version, WatchedStream};
 use crate::http::{Api, browsers, integrity};
-use crate::telemetry::labels::Outcome;
+use crate::support::telemetry::labels::Outcome;
 
 /// The request line and all headers. A context of 2,000 histories fits.
 const MAX_HEAD_BYTES: usize = 64 << 10;

@@ -11,12 +11,12 @@ use starling_core::report::ReplicaReport;
 use starling_proto::data::RequestError;
 use starling_proto::login::{Denied, DeniedKind};
 
-use crate::coordinator::replicas_of;
 use crate::http::text;
 use crate::http::transport::Channel;
 use crate::node::Node;
-use crate::telemetry::labels::Outcome;
-use crate::telemetry::slow_requests::describe_legs;
+use crate::services::coordinator::replicas_of;
+use crate::support::telemetry::labels::Outcome;
+use crate::support::telemetry::slow_requests::describe_legs;
 
 /// The [`Outcome`] of a failed request, or `denied`, for programs.
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");

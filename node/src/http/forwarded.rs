@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use crate::http::Api;
 use crate::http::transport::Peer;
-use crate::security::Origin;
+use crate::support::security::Origin;
 
 /// Entries of `X-Forwarded-For` that are read, from its end.
 const MAX_HOPS: usize = 16;

@@ -18,7 +18,7 @@ use crate::http::error::HttpError;
 use crate::http::target::bucket_of;
 use crate::http::transport::Peer;
 use crate::http::{Answer, Api};
-use crate::security::Caller;
+use crate::support::security::Caller;
 
 /// What a route asks of its caller. Rights on a bucket are for the one that the URL names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

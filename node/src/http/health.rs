@@ -10,10 +10,10 @@ use serde_json::{Map, json};
 use starling_core::access::Need;
 use starling_proto::BUILD;
 
-use crate::health::kinds::{Area, Problem};
 use crate::http::error::HttpError;
 use crate::http::guard::peer_of;
 use crate::http::{Api, json, text};
+use crate::services::health::kinds::{Area, Problem};
 
 /// Riak's clients choose their requests by this version.
 const RIAK_VERSION: &str = "2.2.3";
@@ -107,7 +107,7 @@ fn readiness(is_ready: bool, shown: &[Check]) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::kinds::Kind;
+    use crate::services::health::kinds::Kind;
 
     #[test]
     fn exactly_the_problems_that_make_a_node_unready_fail_a_check() {

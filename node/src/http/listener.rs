@@ -19,12 +19,12 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::{Http, TlsMode};
-use crate::connection_limit::ConnectionLimit;
 use crate::http::body::BodyBudget;
 use crate::http::transport::{Transport, Unopened};
 use crate::http::watched_stream::HTTP2_START;
 use crate::http::{Api, connection, health, routes};
 use crate::node::Node;
+use crate::runtime::connection_limit::ConnectionLimit;
 
 /// Connections that are answered at once while the store is opened. Further ones wait in the kernel's backlog.
 const MAX_PROBES: usize = 16;

@@ -25,7 +25,7 @@ use crate::http::guard::Authorized;
 use crate::http::parameters::timeout;
 use crate::http::target::{Query, bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, JSON, json, json_line, response};
-use crate::telemetry::labels::Verb;
+use crate::support::telemetry::labels::Verb;
 
 /// Riak's two forms of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

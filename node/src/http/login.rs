@@ -9,7 +9,7 @@ use starling_proto::login::{Denied, Login};
 
 use crate::http::Api;
 use crate::http::transport::{Channel, Peer};
-use crate::security::Caller;
+use crate::support::security::Caller;
 
 impl Api {
     /// The header `Authorization` takes precedence over the certificate.

@@ -13,11 +13,11 @@ use starling_core::ring::Phase;
 use starling_proto::BUILD;
 use starling_proto::conditions::Protection;
 
-use crate::counters::Counter;
-use crate::health::kinds::{Declaration, Kind};
 use crate::http::{Api, response};
 use crate::node::Node;
-use crate::stats::process_usage;
+use crate::runtime::counters::Counter;
+use crate::services::health::kinds::{Declaration, Kind};
+use crate::services::stats::process_usage;
 
 /// The few figures that need the disk are left out after this time, so that a node with a hanging disk can be scraped.
 const DISK_TIMEOUT: Duration = Duration::from_millis(500);

@@ -50,8 +50,8 @@ pub use self::listener::HttpListener;
 use self::metrics::ResponseCounts;
 use self::reports::Surveys;
 use self::transport::Transport;
-use crate::connection_limit::ConnectionLimit;
 use crate::node::Node;
+use crate::runtime::connection_limit::ConnectionLimit;
 
 type Answer = Result<Response, error::HttpError>;
 

@@ -7,7 +7,6 @@ use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
 use starling_proto::data::Get;
 
-use crate::coordinator::Request;
 use crate::http::call::Call;
 use crate::http::conditions::Preconditions;
 use crate::http::error::HttpError;
@@ -15,7 +14,8 @@ use crate::http::parameters::Parameters;
 use crate::http::representation::{SiblingsAs, Snapshot, tag_of, validators};
 use crate::http::target::{Query, key_of};
 use crate::http::{Answer, Api};
-use crate::telemetry::labels::Verb;
+use crate::services::coordinator::Request;
+use crate::support::telemetry::labels::Verb;
 
 pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answer {
     let (head, _body) = request.into_parts();

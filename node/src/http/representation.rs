@@ -21,13 +21,13 @@ use starling_core::report::ReplicaReport;
 use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::coordinator::get::Found;
 use crate::http::Answer;
 use crate::http::body::BodyBudget;
 use crate::http::conditions::Validators;
 use crate::http::error::HttpError;
 use crate::http::headers::{self, DELETED, EXPIRES_AT, VCLOCK, context_value, value_of};
 use crate::http::target::path_of;
+use crate::services::coordinator::get::Found;
 
 /// The end of the year 9999, and of HTTP's dates.
 const LAST_SECOND: u64 = 253_402_300_799;

@@ -9,7 +9,7 @@ use starling_security::{Certified, NodeTls, Port, SecurityError, sniff};
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::TlsMode;
-use crate::connection_limit::ConnectionLimit;
+use crate::runtime::connection_limit::ConnectionLimit;
 
 /// From accepting a connection to the end of its handshake. Then it is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,7 +14,7 @@ use starling_proto::network::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::connection_limit::ConnectionSlot;
+use crate::runtime::connection_limit::ConnectionSlot;
 
 /// From the first byte of a request to the end of its headers.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -238,7 +238,7 @@ mod tests {
     use tokio::io::{AsyncWriteExt as _, DuplexStream};
 
     use super::*;
-    use crate::connection_limit::ConnectionLimit;
+    use crate::runtime::connection_limit::ConnectionLimit;
 
     fn connected() -> (DuplexStream, WatchedStream) {
         let (client, server) = tokio::io::duplex(64);

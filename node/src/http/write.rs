@@ -26,9 +26,6 @@ use starling_core::quorum::{Level, Quorum};
 use starling_proto::data::{Expiry, Put, PutLasting, PutReplyWithExpiry, RequestError, Ttl};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::coordinator::put::Write;
-use crate::coordinator::response::seen_by_writer;
-use crate::coordinator::{Coordinator, Request, without_read_results};
 use crate::http::body::Limit;
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
@@ -41,8 +38,11 @@ use crate::http::parameters::Parameters;
 use crate::http::representation::{SiblingsAs, Snapshot, validators};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
-use crate::memory::Share;
-use crate::telemetry::labels::{Outcome, Verb};
+use crate::runtime::memory::Share;
+use crate::services::coordinator::put::Write;
+use crate::services::coordinator::response::seen_by_writer;
+use crate::services::coordinator::{Coordinator, Request, without_read_results};
+use crate::support::telemetry::labels::{Outcome, Verb};
 
 /// A write as its URL and headers state it.
 struct Asked<'a> {

@@ -29,12 +29,12 @@ use starling_proto::trace::Span;
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
 
-use crate::chaos::Chaos;
 use crate::node::Node;
-use crate::security::Caller;
+use crate::runtime::chaos::Chaos;
 use crate::server::acts;
 use crate::server::rights::authorize_control;
-use crate::stats;
+use crate::services::stats;
+use crate::support::security::Caller;
 
 #[derive(Clone)]
 pub struct Control {

@@ -24,12 +24,12 @@ use tarpc::ServerError;
 use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
-use crate::coordinator::{self, Coordinator, replicas_of, without_read_results};
 use crate::node::Node;
-use crate::security::Caller;
 use crate::server::rights::authorize_data;
-use crate::telemetry::Observation;
-use crate::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
+use crate::services::coordinator::{self, Coordinator, replicas_of, without_read_results};
+use crate::support::security::Caller;
+use crate::support::telemetry::Observation;
+use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
 #[derive(Clone)]
 pub struct Data {

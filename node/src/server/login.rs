@@ -9,8 +9,8 @@ use starling_security::{Port, SecurityError, sniff};
 
 use crate::config::TlsMode;
 use crate::node::Node;
-use crate::security::{Caller, Security};
 use crate::server::plain_text;
+use crate::support::security::{Caller, Security};
 
 /// The stream that carries the hello, and who is at its other end. None if the connection was refused.
 pub async fn log_in(

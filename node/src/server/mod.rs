@@ -32,13 +32,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::cluster::Cluster;
 use crate::cluster::capacity::Capacity;
 use crate::config::Config;
-use crate::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
-use crate::log_throttle::LogThrottle;
 use crate::node::Node;
-use crate::security::Caller;
+use crate::runtime::connection_limit::{ConnectionLimit, ConnectionSlot, TrackedStream};
+use crate::runtime::log_throttle::LogThrottle;
 use crate::server::control_service::Control;
 use crate::server::data_service::Data;
 use crate::server::peer_service::Peer;
+use crate::support::security::Caller;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that have not sent a hello yet. At the limit, the oldest one is closed.

@@ -35,11 +35,11 @@ use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
 use crate::cluster::capacity::Capacity;
-use crate::coordinator::put::Write;
-use crate::local_listing::{ScanLimits, list_partitions, stored_buckets};
+use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
-use crate::telemetry::tracer::OpenSpan;
-use crate::tombstone_gc::epoch_of;
+use crate::services::coordinator::put::Write;
+use crate::services::tombstone_gc::epoch_of;
+use crate::support::telemetry::tracer::OpenSpan;
 
 #[derive(Clone)]
 pub struct Peer {

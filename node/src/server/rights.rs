@@ -8,7 +8,7 @@ use starling_proto::login::Denied;
 use tarpc::RequestName as _;
 
 use crate::config::TlsMode;
-use crate::security::{Caller, Security};
+use crate::support::security::{Caller, Security};
 
 pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> Result<(), Denied> {
     if security.mode() == TlsMode::Off {

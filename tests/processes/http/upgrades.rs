@@ -11,7 +11,8 @@ const TYPED: [(&str, &str); 1] = [("Content-Type", "text/plain")];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_of_the_first_release_are_octet_streams() {
-    let cluster = Cluster::start_on_copy_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/227e1fb"), 4).await;
+    let cluster =
+        Cluster::start_on_copy_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/227e1fb"), 4).await;
     let read = cluster.http(1).get(ALICE).await.expect(200);
     assert_eq!((read.text(), read.header("Content-Type")), ("2 apples".to_owned(), "application/octet-stream"));
 }

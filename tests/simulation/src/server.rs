@@ -13,10 +13,10 @@ use starling_core::wall::WallTime;
 use starling_gossip::Gossip;
 use starling_gossip::seal::{Seal, SealMode};
 use starling_node::config::{Config, Settings};
-use starling_node::disk_recovery::RestartAs;
-use starling_node::environment::{Blocking, Environment, Unfinished, WallClock, Work};
 use starling_node::lifecycle::{Ended, Parts, Running as RunningNode, gossip_parts};
 use starling_node::node::Node;
+use starling_node::runtime::environment::{Blocking, Environment, Unfinished, WallClock, Work};
+use starling_node::services::disk_recovery::RestartAs;
 use starling_storage::{Identity, MemoryDisk, MemoryEngine, Space, Store, Writer, inspect};
 use tokio_util::sync::CancellationToken;
 

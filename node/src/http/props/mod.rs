@@ -26,7 +26,7 @@ use crate::http::error::{ERROR_KIND, HttpError};
 use crate::http::guard::Authorized;
 use crate::http::target::{bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, json, text};
-use crate::telemetry::labels::Outcome;
+use crate::support::telemetry::labels::Outcome;
 
 const LIMIT: Limit = Limit { bytes: 64 << 10, name: "the limit for properties" };
 /// How long a request waits for a change of the ring to end.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_node::disk_recovery::RestartAs;
+use starling_node::services::disk_recovery::RestartAs;
 use starling_storage::{Identity, MemoryEngine, Space, inspect};
 
 use super::{Simulation, lock};

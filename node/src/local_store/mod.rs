@@ -1,0 +1,220 @@
+//! The node's own store, as async code uses it: reads and changes that block run where blocking is allowed.
+
+pub(crate) mod listing;
+mod read_batches;
+pub(crate) mod transfer_pace;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Instant;
+
+use starling_core::get::ReplicaState;
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::pacing::LocalWork;
+use starling_core::report::{Failure, Refusal};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::settings::BucketSettings;
+use starling_core::tombstone_gc::GcFence;
+use starling_core::wall::WallTime;
+use starling_storage::{Store, StoreError};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use self::read_batches::ReadBatches;
+use crate::local_store::transfer_pace::TransferPace;
+use crate::runtime::environment::Environment;
+use crate::runtime::memory::{ByteBudget, MemoryBudgets, Share};
+
+/// Reads of the disk that run at once; in production each occupies a thread.
+const MAX_DISK_READS: usize = 32;
+
+/// A handle; clones share the store. What does not block is called on the [`Store`] itself.
+#[derive(Clone)]
+pub struct LocalStore {
+    store: Arc<Store>,
+    environment: Environment,
+    disk_reads: Arc<Semaphore>,
+    /// Limits the disk reads that load whole objects by their keys.
+    object_reads: Arc<Semaphore>,
+    background_sends: ByteBudget,
+    batches: Arc<ReadBatches>,
+    pub pace: Arc<TransferPace>,
+}
+
+impl Deref for LocalStore {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl LocalStore {
+    pub fn new(store: Arc<Store>, environment: Environment, bytes_a_second: u64, memory: &MemoryBudgets) -> LocalStore {
+        if let Ok(runtime) = Handle::try_current() {
+            store.answer_on(runtime);
+        }
+        let disk_reads = Arc::new(Semaphore::new(MAX_DISK_READS));
+        let object_reads = Arc::new(Semaphore::new(memory.object_reads));
+        let background_sends = ByteBudget::new(memory.background_sends);
+        let (batches, pace) = (Arc::new(ReadBatches::new()), Arc::new(TransferPace::new(bytes_a_second)));
+        LocalStore { store, environment, disk_reads, object_reads, background_sends, batches, pace }
+    }
+
+    /// This node's id.
+    pub fn id(&self) -> NodeId {
+        self.store.identity().node
+    }
+
+    /// The time of day by this node's clock.
+    pub fn wall(&self) -> WallTime {
+        self.environment.wall.now()
+    }
+
+    /// Runs a read that may block.
+    ///
+    /// # Errors
+    /// Those of the read.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        // The semaphore is never closed. The queue is as long as the number of requests, and ends with their deadlines.
+        let permit = Arc::clone(&self.disk_reads).acquire_owned().await;
+        let permit = permit.map_err(|_| StoreError::Refused(Refusal::Stopping))?;
+        let store = Arc::clone(&self.store);
+        let read = move || {
+            let result = read(&store);
+            // Only now: the disk stays busy with a read whose caller has gone.
+            drop(permit);
+            result
+        };
+        self.environment.block(read).await.unwrap_or_else(|panic| Err(StoreError::Damaged(panic.to_string())))
+    }
+
+    /// As [`LocalStore::read`], for objects of unknown size. With little memory, few of these reads run at once.
+    async fn read_objects<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let permit = Arc::clone(&self.object_reads).acquire_owned().await;
+        self.read(move |store| {
+            let _permit = permit;
+            read(store)
+        })
+        .await
+    }
+
+    /// As [`LocalStore::read`], in this epoch only: a read by an old ring must not continue under a new one.
+    ///
+    /// # Errors
+    /// Those of the read; [`Refusal::OtherLayout`] if the node is in another epoch when the read ends.
+    pub async fn read_in<T: Send + 'static>(
+        &self,
+        epoch: Epoch,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let found = self.read(read).await?;
+        self.check_epoch(epoch)?;
+        Ok(found)
+    }
+
+    fn check_epoch(&self, epoch: Epoch) -> Result<(), StoreError> {
+        let is_same = self.store.ring().is_some_and(|ring| ring.epoch() == epoch);
+        if is_same { Ok(()) } else { Err(StoreError::Refused(Refusal::OtherLayout)) }
+    }
+
+    /// Reads this node's copy of a key for a request, and says whether the copy counts in a read quorum.
+    ///
+    /// # Errors
+    /// As for [`LocalStore::read_in`].
+    pub async fn read_copy(&self, epoch: Epoch, key: ObjectKey) -> Result<(ReplicaState, Option<Object>), StoreError> {
+        let is_read_from =
+            |ring: &Ring| ring.read().is_primary_of(&key, self.id()) || ring.primaries(&key).is_read_from(self.id());
+        let standing = match self.store.ring() {
+            Some(ring) if is_read_from(&ring) && !self.may_lack_writes(&ring, &key) => ReplicaState::Complete,
+            Some(_) | None => ReplicaState::Filling,
+        };
+        let object = match self.store.get_in_memory(&key)? {
+            Some(object) => object,
+            None => {
+                let began = Instant::now();
+                let object = Box::pin(self.batches.get(self, key.clone())).await?;
+                self.pace.note_request(LocalWork::Read, began);
+                object
+            }
+        };
+        let object = object.filter(|object| !self.store.will_delete(epoch, &key, object));
+        self.check_epoch(epoch)?;
+        Ok((standing, object))
+    }
+
+    /// Reads an object that is sent in the background, once there is memory for it. Keep the share until it is sent.
+    ///
+    /// # Errors
+    /// Those of the read.
+    pub async fn read_to_send(&self, key: &ObjectKey) -> Result<Option<(Object, Share)>, StoreError> {
+        let read = |key: ObjectKey| self.read_objects(move |store| store.get(&key));
+        let Some(object) = read(key.clone()).await? else { return Ok(None) };
+        let bytes = object.value_bytes();
+        if let Some(share) = self.background_sends.try_take(bytes) {
+            return Ok(Some((object, share)));
+        }
+        // The object is dropped during the wait, and read again. The wait ends, because sends have deadlines.
+        drop(object);
+        let share = self.background_sends.take(bytes).await;
+        Ok(read(key.clone()).await?.map(|object| (object, share)))
+    }
+
+    /// Runs a change of the node's own state that may block.
+    ///
+    /// # Errors
+    /// Those of the change.
+    pub async fn change<T: Send + 'static, E: From<StoreError> + Send + 'static>(
+        &self,
+        change: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E> {
+        let store = Arc::clone(&self.store);
+        let changed = self.environment.block(move || change(&store)).await;
+        changed.unwrap_or_else(|panic| Err(StoreError::Damaged(panic.to_string()).into()))
+    }
+
+    /// Closes the store. Nothing may use it after that.
+    pub async fn close(&self) {
+        let store = Arc::clone(&self.store);
+        drop(self.environment.block(move || store.close()).await);
+    }
+
+    /// Whether this node is a primary of the key and may lack writes of it (R8).
+    pub fn may_lack_writes(&self, ring: &Ring, key: &ObjectKey) -> bool {
+        self.store.is_rebuilding(ring.read().partition_of(key))
+    }
+
+    pub fn bucket_settings(&self, key: &ObjectKey) -> BucketSettings {
+        self.store.settings().of(key.bucket())
+    }
+
+    /// How many rounds of tombstone GC have ended in the key's partition. To be read before the object that is sent
+    /// with it (R11).
+    ///
+    /// # Errors
+    /// [`Refusal::NotAMember`] without a ring.
+    pub fn gc_rounds_over(&self, epoch: Epoch, key: &ObjectKey) -> Result<GcFence, StoreError> {
+        let layout = self.store.layout().ok_or(StoreError::Refused(Refusal::NotAMember))?;
+        Ok(self.store.rounds_over(epoch, layout.partition_of(key)))
+    }
+}
+
+/// Why this node's own store did not do its part, as a replica would say it.
+pub fn store_failure(error: StoreError) -> Failure {
+    match error {
+        StoreError::Refused(refusal) => Failure::Refused(refusal),
+        StoreError::Unknown => Failure::SyncFailed,
+        StoreError::Write(_) | StoreError::Damaged(_) => {
+            tracing::warn!(%error, "the local store failed");
+            Failure::Refused(Refusal::Damaged)
+        }
+    }
+}

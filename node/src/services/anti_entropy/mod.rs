@@ -1,0 +1,283 @@
+//! Anti-entropy (Dynamo, section 4.7): the primaries of a partition compare their hash trees regularly, and merge the
+//! objects that differ on both sides. So replicas become equal after anything was lost: a hint that was refused, a
+//! repair that was given up, a disk that went back in time.
+//!
+//! For each partition, one node of each pair asks. Ids and partition decide which, so that both ask about equally
+//! often. An equal partition costs one sum. Objects that differ are sent within the budget for background transfers,
+//! and wait for a while when many requests are in flight.
+
+pub mod repair;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::fault::{self, Fault};
+use starling_core::ids::NodeId;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::report::{Failure, Role};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::token::Partition;
+use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, ReplicationClass};
+use starling_proto::hello::Class;
+use starling_proto::peer::{MAX_BRANCHES, Store};
+use starling_proto::trace::Trace;
+use starling_storage::StoreError;
+
+use crate::cluster::Cluster;
+use crate::cluster::link::Link;
+use crate::local_store::store_failure;
+use crate::runtime::counters::Counters;
+use crate::support::admission::Admission;
+use crate::support::tree_sync::{KEYS_PER_FETCH, PartitionSync, TreeSync};
+
+/// Objects merged at once, so that they share syncs.
+const PARALLEL_MERGES: usize = 16;
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What one comparison looks for, and what it has found so far.
+#[derive(Default)]
+pub struct Scope {
+    /// Ignore differences in other buckets.
+    pub bucket: Option<BucketName>,
+    pub compared: AtomicU64,
+    pub differences: AtomicU64,
+    /// Objects that still differ: too large to be sent, or unreadable on one side.
+    pub skipped: AtomicU64,
+}
+
+impl Scope {
+    fn includes(&self, key: &ObjectKey) -> bool {
+        self.bucket.as_ref().is_none_or(|bucket| key.bucket() == bucket)
+    }
+}
+
+/// When each partition was last compared completely with each peer.
+#[derive(Default)]
+struct LastCompared(Mutex<BTreeMap<(Partition, NodeId), Instant>>);
+
+impl LastCompared {
+    fn note(&self, partition: Partition, peer: NodeId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert((partition, peer), Instant::now());
+    }
+
+    /// Takes the pairs that have to be compared from now on, and forgets all others.
+    fn retain(&self, pairs: &Pairs) {
+        let is_due = |partition: &Partition, peer: &NodeId| {
+            pairs.get(peer).is_some_and(|partitions| partitions.iter().any(|(due, _)| due == partition))
+        };
+        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        noted.retain(|(partition, peer), _| is_due(partition, peer));
+        for (peer, partitions) in pairs {
+            for (partition, _) in partitions {
+                noted.entry((*partition, *peer)).or_insert_with(Instant::now);
+            }
+        }
+    }
+
+    fn oldest(&self) -> Option<Duration> {
+        let noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        noted.values().min().map(Instant::elapsed)
+    }
+}
+
+pub struct AntiEntropy {
+    cluster: Arc<Cluster>,
+    sync: Arc<TreeSync>,
+    admission: Arc<Admission>,
+    counters: Arc<Counters>,
+    last_compared: LastCompared,
+}
+
+impl AntiEntropy {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        sync: Arc<TreeSync>,
+        admission: Arc<Admission>,
+        counters: Arc<Counters>,
+    ) -> Arc<AntiEntropy> {
+        Arc::new(AntiEntropy { cluster, sync, admission, counters, last_compared: LastCompared::default() })
+    }
+
+    /// The age of the oldest comparison: since it was last completed, or first became due. None if there is nothing to
+    /// compare.
+    pub fn oldest_comparison(&self) -> Option<Duration> {
+        self.last_compared.oldest()
+    }
+
+    /// Compares this node's partitions with their other primaries, again and again.
+    pub async fn compare_regularly(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(self.cluster.config.anti_entropy_interval).await;
+            let Ok(ring) = self.cluster.serving_ring() else { continue };
+            if fault::is_on(Fault::NeverCompare) {
+                continue;
+            }
+            let pairs = ring.read().compared_by(self.cluster.id());
+            self.last_compared.retain(&pairs);
+            for (peer, partitions) in pairs.into_iter().filter(|(peer, _)| self.cluster.view().is_alive(*peer)) {
+                if let Err(failure) = self.compare_with(peer, &partitions, &ring, &Scope::default()).await {
+                    tracing::debug!(%peer, %failure, "a comparison failed and will be repeated");
+                    self.cluster.note_failure(peer, failure);
+                }
+            }
+        }
+    }
+
+    /// Compares partitions with a peer, and repairs what differs.
+    ///
+    /// # Errors
+    /// Why some partition could not be compared.
+    async fn compare_with(
+        &self,
+        peer: NodeId,
+        partitions: &[(Partition, ReplicationClass)],
+        ring: &Ring,
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        let link = self.cluster.links.get(peer, Class::Bulk).ok_or(Failure::Unreachable)?;
+        let mut damaged = Ok(());
+        for chunk in partitions.chunks(MAX_BRANCHES) {
+            let before = scope.compared.load(Ordering::Relaxed);
+            match self.compare_partitions(&link, chunk, ring, scope).await {
+                // One partition is unreadable. Compare them one by one, so that the others are still repaired.
+                Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
+                    scope.compared.store(before, Ordering::Relaxed);
+                    for one in chunk.chunks(1) {
+                        match self.compare_partitions(&link, one, ring, scope).await {
+                            Err(failure @ Failure::Refused(refusal)) if refusal.concerns_the_object() => {
+                                let peer = self.cluster.name_of(peer);
+                                tracing::error!(%peer, partition = %one[0].0, %failure, "cannot compare a partition");
+                                damaged = Err(failure);
+                            }
+                            compared => compared?,
+                        }
+                    }
+                }
+                compared => compared?,
+            }
+        }
+        damaged
+    }
+
+    async fn compare_partitions(
+        &self,
+        link: &Link,
+        partitions: &[(Partition, ReplicationClass)],
+        ring: &Ring,
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        self.admission.yield_to_requests().await;
+        let roots = partitions.iter().map(|(partition, least)| (Branch::root(*partition), *least)).collect();
+        for (root, least, answer) in self.sync.exchange(link, ring.epoch(), roots).await? {
+            if answer != Answer::Same {
+                self.counters.partitions_differing.add(1);
+                self.repair_partition(link, ring, (root, least), answer, scope).await?;
+            }
+            scope.compared.fetch_add(1, Ordering::Relaxed);
+            self.counters.partitions_compared.add(1);
+            // After a repair of one bucket, other buckets may still differ.
+            if scope.bucket.is_none() {
+                self.last_compared.note(root.partition, link.node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the differences down the tree, and merges the objects on both sides.
+    async fn repair_partition(
+        &self,
+        link: &Link,
+        ring: &Ring,
+        (root, least): (Branch, ReplicationClass),
+        answer: Answer,
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        let mut comparison = Comparison::of(root.partition);
+        // The peer has already answered for the root.
+        comparison.next(1);
+        let mut partition = PartitionSync::new(&self.sync, link, comparison, least);
+        let mut differences = Some(partition.apply(ring.epoch(), vec![(root, answer)]).await?);
+        while let Some(mut found) = differences {
+            found.retain(|difference| scope.includes(&difference.key) && self.is_shared(link, ring, &difference.key));
+            scope.differences.fetch_add(found.len() as u64, Ordering::Relaxed);
+            for chunk in found.chunks(KEYS_PER_FETCH) {
+                self.admission.yield_to_requests().await;
+                self.repair_objects(link, ring, chunk, scope).await?;
+            }
+            self.admission.yield_to_requests().await;
+            differences = partition.next(ring.epoch()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether both nodes are primaries of the key. Hints are left to handoff.
+    fn is_shared(&self, link: &Link, ring: &Ring, key: &ObjectKey) -> bool {
+        let primaries = ring.primaries(key);
+        primaries.read().contains(&self.cluster.id()) && primaries.read().contains(&link.node)
+    }
+
+    async fn repair_objects(
+        &self,
+        link: &Link,
+        ring: &Ring,
+        found: &[Difference],
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        let note = |is_repaired: bool| {
+            scope.skipped.fetch_add(u64::from(!is_repaired), Ordering::Relaxed);
+            std::future::ready(Ok(()))
+        };
+        let theirs = found.iter().filter(|difference| difference.theirs.is_some());
+        let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key.clone()).collect();
+        while !wanted.is_empty() {
+            let gc_fence = self.cluster.store.gc_rounds_over(ring.epoch(), &wanted[0]).map_err(store_failure)?;
+            let (objects, looked_at) = match self.sync.fetch(link, ring.epoch(), wanted.clone()).await {
+                // The peer cannot send the first object. Continue with the next one.
+                Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
+                    scope.skipped.fetch_add(1, Ordering::Relaxed);
+                    (Vec::new(), 1)
+                }
+                fetched => fetched?,
+            };
+            wanted.drain(..looked_at);
+            let merge = |(key, object)| self.sync.merge_fetched(ring.epoch(), gc_fence, key, object);
+            stream::iter(objects).map(merge).buffer_unordered(PARALLEL_MERGES).try_for_each(note).await?;
+        }
+        let ours = found.iter().filter(|difference| difference.own.is_some());
+        let send = |difference: &Difference| self.send_to_peer(link, ring.epoch(), difference.clone());
+        let sent = stream::iter(ours.map(send).collect::<Vec<_>>()).buffer_unordered(PARALLEL_MERGES);
+        sent.try_for_each(note).await
+    }
+
+    /// Sends this node's object, unless the peer already has the same. False if it cannot be sent or merged there.
+    async fn send_to_peer(&self, link: &Link, epoch: Epoch, difference: Difference) -> Result<bool, Failure> {
+        let Difference { key, theirs, .. } = difference;
+        let gc_fence = self.cluster.store.gc_rounds_over(epoch, &key).map_err(store_failure)?;
+        let held = match self.cluster.store.read_to_send(&key).await {
+            Err(StoreError::Damaged(reason)) => {
+                tracing::error!(reason, "cannot read an object that a peer lacks");
+                return Ok(false);
+            }
+            held => held.map_err(store_failure)?,
+        };
+        let Some((object, _share)) = held.filter(|(object, _)| Some(Fingerprint::of(object.clock())) != theirs) else {
+            return Ok(true);
+        };
+        if !link.can_carry(&key, &object) {
+            return Ok(false);
+        }
+        self.cluster.store.pace.wait_for(object.value_bytes()).await;
+        let store = Store { epoch, key, object, role: Role::Primary };
+        match link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await {
+            Ok(()) => {
+                self.counters.objects_repaired.add(1);
+                Ok(true)
+            }
+            Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The fast path of a read ([`starling_core::agreement`]): this node's copy, and the clocks of as few peers as the
+//! quorum needs. If they do not agree, or one of them is late, a full read begins (`get.rs`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::{try_join, try_join_all};
+use starling_core::agreement::{PrimaryReply, agreed};
+use starling_core::get::Answer;
+use starling_core::ids::NodeId;
+use starling_core::object::Object;
+use starling_core::preference::move_slow_ones_last;
+use starling_core::quorum::Quorum;
+use starling_core::report::Failure;
+use starling_core::ring::Phase;
+use starling_proto::data::{Get, RequestError};
+use starling_proto::hello::Class;
+use starling_proto::peer::{Digest, Read};
+
+use self::Abandoned::NoReply;
+use crate::cluster::link::Link;
+use crate::local_store::store_failure;
+use crate::services::coordinator::{Coordinator, Request};
+use crate::support::admission::Admitted;
+use crate::support::telemetry::labels::LegCall;
+
+/// Why the fast path ends early.
+enum Abandoned {
+    /// A replica has failed, or is late.
+    NoReply,
+    /// The object does not fit the memory for requests.
+    Overloaded(RequestError),
+}
+
+impl Coordinator {
+    /// None if a full read is necessary. Nothing has changed then.
+    ///
+    /// # Errors
+    /// The node is overloaded.
+    pub(super) async fn fast_read(
+        &self,
+        request: &Request,
+        get: &Get,
+        quorum: Quorum,
+        admitted: &mut Admitted,
+    ) -> Result<Option<Answer>, RequestError> {
+        let is_settled = request.ring.phase() == Phase::Settled;
+        if get.wait_for_repair || !is_settled || self.full_reads.chooses_next() {
+            return Ok(None);
+        }
+        let primaries = request.ring.read().primaries_of(&get.key);
+        let Some(peers) = self.peers_to_ask(&primaries, quorum) else { return Ok(None) };
+        // The other half is for the full read.
+        let patience = self.patience_with(&peers).min(request.time_left() / 2);
+        let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
+        let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
+        let own = async { own.await.unwrap_or(Err(NoReply)) };
+        let (mut replies, (own, object)) = match try_join(replies, own).await {
+            Ok(all) => all,
+            Err(NoReply) => return Ok(None),
+            Err(Abandoned::Overloaded(error)) => return Err(error),
+        };
+        replies.push(own);
+        // The write may be on a node that holds it for one of the primaries (R8).
+        let may_be_elsewhere = |answer: &Answer| {
+            answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node))
+        };
+        Ok(agreed(object, replies, quorum, self.cluster.expiry_time().now).filter(|answer| !may_be_elsewhere(answer)))
+    }
+
+    /// The peers whose copies, with this node's, meet the quorum. None if this node is no primary, or if too few of the
+    /// others are up and have no hints waiting for them.
+    fn peers_to_ask(&self, primaries: &[NodeId], quorum: Quorum) -> Option<Vec<Arc<Link>>> {
+        let own = self.cluster.id();
+        if !primaries.contains(&own) || self.has_pending_hints(own) {
+            return None;
+        }
+        let others = primaries.iter().filter(|node| **node != own && !self.has_pending_hints(**node));
+        let others = others.filter(|node| self.cluster.is_available(**node));
+        let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
+        let links = links.filter(|link| link.is_connected() && !link.is_silent());
+        let mut links: Vec<(Arc<Link>, Duration)> = links.map(|link| (Arc::clone(&link), link.reads.mean())).collect();
+        move_slow_ones_last(&mut links);
+        let needed = quorum.replicas().max(quorum.primaries()).checked_sub(1)?;
+        (links.len() >= needed).then(|| links.into_iter().take(needed).map(|(link, _)| link).collect())
+    }
+
+    fn has_pending_hints(&self, primary: NodeId) -> bool {
+        !self.cluster.holders_of_hints_for(primary).is_empty()
+    }
+
+    /// How long the fast path waits before a full read begins: until a reply is unusually late if the budget for hedges allows
+    /// it, else for the whole `replica_timeout`.
+    fn patience_with(&self, peers: &[Arc<Link>]) -> Duration {
+        let usual = peers.iter().map(|link| link.reads.slow_after()).max();
+        usual.filter(|_| self.hedges.earn()).unwrap_or(self.cluster.config.replica_timeout)
+    }
+
+    async fn read_own_copy(
+        &self,
+        request: &Request,
+        get: &Get,
+        admitted: &mut Admitted,
+    ) -> Result<(PrimaryReply, Option<Object>), Abandoned> {
+        let began = Instant::now();
+        let leg = self.telemetry.leg(request.trace, LegCall::Read, self.cluster.id());
+        let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await.map_err(store_failure);
+        leg.end(read.as_ref().err().copied());
+        let (state, object) = read.map_err(|_| NoReply)?;
+        // Already now, because the object stays in memory until the peers have answered.
+        self.admission
+            .enlarge(admitted, object.as_ref().map_or(0, Object::value_bytes))
+            .map_err(Abandoned::Overloaded)?;
+        let clock = object.as_ref().map(|object| object.clock().clone());
+        Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
+    }
+
+    async fn read_from(
+        &self,
+        link: &Link,
+        request: &Request,
+        get: &Get,
+        patience: Duration,
+    ) -> Result<PrimaryReply, Abandoned> {
+        let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
+        let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
+        let digest = link.read_digest(read, leg.trace(), patience).await;
+        leg.end(digest.as_ref().err().copied());
+        match digest {
+            Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
+            Err(Failure::NoAnswer) => {
+                // So the next reads ask another peer, long before this one counts as dead.
+                link.reads.note(began.elapsed());
+                Err(NoReply)
+            }
+            Err(Failure::Unreachable | Failure::Disconnected | Failure::Refused(_) | Failure::SyncFailed) => {
+                Err(NoReply)
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Shows where a key lives, and what each replica holds.
+
+use starling_core::coordinate::WriteRefused;
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::object::SiblingMode;
+use starling_core::report::Failure;
+use starling_core::token::Token;
+use starling_proto::data::{GetReplyWithExpiry, Location, ReplicaContent, ReplicaView, RequestError};
+use starling_proto::hello::Class;
+use starling_proto::peer::Read;
+use starling_storage::StoreError;
+
+use crate::services::coordinator::response::present;
+use crate::services::coordinator::{Coordinator, Request};
+
+impl Coordinator {
+    /// This node's own copy of a key, without asking other replicas.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn get_own_copy(&self, key: ObjectKey, max_bytes: usize) -> Result<GetReplyWithExpiry, RequestError> {
+        let ring = self.cluster.serving_ring()?;
+        let wanted = key.clone();
+        let own = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(request_error)?;
+        Ok(present(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes, &self.signer)?.got)
+    }
+
+    /// The preference list of a key, and what each node on it holds.
+    pub async fn locate(&self, request: &Request, key: ObjectKey) -> Location {
+        let preference = request.ring.read().preference_list(&key);
+        let mode = request.ring.read().rules(key.bucket()).mode;
+        let nodes: Vec<NodeId> = preference.primaries().iter().chain(preference.fallbacks()).copied().collect();
+        let replicas = nodes.into_iter().map(|node| {
+            let key = key.clone();
+            async move {
+                let alive = node == self.cluster.id() || self.cluster.view().is_alive(node);
+                ReplicaView { node, alive, holds: self.held_by(node, request, key, mode).await }
+            }
+        });
+        let replicas = futures::future::join_all(replicas).await;
+        Location { token: Token::of(&key), preference, mode, replicas }
+    }
+
+    async fn held_by(&self, node: NodeId, request: &Request, key: ObjectKey, mode: SiblingMode) -> ReplicaContent {
+        let timeout = request.time_left().min(self.cluster.config.replica_timeout);
+        let object = if node == self.cluster.id() {
+            self.cluster.store.read(move |store| store.get(&key)).await.map_err(|error| error.to_string())
+        } else {
+            match self.cluster.links.get(node, Class::Peer) {
+                Some(link) => {
+                    let read = link.read(Read { epoch: request.ring.epoch(), key }, request.trace, timeout).await;
+                    read.map(|(_, object)| object).map_err(|failure| failure.to_string())
+                }
+                None => Err(Failure::Unreachable.to_string()),
+            }
+        };
+        match object {
+            Ok(Some(object)) => {
+                let siblings = object.present(mode, self.cluster.expiry_time().now).len();
+                ReplicaContent::Copy { clock: object.clock().clone(), siblings }
+            }
+            Ok(None) => ReplicaContent::Nothing,
+            Err(reason) => ReplicaContent::Unknown(reason),
+        }
+    }
+}
+
+fn request_error(error: StoreError) -> RequestError {
+    match error {
+        StoreError::Refused(refusal) => RequestError::Refused(refusal),
+        StoreError::Write(WriteRefused::ConditionNotMet(not_met)) => RequestError::ConditionNotMet(not_met),
+        StoreError::Write(refused) => RequestError::Invalid(refused.to_string()),
+        StoreError::Unknown | StoreError::Damaged(_) => RequestError::Internal(error.to_string()),
+    }
+}

@@ -1,0 +1,266 @@
+//! Coordinates requests: drives the core's state machines against real replicas and real time.
+//!
+//! A put goes through [`put`] (checks, expiry time, condition) → `route.rs` (which node coordinates it) → `write.rs`
+//! (sending it to the replicas). A get goes through `get.rs`. The decisions are in [`starling_core::write_routing`],
+//! [`starling_core::put`] and [`starling_core::get`]. A request continues after the client's answer until every
+//! replica has answered or was given up. Most reads need none of this: see `fast_read.rs`.
+//!
+//! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
+
+mod calls_in_flight;
+mod drain;
+mod fast_read;
+pub mod get;
+mod hedge_budget;
+mod listing;
+mod locate;
+pub mod put;
+mod read_sampler;
+mod refused_writes;
+pub mod response;
+mod response_times;
+mod route;
+mod write;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use starling_core::get::Candidate;
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::tombstone_gc::{GcFence, GcFences};
+use starling_proto::data::RequestError;
+use starling_proto::hello::Class;
+use starling_proto::trace::Trace;
+
+use crate::cluster::Cluster;
+use crate::cluster::link::Link;
+use crate::cluster::standing::NotServing;
+use crate::runtime::counters::Counters;
+use crate::runtime::latency::Latency;
+use crate::services::coordinator::hedge_budget::HedgeBudget;
+use crate::services::coordinator::read_sampler::ReadSampler;
+use crate::services::coordinator::refused_writes::RecentRefusals;
+use crate::services::coordinator::response_times::ResponseTimes;
+use crate::support::admission::Admission;
+use crate::support::security::ContextSigner;
+use crate::support::telemetry::Telemetry;
+
+/// A request that met a newer ring waits this long for this node to adopt it.
+const NEWS_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub struct Coordinator {
+    cluster: Arc<Cluster>,
+    admission: Arc<Admission>,
+    counters: Arc<Counters>,
+    telemetry: Arc<Telemetry>,
+    signer: ContextSigner,
+    hedges: HedgeBudget,
+    full_reads: ReadSampler,
+    /// How long this node's clients waited.
+    pub reads: ResponseTimes,
+    pub writes: ResponseTimes,
+    pub refused_writes: RecentRefusals,
+    /// Set while this node takes no new requests because it will be stopped.
+    drained: AtomicBool,
+}
+
+/// A request while its client waits.
+#[derive(Clone)]
+pub struct Request {
+    pub ring: Arc<Ring>,
+    /// The rounds of tombstone GC that had ended before anything was read for this request (R11).
+    pub fences: Arc<GcFences>,
+    pub deadline: Instant,
+    /// The trace under which every node logs this request.
+    pub trace: Trace,
+}
+
+impl Request {
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+impl Coordinator {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        admission: Arc<Admission>,
+        counters: Arc<Counters>,
+        telemetry: Arc<Telemetry>,
+        signer: ContextSigner,
+    ) -> Arc<Coordinator> {
+        Arc::new(Coordinator {
+            cluster,
+            admission,
+            counters,
+            telemetry,
+            signer,
+            hedges: HedgeBudget::default(),
+            full_reads: ReadSampler::default(),
+            reads: ResponseTimes::default(),
+            writes: ResponseTimes::default(),
+            refused_writes: RecentRefusals::default(),
+            drained: AtomicBool::default(),
+        })
+    }
+
+    /// Begins a request. Its deadline is the client's, or this node's own limit if that is earlier.
+    ///
+    /// # Errors
+    /// [`NotServing`].
+    pub fn request(&self, trace: Trace, deadline: Instant) -> Result<Request, NotServing> {
+        let ring = self.cluster.serving_ring()?;
+        if self.is_drained() {
+            return Err(NotServing::new(Refusal::Stopping, "it is being drained"));
+        }
+        let now = Instant::now();
+        let deadline = answer_by(deadline, now).min(now + self.cluster.config.request_timeout);
+        Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
+    }
+
+    /// The same request by a newer ring, or after a newer GC round, if it failed because this node or a replica was
+    /// behind. Waits until this node has caught up. None if the request is not worth repeating.
+    async fn retry_by_newer_ring(&self, request: &Request, error: Option<&RequestError>) -> Option<Request> {
+        if !error.is_some_and(|error| is_refused_for(error, Refusal::OtherLayout)) {
+            return self.retry_after_gc(request, error).await;
+        }
+        let (epoch, mut rings) = (request.ring.epoch(), self.cluster.watch_ring());
+        let newer = rings.wait_for(|ring| ring.as_ref().is_some_and(|ring| ring.epoch() > epoch));
+        let ring = tokio::time::timeout(request.time_left().min(NEWS_TIMEOUT), newer).await.ok()?.ok()?.clone()?;
+        // By the newer ring this node may have left. Another node has to be asked then.
+        self.cluster.serving_ring().ok()?;
+        Some(Request { ring, fences: self.cluster.store.fences(), ..request.clone() })
+    }
+
+    /// As [`Coordinator::retry_by_newer_ring`], for GC rounds only.
+    async fn retry_after_gc(&self, request: &Request, error: Option<&RequestError>) -> Option<Request> {
+        if !error.is_some_and(|error| is_refused_for(error, Refusal::Reaped)) {
+            return None;
+        }
+        let mut news = self.cluster.store.rounds_over_news();
+        let newer = news.wait_for(|()| self.cluster.store.fences() != request.fences);
+        drop(tokio::time::timeout(request.time_left().min(NEWS_TIMEOUT), newer).await.ok()?.ok()?);
+        Some(Request { fences: self.cluster.store.fences(), ..request.clone() })
+    }
+
+    fn count_hedges(&self, replicas: &[ReplicaReport]) {
+        let hedges = replicas.iter().filter(|replica| replica.hedge).count();
+        self.hedges.spend(hedges);
+        self.counters.hedges.add(hedges as u64);
+    }
+}
+
+/// A request while it is coordinated.
+struct Task {
+    request: Request,
+    key: ObjectKey,
+    begun: Instant,
+    /// The latencies that say when a replica is slow. None if the request may not hedge.
+    latency: Option<fn(&Link) -> &Latency>,
+}
+
+impl Task {
+    /// # Errors
+    /// [`Refusal::DeadlinePassed`]; nothing is done then.
+    fn begin(
+        coordinator: &Coordinator,
+        request: Request,
+        key: ObjectKey,
+        latency: fn(&Link) -> &Latency,
+    ) -> Result<Task, RequestError> {
+        let begun = Instant::now();
+        if begun >= request.deadline {
+            return Err(RequestError::Refused(Refusal::DeadlinePassed));
+        }
+        Ok(Task { request, key, begun, latency: coordinator.hedges.earn().then_some(latency) })
+    }
+
+    /// The nodes as they look now.
+    fn candidates(&self, cluster: &Cluster, nodes: &[NodeId]) -> Vec<Candidate> {
+        let candidate = |&node: &NodeId| {
+            let link = cluster.links.get(node, Class::Peer);
+            let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
+            let usual = link.zip(self.latency).map(|(link, latency)| latency(&link).slow_after());
+            Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
+        };
+        nodes.iter().map(candidate).collect()
+    }
+
+    /// The deadline, counted from the start.
+    fn time_limit(&self) -> Duration {
+        self.request.deadline.saturating_duration_since(self.begun)
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.request.ring.epoch()
+    }
+
+    /// The GC rounds that had ended in the key's partition at the start.
+    fn gc_rounds_over(&self) -> GcFence {
+        let partition = self.request.ring.read().partition_of(&self.key);
+        self.request.fences.over(self.epoch(), partition)
+    }
+}
+
+/// When a request is answered at the latest. At the caller's deadline its call is aborted on both sides, so an answer has
+/// to leave earlier to arrive: a missed quorum says which replicas are to blame, a timeout does not.
+fn answer_by(deadline: Instant, now: Instant) -> Instant {
+    const MAX_MARGIN: Duration = Duration::from_millis(100);
+    let left = deadline.saturating_duration_since(now);
+    now + left - (left / 10).min(MAX_MARGIN)
+}
+
+fn invalid(error: impl Display) -> RequestError {
+    RequestError::Invalid(error.to_string())
+}
+
+/// What each replica did, if the error is a missed quorum.
+pub fn replicas_of(error: &RequestError) -> &[ReplicaReport] {
+    match error {
+        RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
+            replicas
+        }
+        RequestError::Invalid(_)
+        | RequestError::Refused(_)
+        | RequestError::NotServing(_)
+        | RequestError::Incomplete(_)
+        | RequestError::Internal(_)
+        | RequestError::Overloaded { .. }
+        | RequestError::ConditionNotMet(_) => &[],
+    }
+}
+
+/// The error for a caller who may not read the key. The read before a write reports which replicas have it.
+pub fn without_read_results(mut error: RequestError) -> RequestError {
+    if let RequestError::ReadQuorumNotMet { replicas, .. } = &mut error {
+        replicas.retain(|replica| matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_)));
+    }
+    error
+}
+
+/// Whether this node or a replica refused the request, or its repair, for that reason.
+fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
+    let refused = Failure::Refused(reason);
+    let has_refused = |replica: &ReplicaReport| {
+        replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused)
+    };
+    *error == RequestError::Refused(reason) || replicas_of(error).iter().any(has_refused)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_leaves_in_time_to_arrive_before_the_deadline() {
+        let now = Instant::now();
+        let after = |limit: u64| answer_by(now + Duration::from_millis(limit), now).duration_since(now).as_millis();
+        assert_eq!([after(5_000), after(200), after(0)], [4_900, 180, 0]);
+        assert_eq!(answer_by(now, now + Duration::from_secs(1)), now + Duration::from_secs(1), "it has passed");
+    }
+}

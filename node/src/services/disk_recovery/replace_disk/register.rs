@@ -1,0 +1,135 @@
+//! The side of the member that is asked to register a directory.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use starling_core::ids::{DirectoryId, NodeId};
+use starling_core::name::NodeName;
+use starling_core::replacement::{Claim, Holder, NotNow};
+use starling_core::ring::{Decree, Ring};
+use starling_gossip::{Conflict, Standing};
+use starling_proto::call_within;
+use starling_proto::control::{Registration, RegistrationError};
+use starling_proto::hello::Class;
+
+use super::{DiskReplacement, member_named};
+use crate::cluster::standing::IF_ALL_ARE_COPIES;
+use crate::support::proposer::PROPOSAL_TIMEOUT;
+
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl DiskReplacement {
+    /// Registers a directory for the member with that name. `is_confirmed`: an operator has decided it.
+    ///
+    /// # Errors
+    /// [`RegistrationError`]. If no majority answered in time, the directory may still be registered later.
+    pub async fn register(&self, asked: Registration, is_confirmed: bool) -> Result<NodeId, RegistrationError> {
+        let Registration { name, directory, in_place_of } = asked;
+        let ring = self.cluster.serving_ring().map_err(|not| RegistrationError::Unavailable(not.reason))?;
+        let node = member_named(&ring, &name).ok_or_else(|| RegistrationError::NoMember(name.clone()))?.node;
+        if ring.directory_of(node) == Some(directory) {
+            return Ok(node);
+        }
+        if ring.is_retired(directory) {
+            return Err(RegistrationError::Retired(directory));
+        }
+        let replaces_registered = in_place_of.is_some() && in_place_of == ring.directory_of(node);
+        if is_confirmed && in_place_of.is_some() && !replaces_registered {
+            return Err(RegistrationError::Unavailable(format!("`{name}` has another directory by now: look again")));
+        }
+        let runs_with_it =
+            self.cluster.view().peer(node).is_some_and(|peer| peer.announcement.run.directory == directory);
+        let claim = match (is_confirmed, replaces_registered || runs_with_it) {
+            (true, true) => Claim::TakenBack,
+            (true, false) => Claim::Confirmed,
+            (false, true) => Claim::Successor,
+            (false, false) => Claim::Newcomer,
+        };
+        self.check_claim(claim, node, directory, replaces_registered).map_err(|not| self.explain(not, &name))?;
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+        if matches!(claim, Claim::Newcomer | Claim::Confirmed) {
+            self.check_majority_misses(&ring, node, &name).await?;
+        }
+        let chosen = self.proposer.propose(&ring, Decree::Register { node, directory }, deadline).await;
+        if !chosen.map_err(|error| RegistrationError::Unavailable(error.to_string()))?.is_ours {
+            return Err(RegistrationError::Unavailable("another change of the ring came first".to_owned()));
+        }
+        tracing::warn!(%node, %name, %directory, ?claim, "registered a new directory for a member");
+        Ok(node)
+    }
+
+    fn check_claim(
+        &self,
+        claim: Claim,
+        node: NodeId,
+        directory: DirectoryId,
+        asks_for_itself: bool,
+    ) -> Result<(), NotNow> {
+        let away = self.cluster.down_since.durations(Instant::now()).get(&node).copied().unwrap_or_default();
+        let holder = Holder { may_be_alive: self.may_run_elsewhere(node, directory, asks_for_itself), away };
+        claim.check(holder, self.cluster.config.replace_disk_after)
+    }
+
+    fn explain(&self, not: NotNow, name: &NodeName) -> RegistrationError {
+        match not {
+            NotNow::Alive => RegistrationError::Alive(name.clone()),
+            NotNow::TooEarly { left } => {
+                // In whole minutes, so that the reason does not change, and is not logged, at each attempt.
+                let left = Duration::from_secs(left.as_secs().div_ceil(60) * 60);
+                RegistrationError::Unavailable(format!(
+                    "`{name}` may still come back with its data. It counts as lost after {} away \
+                     (`replace_disk_after`), which is in {}. If its disk is lost for good, `starling node \
+                     replace-disk {name}` replaces it now; if this node was started by mistake, or its disk is not \
+                     mounted, stop it",
+                    humantime::format_duration(self.cluster.config.replace_disk_after),
+                    humantime::format_duration(left),
+                ))
+            }
+        }
+    }
+
+    /// The gossip of one node is only a hint. A majority has to miss the member.
+    ///
+    /// # Errors
+    /// [`RegistrationError`] if it does not.
+    async fn check_majority_misses(&self, ring: &Ring, node: NodeId, name: &NodeName) -> Result<(), RegistrationError> {
+        let own = self.cluster.id();
+        let others = ring.acceptors().into_iter().filter(|acceptor| *acceptor != own && *acceptor != node);
+        let asked = others.map(|acceptor| async move {
+            let (control, _) = self.cluster.control_of(acceptor).await?;
+            let view = control.cluster(call_within(VIEW_TIMEOUT)).await.ok()?;
+            Some((acceptor, view.peers.iter().any(|peer| peer.node == node && peer.alive)))
+        });
+        // This node misses it, or it would have refused already.
+        let mut missed_by = BTreeSet::from([own]);
+        for (acceptor, is_alive) in futures::future::join_all(asked).await.into_iter().flatten() {
+            if is_alive {
+                return Err(RegistrationError::Alive(name.clone()));
+            }
+            missed_by.insert(acceptor);
+        }
+        if ring.has_majority_in(&missed_by) {
+            Ok(())
+        } else {
+            let no_majority = self.proposer.no_majority(ring, None);
+            Err(RegistrationError::Unavailable(format!("{no_majority}. {IF_ALL_ARE_COPIES}")))
+        }
+    }
+
+    /// Whether the member may still serve with its registered directory. A member that asks for itself, and announces
+    /// that it does not serve, does not count.
+    fn may_run_elsewhere(&self, node: NodeId, directory: DirectoryId, asks_for_itself: bool) -> bool {
+        let view = self.cluster.view();
+        let runs_twice = |conflict: &Conflict| matches!(conflict, Conflict::Runs { node: of, .. } if *of == node);
+        if node == self.cluster.id() || view.conflicts.iter().any(runs_twice) {
+            return true;
+        }
+        match view.peer(node).filter(|peer| peer.alive) {
+            // It has restarted with this directory already. The registration may be unknown here, or lost, if only this
+            // member knew of it.
+            Some(peer) if peer.announcement.run.directory == directory => false,
+            Some(peer) => !(asks_for_itself && matches!(peer.announcement.standing, Standing::Retired { .. })),
+            None => self.cluster.links.all(Class::Peer).iter().any(|link| link.node == node && link.is_connected()),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! `cluster restore-copies`: copies of all data directories continue as a new cluster
+//! ([`starling_core::restoration`]).
+//!
+//! 1. The node that is asked collects the state and the layout log of every member, and makes the log of the new cluster.
+//! 2. It brings that log to every copy. Each notes it and changes nothing yet.
+//! 3. It restarts as a member of the new cluster, with all its data and a new directory id. The other copies follow as
+//!    soon as they see the new cluster by gossip.
+//!
+//! A restoration that stops before step 3 has changed nothing, and is repeated by the same command. After it, every copy
+//! finishes by itself, also after a restart. The old data stays in `db.old`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use starling_core::ids::{ClusterId, DirectoryId, NodeId};
+use starling_core::restoration::{CopyState, check_copies, log_of_copies};
+use starling_core::ring::{Entry, Epoch, Ring};
+use starling_gossip::View;
+use starling_proto::call_within;
+use starling_proto::control::{ControlError, ControlServiceClient, NodeStanding, RestoreCopies, RestoredCopies};
+use starling_proto::hello::Features;
+use starling_storage::Identity;
+
+use crate::cluster::Cluster;
+use crate::services::disk_recovery::{DiskReplacement, RestartAs};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Restoration {
+    cluster: Arc<Cluster>,
+    disks: Arc<DiskReplacement>,
+}
+
+/// What the members say.
+struct Reports {
+    states: BTreeMap<NodeId, CopyState>,
+    logs: Vec<Vec<Entry>>,
+}
+
+impl Restoration {
+    pub fn new(cluster: Arc<Cluster>, disks: Arc<DiskReplacement>) -> Arc<Restoration> {
+        Arc::new(Restoration { cluster, disks })
+    }
+
+    /// Lets all copies continue as a new cluster. This node restarts soon after its answer.
+    ///
+    /// # Errors
+    /// [`ControlError::Invalid`] if this is not possible or not necessary, or if a copy could not be prepared. Nothing has
+    /// changed then.
+    pub async fn restore(&self, request: RestoreCopies) -> Result<RestoredCopies, ControlError> {
+        let RestoreCopies { cluster, without } = request;
+        let own = self.own_log().await?;
+        let ring = ring_of(&own)?;
+        if ring.cluster() != cluster {
+            return Err(ControlError::Invalid(format!("this is cluster {}, and not {cluster}", ring.cluster())));
+        }
+        let Reports { states, logs } = self.ask_members(&ring, own).await;
+        let ring = newest_ring(&logs, cluster).unwrap_or(ring);
+        let copies = check_copies(&ring, &states, &without).map_err(|not| ControlError::Invalid(not.to_string()))?;
+        let directories = copies.iter().map(|node| (*node, DirectoryId(rand::random()))).collect();
+        let log = log_of_copies(&ring, ClusterId(rand::random()), &directories);
+        let log = log.map_err(|error| ControlError::Internal(error.to_string()))?;
+        self.prepare_all(&ring, &copies, &log).await?;
+        let restored = ring_of(&log)?.cluster();
+        tracing::warn!(%cluster, %restored, "an operator restores all members from copies, as a new cluster");
+        self.continue_with(&log)?;
+        let name = |node: &NodeId| ring.members().get(node).map(|member| member.name.clone());
+        Ok(RestoredCopies { cluster: restored, members: copies.iter().filter_map(name).collect() })
+    }
+
+    /// Notes the log with which this copy continues.
+    ///
+    /// # Errors
+    /// [`ControlError::Invalid`] if this node does not need it, or has no room for a second copy of its data.
+    pub async fn prepare(&self, log: Vec<Entry>) -> Result<(), ControlError> {
+        let (ring, own) = (ring_of(&log)?, self.cluster.store.identity());
+        if !ring.is_member(own.node) || self.cluster.store.cluster().is_none_or(|ours| ours == ring.cluster()) {
+            return Err(ControlError::Invalid(format!("this is no copy of the directory of `{}`", own.name)));
+        }
+        self.disks.check_space().map_err(|not| ControlError::Invalid(not.to_string()))?;
+        let noted = self.cluster.store.change(move |store| store.note_restored_log(&log)).await;
+        noted.map_err(|error| ControlError::Internal(error.to_string()))
+    }
+
+    /// Waits until another copy has continued as the new cluster, and follows it.
+    pub async fn follow(self: Arc<Self>) {
+        let mut gossip = self.cluster.watch_gossip();
+        loop {
+            let view = Arc::clone(&gossip.borrow_and_update());
+            // Without another cluster in sight there is no need to read the disk.
+            if self.sees_other_cluster(&view)
+                && let Ok(Some(log)) = self.cluster.store.read(|store| store.restored_log()).await
+                && let Ok(ring) = ring_of(&log)
+                && view.live().any(|peer| peer.announcement.cluster == Some(ring.cluster()))
+                && self.continue_with(&log).is_ok()
+            {
+                return;
+            }
+            if gossip.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn sees_other_cluster(&self, view: &View) -> bool {
+        let own = self.cluster.store.cluster();
+        own.is_some() && view.live().any(|peer| peer.announcement.cluster.is_some_and(|other| Some(other) != own))
+    }
+
+    /// Restarts with the directory that the log registers for this node.
+    fn continue_with(&self, log: &[Entry]) -> Result<(), ControlError> {
+        let own = self.cluster.store.identity().clone();
+        let directory = ring_of(log)?.directory_of(own.node).filter(|directory| *directory != own.directory);
+        let directory = directory.ok_or_else(|| ControlError::Internal("the new log lacks this node".to_owned()))?;
+        self.disks.restart_as(RestartAs::SalvagedDirectory(Identity { directory, ..own }));
+        Ok(())
+    }
+
+    async fn own_log(&self) -> Result<Vec<Entry>, ControlError> {
+        let log = self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await;
+        log.map_err(|error| ControlError::Internal(error.to_string()))
+    }
+
+    /// Asks each member of this ring. Copies that were made later may know of further members, which count as
+    /// unavailable.
+    async fn ask_members(&self, ring: &Ring, own: Vec<Entry>) -> Reports {
+        let others = ring.members().into_keys().filter(|node| *node != self.cluster.id());
+        let asked = others.map(|node| async move {
+            let (control, _) = self.cluster.control_of(node).await?;
+            let status = control.status(call_within(CALL_TIMEOUT)).await.ok()?;
+            let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.unwrap_or_default();
+            Some((node, copy_state(&status.standing), log))
+        });
+        let own_state = copy_state(&self.cluster.standing());
+        let mut reports = Reports { states: [(self.cluster.id(), own_state)].into(), logs: vec![own] };
+        for (node, state, log) in join_all(asked).await.into_iter().flatten() {
+            reports.states.insert(node, state);
+            reports.logs.push(log);
+        }
+        reports
+    }
+
+    /// # Errors
+    /// [`ControlError::Invalid`] names the copies that are not ready.
+    async fn prepare_all(&self, ring: &Ring, copies: &BTreeSet<NodeId>, log: &[Entry]) -> Result<(), ControlError> {
+        let members = ring.members();
+        let name = |node: &NodeId| members.get(node).map_or_else(|| node.to_string(), |member| member.name.to_string());
+        let prepared = copies.iter().map(|node| async move {
+            let done = if *node == self.cluster.id() {
+                self.prepare(log.to_vec()).await.map_err(|error| error.to_string())
+            } else {
+                self.prepare_at(*node, log).await
+            };
+            done.err().map(|reason| (*node, reason))
+        });
+        let failed: Vec<(NodeId, String)> = join_all(prepared).await.into_iter().flatten().collect();
+        if failed.is_empty() {
+            return Ok(());
+        }
+        let failed: Vec<String> = failed.iter().map(|(node, reason)| format!("{}: {reason}", name(node))).collect();
+        Err(ControlError::Invalid(format!("nothing was done, because not every copy is ready: {}", failed.join("; "))))
+    }
+
+    async fn prepare_at(&self, node: NodeId, log: &[Entry]) -> Result<(), String> {
+        let connected = self.cluster.control_of(node).await;
+        let (control, welcome): (ControlServiceClient, _) = connected.ok_or("it cannot be reached")?;
+        if !welcome.features.include(Features::RESTORATION) {
+            return Err("it is of an earlier build: upgrade it first".to_owned());
+        }
+        let prepared = control.prepare_restored(call_within(CALL_TIMEOUT), log.to_vec()).await;
+        prepared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+fn copy_state(standing: &NodeStanding) -> CopyState {
+    match standing {
+        NodeStanding::Serving => CopyState::Serving,
+        NodeStanding::Excluded(_) => CopyState::Excluded,
+        NodeStanding::Uninitialised | NodeStanding::Failed(_) | NodeStanding::Stopping | NodeStanding::Left => {
+            CopyState::Unavailable
+        }
+    }
+}
+
+/// The copies were made at different times, so some logs are longer than others.
+fn newest_ring(logs: &[Vec<Entry>], cluster: ClusterId) -> Option<Ring> {
+    let rings = logs.iter().filter_map(|log| Ring::of_log(log).ok()).filter(|ring| ring.is_or_was_cluster(cluster));
+    rings.max_by_key(Ring::epoch)
+}
+
+fn ring_of(log: &[Entry]) -> Result<Ring, ControlError> {
+    Ring::of_log(log).map_err(|error| ControlError::Invalid(format!("the layout log cannot be used: {error}")))
+}

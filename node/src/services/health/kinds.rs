@@ -1,0 +1,143 @@
+//! Every problem that a node can find in itself. `docs/monitoring.md` has a row for each.
+
+use starling_proto::problems::{Impact, NodeProblem};
+
+macro_rules! kinds {
+    ($($kind:ident = $name:literal, $area:ident, $impact:ident, $advice:literal;)+) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Kind {
+            $($kind,)+
+        }
+
+        impl Kind {
+            pub const ALL: &[Kind] = &[$(Kind::$kind,)+];
+
+            pub fn declaration(self) -> Declaration {
+                match self {
+                    $(Kind::$kind => {
+                        Declaration { name: $name, area: Area::$area, impact: Impact::$impact, advice: $advice }
+                    })+
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    NoCluster = "no_cluster", Member, Paused,
+        "`starling cluster init` makes a cluster, and `starling cluster join` adds a node to one";
+    Left = "left", Member, Paused, "stop it once it has delivered its hints";
+    Excluded = "excluded", Member, Down, "do what this reason says; if it names nothing to do, stop the node";
+    Drained = "drained", Requests, Paused, "restart it, or run `starling node drain NODE --undo`";
+    Stopping = "stopping", Requests, Paused, "start it again when it has stopped";
+    UsersBehind = "users_behind", Requests, Paused, "start the members that are down: it needs half of them";
+    AwaitingPeers = "awaiting_peers", Peers, Paused, "this ends by itself within seconds";
+    CutOff = "cut_off", Peers, Down, "start the members that are down, or repair the network to them";
+    Unreachable = "unreachable", Peers, Down,
+        "check that its `advertise` leads to it from the other nodes, and that its TCP port is open to them";
+    PartlyUnreachable = "partly_unreachable", Peers, Critical,
+        "open its TCP port to these members, and check that its name resolves there";
+    StoreFailed = "store_failed", Store, Down, "see its log, repair its disk, and start it again";
+    DiskNotAnswering = "disk_not_answering", Store, Down, "read the kernel's log, and check the disk or its mount";
+    DiskFull = "disk_full", Store, Critical,
+        "make room on its disk, add nodes, or delete keys while it takes deletes: it goes on by itself";
+    DiskLow = "disk_low", Store, Critical, "add disk space or nodes, or delete data, before it refuses writes";
+    WritesStalled = "writes_stalled", Store, Critical,
+        "check its disk with `iostat -x`; if compactions cannot keep up, write less or add nodes";
+    ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
+    DescriptorsLow = "descriptors_low", Limits, Critical,
+        "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";
+    MemoryLimitLow = "memory_limit_low", Limits, Critical,
+        "raise the memory limit of its container or systemd unit, or lower `memory_limit` to it, and restart it";
+    WouldNotStart = "would_not_start", Restart, Critical, "correct this before the node stops or restarts";
+    CertificateOverdue = "certificate_overdue", Security, Warning,
+        "renew it (`starling certs renew`), or find out why its automatic renewal has not happened";
+    CertificateExpiring = "certificate_expiring", Security, Critical,
+        "renew it now (`starling certs renew`), or remove an old CA from its file: nodes load new files without a restart";
+    CertificateInvalid = "certificate_invalid", Security, Down,
+        "renew it (`starling certs renew`), or correct the node's clock";
+    ClientsCaInvalid = "clients_ca_invalid", Security, Critical,
+        "renew it (`starling certs renew clients-authority`): until then only passwords and tokens log in";
+    CertificateFilesUnusable = "certificate_files_unusable", Security, Critical,
+        "correct the files: the node loads them without a restart";
+    OidcKeysUnavailable = "oidc_keys_unavailable", Security, Critical,
+        "check the issuer, the network or proxy to it, and the `oidc_keys` settings: the node tries again every 5 s";
+    RootCaTrusted = "root_ca_trusted", Security, Warning,
+        "keep only the intermediate CA that signs the nodes in this file, on nodes and on clients";
+    KeyRotationUnfinished = "key_rotation_unfinished", Security, Warning,
+        "when all members are up, run `starling cluster gossip-key rotate` or `context-key rotate` again";
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Declaration {
+    pub name: &'static str,
+    pub area: Area,
+    pub impact: Impact,
+    pub advice: &'static str,
+}
+
+/// Groups problems in `/readyz` and in `starling doctor`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Area {
+    Store,
+    Member,
+    Requests,
+    Peers,
+    Security,
+    Clocks,
+    Limits,
+    Restart,
+}
+
+/// A problem that the node has now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    pub kind: Kind,
+    pub cause: String,
+}
+
+impl Kind {
+    /// The cause is a sentence with the numbers, in which "it" is the node.
+    pub fn because(self, cause: impl Into<String>) -> Problem {
+        Problem { kind: self, cause: cause.into() }
+    }
+}
+
+impl Area {
+    /// The check of `starling doctor`.
+    fn check(self) -> &'static str {
+        match self {
+            Area::Store => "disks",
+            Area::Member | Area::Requests => "state",
+            Area::Peers => "network",
+            Area::Security => "security",
+            Area::Clocks => "clocks",
+            Area::Limits => "limits",
+            Area::Restart => "restart",
+        }
+    }
+}
+
+impl From<Problem> for NodeProblem {
+    fn from(Problem { kind, cause }: Problem) -> NodeProblem {
+        let Declaration { name, area, impact, advice } = kind.declaration();
+        NodeProblem { name: name.into(), check: area.check().into(), impact, finding: cause, advice: advice.into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_exactly_the_problems_and_their_impacts() {
+        let (_, table) = include_str!("../../../../docs/monitoring.md").split_once("| problem | impact |").unwrap();
+        let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+        let cells = rows.map(|row| row.split('|').map(|cell| cell.trim().trim_matches('`')).collect::<Vec<_>>());
+        let documented: BTreeMap<&str, &str> = cells.map(|cells| (cells[1], cells[2])).collect();
+        let declared = Kind::ALL.iter().map(|kind| kind.declaration());
+        assert_eq!(documented, declared.map(|kind| (kind.name, kind.impact.as_str())).collect());
+    }
+}

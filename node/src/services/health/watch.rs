@@ -1,0 +1,106 @@
+//! The background work of [`Health`]: it asks the disk, inspects the process, and logs problems.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use starling_core::replica::DiskRoom;
+use starling_proto::problems::Impact;
+use tokio::time::{sleep, timeout};
+
+use crate::runtime::log_throttle::LogThrottle;
+use crate::services::health::kinds::{Area, Declaration, Kind, Problem};
+use crate::services::health::{Health, lock};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(15);
+/// `starling doctor` gets the findings of the previous inspection if a new one takes longer.
+const INSPECTION_PATIENCE: Duration = Duration::from_secs(5);
+/// How often a lasting problem is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+/// Finds the problems that only files show. It may block.
+pub type Inspection = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
+
+/// The last answer of the disk.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DiskState {
+    /// When it was asked again, if it has not answered that yet.
+    pub asked: Option<Instant>,
+    pub free: Option<u64>,
+    /// The reserve in effect, which can exceed the setting.
+    pub reserve: u64,
+    pub is_low: bool,
+    /// None before the first answer.
+    pub room: Option<DiskRoom>,
+}
+
+impl Health {
+    /// Never returns.
+    pub async fn watch(self: Arc<Self>, inspection: Inspection) {
+        self.inspection.get_or_init(|| inspection);
+        let inspect_regularly = async {
+            loop {
+                self.inspect().await;
+                sleep(INSPECTION_INTERVAL).await;
+            }
+        };
+        tokio::join!(inspect_regularly, self.ask_disk_regularly(), self.log_problems());
+    }
+
+    /// As [`Health::problems`], after a new inspection: an operator who has just edited a file wants to know about that file.
+    pub async fn problems_after_inspection(self: &Arc<Self>) -> Vec<Problem> {
+        let _elapsed = timeout(INSPECTION_PATIENCE, self.inspect()).await;
+        self.problems()
+    }
+
+    async fn inspect(self: &Arc<Self>) {
+        // The thread keeps the lock, so a file that hangs occupies one thread, however many callers give up.
+        let (turn, health) = (Arc::clone(&self.inspecting).lock_owned().await, Arc::clone(self));
+        let inspect = move || {
+            let found = health.inspection.get().map(|inspection| inspection());
+            *lock(&health.inspected) = found.unwrap_or_default();
+            drop(turn);
+        };
+        if let Err(error) = self.environment.block(inspect).await {
+            tracing::error!(%error, "the inspection of this node has failed");
+        }
+    }
+
+    async fn ask_disk_regularly(&self) {
+        loop {
+            lock(&self.disk).asked = Some(Instant::now());
+            let cluster = Arc::clone(&self.cluster);
+            let ask = move || {
+                let (store, space) = (&cluster.store, cluster.store.disk_space());
+                let (free, reserve) = (store.free_bytes(), space.reserve());
+                DiskState { asked: None, free, reserve, is_low: space.is_low(), room: Some(store.disk_room()) }
+            };
+            let answer = self.environment.block(ask).await;
+            *lock(&self.disk) = answer.unwrap_or_default();
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Logs the start and the end of each fault. An exclusion has its own line in the log.
+    async fn log_problems(&self) {
+        let mut lasting: BTreeMap<Kind, LogThrottle> = BTreeMap::new();
+        loop {
+            let problems = self.problems();
+            for (kind, _) in lasting.extract_if(.., |kind, _| problems.iter().all(|problem| problem.kind != *kind)) {
+                tracing::info!(problem = kind.declaration().name, "a problem has ended");
+            }
+            for Problem { kind, cause } in problems {
+                let Declaration { name, area, impact, advice } = kind.declaration();
+                if impact == Impact::Paused || area == Area::Member {
+                    continue;
+                }
+                let throttle = lasting.entry(kind).or_insert_with(|| LogThrottle::new(LOG_INTERVAL));
+                if throttle.admit(Instant::now()).is_some() {
+                    tracing::warn!(problem = name, "{cause}: {advice}");
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Hinted handoff (Dynamo, section 4.6): delivers the copies that this node holds for primaries that were down.
+//!
+//! For each target, page by page: offer the keys with their clocks, send the objects that the target lacks, and tell
+//! this node's store what the target has made durable. The store drops a hint, and finally the copy, only if the
+//! confirmed clock covers what it holds then (R9, R10). Handoff can stop at any point: hints are durable, and a lost
+//! confirmation is asked for again.
+//!
+//! Targets are served in parallel, so that a slow one delays no other. An unreachable target is tried again later. An
+//! object that the target refuses is skipped for a while, so that it does not block those behind it. Objects use the
+//! bulk connection and the shared budget ([`crate::local_store::transfer_pace`]).
+//!
+//! `retarget.rs` assigns hints to new primaries after a ring change.
+
+mod retarget;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::clock::Clock;
+use starling_core::fault::{self, Fault};
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::report::{Failure, Refusal, Role};
+use starling_core::ring::Epoch;
+use starling_proto::hello::Class;
+use starling_proto::peer::{Offer, PeerClient, Store};
+use starling_proto::trace::Trace;
+use starling_storage::Hint;
+
+use crate::cluster::Cluster;
+use crate::cluster::link::{Link, peer_failure};
+use crate::local_store::store_failure;
+use crate::runtime::counters::Counters;
+
+/// Hints in one offer.
+const PAGE: usize = 128;
+/// Objects of a page that are sent at once, so that they share syncs.
+const PARALLEL_SENDS: usize = 16;
+/// Pause between two deliveries to a target. Doubled after each failure, up to the maximum.
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_INTERVAL: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A refused or unanswered object is sent again after this long.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// An object of this size that gets no answer has probably timed out while it was sent.
+const LARGE: usize = 1 << 20;
+/// Skipped objects that are remembered.
+const MAX_SKIPPED: usize = 10_000;
+
+pub struct HintedHandoff {
+    cluster: Arc<Cluster>,
+    counters: Arc<Counters>,
+    skipped: Mutex<Skipped>,
+    /// Deliveries in progress, by target.
+    deliveries: Mutex<BTreeMap<NodeId, Delivery>>,
+}
+
+struct Delivery {
+    began: Instant,
+    confirmed: u32,
+}
+
+impl Delivery {
+    fn time_left(&self, hints: u64, now: Instant) -> Option<Duration> {
+        let each = now.saturating_duration_since(self.began).checked_div(self.confirmed)?;
+        Some(each.saturating_mul(u32::try_from(hints).unwrap_or(u32::MAX)))
+    }
+}
+
+/// Objects that a target refused or did not answer for, and when.
+#[derive(Default)]
+struct Skipped(BTreeMap<(NodeId, ObjectKey), Instant>);
+
+impl Skipped {
+    fn note(&mut self, target: NodeId, key: ObjectKey, now: Instant) {
+        if self.0.len() >= MAX_SKIPPED {
+            // A forgotten object is only tried again sooner.
+            self.0.pop_first();
+        }
+        self.0.insert((target, key), now);
+    }
+
+    fn is_recent(&mut self, target: NodeId, key: &ObjectKey, now: Instant) -> bool {
+        let place = (target, key.clone());
+        let recent = self.0.get(&place).is_some_and(|at| now.saturating_duration_since(*at) < RETRY_AFTER);
+        if !recent {
+            self.0.remove(&place);
+        }
+        recent
+    }
+}
+
+impl HintedHandoff {
+    pub fn new(cluster: Arc<Cluster>, counters: Arc<Counters>) -> Arc<HintedHandoff> {
+        Arc::new(HintedHandoff { cluster, counters, skipped: Mutex::default(), deliveries: Mutex::default() })
+    }
+
+    /// How long the delivery of this number of hints takes at the present speed. None if there is no delivery.
+    pub fn time_left(&self, target: NodeId, hints: u64, now: Instant) -> Option<Duration> {
+        self.deliveries().get(&target)?.time_left(hints, now)
+    }
+
+    /// Delivers hints to all targets.
+    pub async fn deliver_hints(self: Arc<Self>) {
+        let (mut served, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut intervals: BTreeMap<NodeId, Duration> = BTreeMap::new();
+        loop {
+            for target in self.cluster.store.hints().into_keys().filter(|target| served.insert(*target)) {
+                let interval = intervals.remove(&target).unwrap_or(MIN_INTERVAL);
+                running.push(self.serve_target(target, interval));
+            }
+            tokio::select! {
+                Some((target, interval)) = running.next() => {
+                    served.remove(&target);
+                    intervals.insert(target, interval);
+                }
+                () = tokio::time::sleep(MIN_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Delivers to a target once and pauses. Returns the next pause.
+    async fn serve_target(&self, target: NodeId, interval: Duration) -> (NodeId, Duration) {
+        let delivered = self.deliver_to(target).await;
+        if let Err(failure) = &delivered {
+            tracing::debug!(%target, %failure, "handoff failed and will be repeated");
+        }
+        tokio::time::sleep(interval).await;
+        (target, if delivered.is_ok() { MIN_INTERVAL } else { (interval * 2).min(MAX_INTERVAL) })
+    }
+
+    async fn deliver_to(&self, target: NodeId) -> Result<(), Failure> {
+        let is_alive = self.cluster.view().is_alive(target);
+        if fault::is_on(Fault::DropCopyForDeparted) && !is_alive {
+            return self.drop_hints_unconfirmed(target).await;
+        }
+        if !is_alive || self.cluster.ring_for_handoff().is_err() {
+            return Ok(());
+        }
+        let link = self.cluster.links.get(target, Class::Bulk).ok_or(Failure::Unreachable)?;
+        self.deliveries().insert(target, Delivery { began: Instant::now(), confirmed: 0 });
+        let delivered = self.deliver_all(&link).await;
+        self.deliveries().remove(&target);
+        delivered
+    }
+
+    async fn deliver_all(&self, link: &Link) -> Result<(), Failure> {
+        let (target, mut after) = (link.node, None::<ObjectKey>);
+        loop {
+            let from = after.clone();
+            let page = self.cluster.store.read(move |store| store.hints_for(target, from.as_ref(), PAGE)).await;
+            let page = page.map_err(store_failure)?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = Some(last.key.clone());
+            let delivered = self.deliver_page(link, page).await;
+            delivered.inspect_err(|failure| self.cluster.note_failure(target, *failure))?;
+        }
+    }
+
+    async fn deliver_page(&self, link: &Link, page: Vec<Hint>) -> Result<(), Failure> {
+        let epoch = self.epoch()?;
+        let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
+        let offer = Offer { epoch, hints };
+        let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer).await };
+        let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
+        let deliver = |(hint, wanted)| self.deliver_hint(link, epoch, hint, wanted);
+        stream::iter(page.into_iter().zip(reply.wanted))
+            .map(deliver)
+            .buffer_unordered(PARALLEL_SENDS)
+            .try_collect()
+            .await
+    }
+
+    /// Sends the object if the target wants it, and drops the hint when the target has it.
+    async fn deliver_hint(&self, link: &Link, epoch: Epoch, hint: Hint, wanted: bool) -> Result<(), Failure> {
+        if wanted && self.skipped().is_recent(link.node, &hint.key, Instant::now()) {
+            return Ok(());
+        }
+        let confirmed = match wanted {
+            false => Ok(Some(hint.clock)),
+            true => self.send(link, epoch, &hint.key).await,
+        };
+        match confirmed {
+            Ok(None) => Ok(()),
+            Ok(Some(clock)) => {
+                self.cluster.store.confirm(epoch, hint.key, link.node, clock).await.map_err(store_failure)?;
+                if let Some(delivery) = self.deliveries().get_mut(&link.node) {
+                    delivery.confirmed = delivery.confirmed.saturating_add(1);
+                }
+                Ok(())
+            }
+            Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
+                self.counters.hints_not_taken.add(1);
+                tracing::debug!(target = %link.node, %refusal, key = ?hint.key, "the target refused a hinted object");
+                self.skipped().note(link.node, hint.key, Instant::now());
+                Ok(())
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Sends the current copy, and returns its clock when the target has made it durable. None if there is no copy any
+    /// more.
+    async fn send(&self, link: &Link, epoch: Epoch, key: &ObjectKey) -> Result<Option<Clock>, Failure> {
+        if fault::is_on(Fault::NeverDeliver) {
+            return Ok(None);
+        }
+        let gc_fence = self.cluster.store.gc_rounds_over(epoch, key).map_err(store_failure)?;
+        let held = self.cluster.store.read_to_send(key).await.map_err(store_failure)?;
+        let Some((object, _share)) = held else { return Ok(None) };
+        if !link.can_carry(key, &object) {
+            return Err(Failure::Refused(Refusal::TooLarge));
+        }
+        let (clock, bytes) = (object.clock().clone(), object.value_bytes());
+        self.cluster.store.pace.wait_for(bytes).await;
+        let store = Store { epoch, key: key.clone(), object, role: Role::Primary };
+        let stored = link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await;
+        if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
+            // Next time, the objects behind it go first.
+            self.skipped().note(link.node, key.clone(), Instant::now());
+        }
+        stored?;
+        self.counters.hints_delivered.add(1);
+        Ok(Some(clock))
+    }
+
+    fn epoch(&self) -> Result<Epoch, Failure> {
+        let ring = self.cluster.ring_for_handoff().map_err(|not| Failure::Refused(not.refusal))?;
+        Ok(ring.epoch())
+    }
+
+    /// The mistake of [`Fault::DropCopyForDeparted`]: a silent target counts as one that has left.
+    async fn drop_hints_unconfirmed(&self, target: NodeId) -> Result<(), Failure> {
+        let page = self.cluster.store.read(move |store| store.hints_for(target, None, PAGE)).await;
+        for hint in page.map_err(store_failure)? {
+            let confirmed = self.cluster.store.confirm(self.epoch()?, hint.key, target, hint.clock).await;
+            confirmed.map_err(store_failure)?;
+        }
+        Ok(())
+    }
+
+    fn skipped(&self) -> MutexGuard<'_, Skipped> {
+        self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deliveries(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
+        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_left_follows_from_the_hints_delivered_so_far() {
+        let delivery = Delivery { began: Instant::now(), confirmed: 100 };
+        let now = delivery.began + Duration::from_secs(2);
+        assert_eq!(delivery.time_left(300, now), Some(Duration::from_secs(6)));
+        assert_eq!(Delivery { confirmed: 0, ..delivery }.time_left(300, now), None, "there is no speed yet");
+    }
+
+    #[test]
+    fn a_refused_object_is_skipped_for_a_while() {
+        let key = |text: &'static str| ObjectKey::new("b".parse().unwrap(), text).unwrap();
+        let (mut skipped, now) = (Skipped::default(), Instant::now());
+        skipped.note(NodeId(1), key("a"), now);
+        assert!(skipped.is_recent(NodeId(1), &key("a"), now));
+        assert!(!skipped.is_recent(NodeId(2), &key("a"), now) && !skipped.is_recent(NodeId(1), &key("b"), now));
+        assert!(!skipped.is_recent(NodeId(1), &key("a"), now + RETRY_AFTER));
+        assert!(skipped.0.is_empty(), "old entries are removed");
+    }
+}

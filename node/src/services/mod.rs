@@ -1,0 +1,14 @@
+//! What a node does. The services stand side by side, and `node.rs` puts them together.
+
+pub(crate) mod anti_entropy;
+pub(crate) mod bucket_settings;
+pub mod coordinator;
+pub(crate) mod disk_check;
+pub mod disk_recovery;
+pub mod health;
+pub(crate) mod hinted_handoff;
+pub(crate) mod joining;
+pub mod replica;
+pub mod ring_change;
+pub(crate) mod stats;
+pub(crate) mod tombstone_gc;

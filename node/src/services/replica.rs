@@ -1,0 +1,69 @@
+//! The replica: stores the copies that coordinators and handoff send.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::pacing::LocalWork;
+use starling_core::report::{Refusal, Role};
+use starling_core::ring::Epoch;
+use starling_core::tombstone_gc::GcFence;
+use starling_proto::peer::Offer;
+use starling_storage::{Store, StoreError};
+
+use crate::local_store::LocalStore;
+use crate::runtime::counters::Counters;
+use crate::runtime::memory::ByteBudget;
+
+pub struct Replica {
+    store: LocalStore,
+    counters: Arc<Counters>,
+    /// For the copies that wait for the store.
+    waiting: ByteBudget,
+}
+
+impl Replica {
+    pub fn new(store: &LocalStore, counters: &Arc<Counters>, max_waiting_bytes: usize) -> Replica {
+        Replica { store: store.clone(), counters: Arc::clone(counters), waiting: ByteBudget::new(max_waiting_bytes) }
+    }
+
+    /// Merges an object into this node's copy. Returns when it is durable.
+    ///
+    /// # Errors
+    /// Those of the store; [`Refusal::Overloaded`] if too many bytes wait for it.
+    pub async fn store(
+        &self,
+        epoch: Epoch,
+        gc_fence: GcFence,
+        key: ObjectKey,
+        object: Object,
+        role: Role,
+    ) -> Result<(), StoreError> {
+        let _share = self.waiting.try_take(object.value_bytes()).ok_or(StoreError::Refused(Refusal::Overloaded))?;
+        let began = Instant::now();
+        self.store.merge(epoch, gc_fence, key, object, role).await?;
+        self.store.pace.note_request(LocalWork::Write, began);
+        if matches!(role, Role::Fallback { .. }) {
+            self.counters.hints_taken.add(1);
+        }
+        Ok(())
+    }
+
+    /// For each offered hint, whether this node lacks some of its object.
+    ///
+    /// # Errors
+    /// Those of the store. A damaged copy is no error: the object is wanted.
+    pub async fn wanted(&self, offer: Offer) -> Result<Vec<bool>, StoreError> {
+        let Offer { epoch, hints } = offer;
+        let wanted = move |store: &Store| {
+            let is_wanted = |(key, clock)| match store.get(&key) {
+                Ok(own) => Ok(!own.is_some_and(|object| object.clock().covers_all(&clock))),
+                Err(StoreError::Damaged(_)) => Ok(true),
+                Err(error) => Err(error),
+            };
+            hints.into_iter().map(is_wanted).collect::<Result<Vec<bool>, StoreError>>()
+        };
+        self.store.read_in(epoch, wanted).await
+    }
+}

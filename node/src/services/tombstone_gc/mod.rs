@@ -1,0 +1,482 @@
+//! Tombstone GC (R11): removes tombstones, and values that expired long ago (R12), once every member agrees.
+//!
+//! The first primary of a partition leads its rounds, one at a time. [`starling_core::tombstone_gc`] explains a round;
+//! `storage/src/store/tombstone_gc.rs` makes it durable. A round waits for silent members as long as necessary, also across
+//! restarts, and delays nothing but GC in its partition. The age of a tombstone only decides when a round is worth
+//! trying: repeated requests and handoff have had their time by then. A node whose clock was set recently, or is ahead
+//! of its peers', does not agree to the removal of expired values.
+//!
+//! There are no rounds while a former member may still hold copies. It records in the layout log when it holds none.
+
+mod due;
+mod first_seen;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt, stream};
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::report::{Failure, Refusal};
+use starling_core::ring::{Decree, Epoch, Phase, Ring};
+use starling_core::token::Partition;
+use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, GcRole, Round, RoundId, Stage};
+use starling_core::wall::{ClockStepDetector, WallTime};
+use starling_proto::control::{ControlError, GcBlocker, GcRound, Tombstones};
+use starling_proto::hello::Class;
+use starling_proto::peer::{GcStep, PeerClient};
+use starling_proto::trace::Trace;
+use starling_storage::{Store, StoreError};
+
+use self::due::{Due, Place, Search, collect_due, count};
+use crate::cluster::Cluster;
+use crate::cluster::link::peer_failure;
+use crate::local_store::store_failure;
+use crate::runtime::counters::Counters;
+use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
+
+/// Rounds that a node leads at once.
+const MAX_ROUNDS: usize = 8;
+/// Keys that are checked, marked or deleted at once, so that they share syncs.
+const PARALLEL_KEYS: usize = 64;
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two searches for tombstones, and two calls to silent members.
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a former member checks whether it still holds anything.
+const EMPTY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The rounds that this node leads, one for each partition.
+#[derive(Default)]
+struct LedRounds(Mutex<BTreeMap<Partition, LedRound>>);
+
+struct LedRound {
+    leader: GcLeader,
+    since: Instant,
+    failures: BTreeMap<NodeId, Failure>,
+}
+
+/// What a round asks for next.
+struct Step {
+    stage: Stage,
+    keys: BTreeSet<ObjectKey>,
+    members: BTreeSet<NodeId>,
+}
+
+impl LedRounds {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, LedRound>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn ids(&self) -> Vec<RoundId> {
+        self.lock().values().map(|round| round.leader.id()).collect()
+    }
+
+    /// None if the round has ended.
+    fn next_step(&self, id: RoundId) -> Option<Step> {
+        let rounds = self.lock();
+        let leader = &rounds.get(&id.partition).filter(|round| round.leader.id() == id)?.leader;
+        Some(Step { stage: leader.stage(), keys: leader.keys().clone(), members: leader.waits_for() })
+    }
+
+    fn note_answer(&self, id: RoundId, stage: Stage, by: NodeId, answer: Result<BTreeSet<ObjectKey>, Failure>) {
+        let mut rounds = self.lock();
+        let Some(round) = rounds.get_mut(&id.partition).filter(|round| round.leader.id() == id) else { return };
+        match answer {
+            Ok(keys) => {
+                round.failures.remove(&by);
+                round.leader.heard(stage, by, &keys);
+            }
+            Err(Failure::Refused(refusal)) if round.leader.refused(stage, by, refusal) => {}
+            Err(failure) => drop(round.failures.insert(by, failure)),
+        }
+        if round.leader.stage() == Stage::Over {
+            rounds.remove(&id.partition);
+        }
+    }
+}
+
+pub struct TombstoneGc {
+    cluster: Arc<Cluster>,
+    proposer: Arc<LayoutProposer>,
+    counters: Arc<Counters>,
+    rounds: LedRounds,
+    /// Notices when this node's clock was set.
+    wall_watch: Mutex<ClockStepDetector>,
+    started: Instant,
+}
+
+impl TombstoneGc {
+    pub fn new(cluster: Arc<Cluster>, proposer: Arc<LayoutProposer>, counters: Arc<Counters>) -> Arc<TombstoneGc> {
+        Arc::new(TombstoneGc {
+            wall_watch: Mutex::new(ClockStepDetector::new(cluster.config.expiry_margin)),
+            cluster,
+            proposer,
+            counters,
+            rounds: LedRounds::default(),
+            started: Instant::now(),
+        })
+    }
+
+    /// Leads rounds, and undoes the marks of rounds that a ring change has interrupted.
+    pub async fn lead_rounds(self: Arc<Self>) {
+        let interval = (self.cluster.config.reap_after / 4).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        let mut search = Search::default();
+        loop {
+            tokio::time::sleep(interval).await;
+            self.check_clock();
+            let Ok(ring) = self.cluster.serving_ring() else { continue };
+            self.release_outdated(&ring).await;
+            self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
+            // About one round for each partition, so that a round without a result is not repeated at once.
+            let turns = if ring.may_reap() { self.led_partitions(&ring).len().div_ceil(MAX_ROUNDS) } else { 0 };
+            for _ in 0..turns {
+                let is_full = self.begin_rounds(&ring, &mut search).await;
+                let rounds = self.rounds.ids().into_iter().map(|id| self.lead(&ring, id));
+                stream::iter(rounds.collect::<Vec<_>>()).buffer_unordered(MAX_ROUNDS).collect::<()>().await;
+                // Continue only if there may be more tombstones, and room for another round.
+                if !is_full || self.rounds.lock().len() >= MAX_ROUNDS {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Does this node's part in a round, and returns the keys for which it is done.
+    ///
+    /// # Errors
+    /// Those of the store. The same request can be repeated.
+    pub async fn take_part(&self, ring: &Ring, request: GcStep) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        match request {
+            GcStep::Ask(round) => self.promise(ring, round).await,
+            GcStep::Mark { id, keys } => self.mark(ring, id, keys).await,
+            GcStep::End { id, keys } => self.end(ring, id, keys).await,
+        }
+    }
+
+    /// The tombstones and expired values in the partitions that this node leads, and what their GC waits for.
+    ///
+    /// # Errors
+    /// [`ControlError`] if the node does not serve, or cannot read its disk.
+    pub async fn status(&self) -> Result<Tombstones, ControlError> {
+        let not_serving = |reason| ControlError::Invalid(format!("this node does not serve: {reason}"));
+        let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
+        let (led, due) = (self.led_partitions(&ring), self.due());
+        let counted = self.cluster.store.read(move |store| count(store, &led, due)).await;
+        let counted = counted.map_err(|error| ControlError::Internal(error.to_string()))?;
+        let incomplete = self.cluster.store.rebuilding_count();
+        let held_up = match ring.phase() {
+            Phase::Settled if !ring.handing_off().is_empty() => {
+                Some(GcBlocker::Leavers(ring.handing_off().values().cloned().collect()))
+            }
+            Phase::Settled if incomplete > 0 => Some(GcBlocker::Filling(incomplete)),
+            Phase::Settled => None,
+            Phase::Dual | Phase::Switch => Some(GcBlocker::RingChanges),
+        };
+        let rounds = self.rounds.lock();
+        let rounds = rounds.iter().map(|(partition, round)| round.report(*partition)).collect();
+        let reaped = self.counters.tombstones_reaped.get();
+        Ok(Tombstones { held_up: held_up.or(counted.held_up.clone()), rounds, reaped, ..counted })
+    }
+
+    /// After this node has left the cluster, records in the layout log when it holds no data any more.
+    pub async fn announce_empty(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(EMPTY_INTERVAL).await;
+            let Ok(ring) = self.cluster.ring_for_handoff() else { continue };
+            if !ring.handing_off().contains_key(&self.cluster.id()) || !self.stays_empty(&ring).await {
+                continue;
+            }
+            let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+            match self.proposer.propose(&ring, Decree::Emptied(self.cluster.id()), deadline).await {
+                Ok(chosen) if chosen.is_ours => tracing::info!("delivered all hints after leaving the cluster"),
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "the log does not say yet that this node is empty"),
+            }
+        }
+    }
+
+    /// The store is empty, and takes no more writes of an earlier ring.
+    async fn stays_empty(&self, ring: &Ring) -> bool {
+        let has_adopted = self.cluster.store.progress().is_ok_and(|progress| progress.adopted >= ring.epoch());
+        has_adopted && self.cluster.store.read(Store::is_empty).await.unwrap_or(false)
+    }
+
+    fn led_partitions(&self, ring: &Ring) -> Vec<Partition> {
+        let layout = ring.read();
+        let first = |partition| layout.primaries(partition, layout.replicas()).next();
+        layout.partitions().all().filter(|partition| first(*partition) == Some(self.cluster.id())).collect()
+    }
+
+    async fn release_outdated(&self, ring: &Ring) {
+        let promises = self.cluster.store.gc_promises().into_iter();
+        for promise in promises.filter(|promise| promise.round.id.epoch != ring.epoch()) {
+            if let Err(error) = self.release(ring, &promise).await {
+                let partition = promise.round.id.partition;
+                tracing::debug!(%error, %partition, "cannot undo the marks of an interrupted GC round yet");
+            }
+        }
+    }
+
+    /// Undoes the marks of a round, and ends this node's promise.
+    async fn release(&self, ring: &Ring, promise: &GcPromise) -> Result<(), StoreError> {
+        let id = promise.round.id;
+        self.unmark(ring, id, promise.round.tombstones.keys().cloned().collect()).await?;
+        self.cluster.store.change(move |store| store.end_gc_promise(id)).await
+    }
+
+    async fn unmark(&self, ring: &Ring, id: RoundId, keys: BTreeSet<ObjectKey>) -> Result<(), StoreError> {
+        let unmark = |key: ObjectKey| async move {
+            let is_unmarked = self.cluster.store.unmark(ring.epoch(), id, key.clone()).await;
+            key_if_done(key, is_unmarked)
+        };
+        collect_done(keys.into_iter().map(unmark)).await.map(drop)
+    }
+
+    /// Starts new rounds, and continues those that a restart has interrupted. True at the limit.
+    async fn begin_rounds(&self, ring: &Ring, search: &mut Search) -> bool {
+        let promises = self.cluster.store.gc_promises();
+        for partition in search.order(self.led_partitions(ring)) {
+            if self.rounds.lock().len() >= MAX_ROUNDS {
+                return true;
+            }
+            let is_led = self.rounds.lock().contains_key(&partition);
+            if is_led || self.cluster.store.is_rebuilding(partition) {
+                continue;
+            }
+            search.last = Some(partition);
+            let is_interrupted = |promise: &&Arc<GcPromise>| {
+                promise.round.id.partition == partition && promise.round.id.epoch == ring.epoch()
+            };
+            let promise = match promises.iter().find(is_interrupted) {
+                Some(promise) => GcPromise::clone(promise),
+                None => match self.new_round(ring, partition, &mut search.places).await {
+                    Ok(Some(round)) => GcPromise::by(round),
+                    Ok(None) => continue,
+                    Err(failure) => {
+                        tracing::debug!(%failure, %partition, "cannot start a GC round yet");
+                        continue;
+                    }
+                },
+            };
+            let members = ring.members().into_keys().collect();
+            let primaries = |key: &ObjectKey| ring.primaries(key).all().into_iter().collect();
+            let leader = GcLeader::new(&promise, self.cluster.id(), members, primaries);
+            let round = LedRound { leader, since: Instant::now(), failures: BTreeMap::new() };
+            self.rounds.lock().insert(partition, round);
+        }
+        false
+    }
+
+    /// A round over the next due tombstones of a partition. This node has already promised to take part. None if
+    /// nothing is due.
+    async fn new_round(
+        &self,
+        ring: &Ring,
+        partition: Partition,
+        places: &mut BTreeMap<Partition, Place>,
+    ) -> Result<Option<Round>, Failure> {
+        let (mut place, due) = (places.remove(&partition).unwrap_or_default(), self.due());
+        let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due)?, place));
+        let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
+        places.insert(partition, place);
+        if tombstones.is_empty() {
+            return Ok(None);
+        }
+        let round = Round { id: self.cluster.store.next_round(ring.epoch(), partition), tombstones };
+        let promised = round.clone();
+        self.cluster.store.change(move |store| store.promise_gc(&promised)).await.map_err(store_failure)?;
+        Ok(Some(round))
+    }
+
+    /// Leads a round until it ends, or a member does not answer.
+    async fn lead(&self, ring: &Ring, id: RoundId) {
+        while let Some(Step { stage, keys, members }) = self.rounds.next_step(id) {
+            let Some(promise) = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id)
+            else {
+                return;
+            };
+            let request = match stage {
+                Stage::Asking => GcStep::Ask(promise.round.clone()),
+                Stage::Marking => GcStep::Mark { id, keys },
+                Stage::Ending | Stage::Over => {
+                    let decided = keys.clone();
+                    let decided = self.cluster.store.change(move |store| store.decide_ending(id, &decided)).await;
+                    if let Err(error) = decided {
+                        return tracing::debug!(%error, "cannot end a GC round yet");
+                    }
+                    GcStep::End { id, keys }
+                }
+            };
+            let ask = |member| {
+                let answer = self.ask(ring, member, request.clone());
+                async move { (member, answer.await) }
+            };
+            let mut answers: FuturesUnordered<_> = members.into_iter().map(ask).collect();
+            let mut all_answered = true;
+            while let Some((member, answer)) = answers.next().await {
+                all_answered &= answer.is_ok();
+                if let Err(failure) = &answer {
+                    self.cluster.note_failure(member, *failure);
+                }
+                self.rounds.note_answer(id, stage, member, answer);
+            }
+            if !all_answered {
+                return;
+            }
+        }
+    }
+
+    async fn ask(&self, ring: &Ring, member: NodeId, request: GcStep) -> Result<BTreeSet<ObjectKey>, Failure> {
+        if member == self.cluster.id() {
+            return self.take_part(ring, request).await.map_err(store_failure);
+        }
+        let link = self.cluster.links.get(member, Class::Bulk).ok_or(Failure::Unreachable)?;
+        let call = |client: Arc<PeerClient>, context| async move { client.reap(context, request).await };
+        link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
+    }
+
+    /// Promises to take part, and returns the keys that may go as far as this node knows.
+    async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
+            // This node missed how that round ended. Some of its tombstones may be gone, so older copies must not come
+            // back.
+            let over = earlier.round.id;
+            self.cluster.store.change(move |store| store.note_round_over(over)).await?;
+            self.release(ring, &earlier).await?;
+        }
+        let (epoch, promised, expired) = (round.id.epoch, round.clone(), self.expired());
+        self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;
+        let check = |(key, tombstone): (ObjectKey, Object)| async move {
+            let role = match ring.primaries(&key).contains(self.cluster.id()) {
+                true if self.cluster.store.may_lack_writes(ring, &key) => GcRole::FillingPrimary,
+                true => GcRole::Primary,
+                false => GcRole::Other,
+            };
+            let agrees = self.cluster.store.agree_to_gc(epoch, key.clone(), role, tombstone, expired).await;
+            key_if_done(key, agrees)
+        };
+        collect_done(round.tombstones.into_iter().map(check)).await
+    }
+
+    async fn mark(
+        &self,
+        ring: &Ring,
+        id: RoundId,
+        keys: BTreeSet<ObjectKey>,
+    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
+        let promise = promise.ok_or(StoreError::Refused(Refusal::Reaped))?;
+        let (own, expired) = (self.own_keys(ring, keys), self.expired());
+        let tombstones =
+            own.into_iter().filter_map(|key| Some((key.clone(), promise.round.tombstones.get(&key)?.clone())));
+        let mark = |(key, tombstone): (ObjectKey, Object)| async move {
+            let is_marked = self.cluster.store.mark_for_gc(id, key.clone(), tombstone, expired).await;
+            key_if_done(key, is_marked)
+        };
+        collect_done(tombstones.map(mark)).await
+    }
+
+    /// Deletes the tombstones that all members have marked. Without any, the round is called off.
+    async fn end(
+        &self,
+        ring: &Ring,
+        id: RoundId,
+        keys: BTreeSet<ObjectKey>,
+    ) -> Result<BTreeSet<ObjectKey>, StoreError> {
+        // From now on the store refuses copies that were read before. A round that is called off needs no such fence.
+        if !keys.is_empty() {
+            self.cluster.store.change(move |store| store.note_round_over(id)).await?;
+        }
+        let delete = |key: ObjectKey| async move {
+            let is_deleted = self.cluster.store.delete_marked(id, key.clone()).await;
+            key_if_done(key, is_deleted)
+        };
+        let deleted = collect_done(self.own_keys(ring, keys.clone()).into_iter().map(delete)).await?;
+        self.counters.tombstones_reaped.add(deleted.len() as u64);
+        // Tombstones that this node marked and another member objected to stay.
+        let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
+        let all = promise.iter().flat_map(|promise| promise.round.tombstones.keys()).cloned().collect();
+        let kept = self.own_keys(ring, &all - &keys).into_iter().collect();
+        self.unmark(ring, id, kept).await?;
+        self.cluster.store.change(move |store| store.end_gc_promise(id)).await?;
+        Ok(keys)
+    }
+
+    fn due(&self) -> Due {
+        let (now, uptime, reap_after) =
+            (self.cluster.store.wall(), self.started.elapsed(), self.cluster.config.reap_after);
+        Due { now, uptime, reap_after, expired: self.expired() }
+    }
+
+    /// Up to which time values have expired for good by this node's clock (R12), if the clock is reliable.
+    fn expired(&self) -> ExpiryCutoff {
+        let wall = self.check_clock();
+        wall.map_or(ExpiryCutoff::Unknown, |wall| ExpiryCutoff::By(wall.before(self.cluster.config.expiry_margin)))
+    }
+
+    /// The time of day, if the clock is reliable.
+    fn check_clock(&self) -> Option<WallTime> {
+        let mut watch = self.wall_watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.started.elapsed();
+        let wall = self.cluster.store.wall();
+        let passed = self.started.elapsed();
+        // If the process was paused between the two readings, that would look like a step of the clock.
+        let is_sure = passed.saturating_sub(before) < watch.tolerance() / 2;
+        if is_sure {
+            watch.look(passed, wall);
+        }
+        let is_steady = watch.is_steady(passed, self.cluster.clock_skew(), self.cluster.config.max_clock_drift);
+        Some(wall).filter(|_| is_sure && is_steady)
+    }
+
+    /// The keys that this node is a primary of.
+    fn own_keys(&self, ring: &Ring, keys: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+        keys.into_iter().filter(|key| ring.primaries(key).contains(self.cluster.id())).collect()
+    }
+}
+
+impl LedRound {
+    fn report(&self, partition: Partition) -> GcRound {
+        let silent = self.leader.waits_for().into_iter();
+        let waits_for = silent.map(|member| (member, self.failures.get(&member).map(ToString::to_string)));
+        GcRound {
+            partition,
+            number: self.leader.id().number,
+            stage: self.leader.stage(),
+            keys: self.leader.keys().len(),
+            since: self.since.elapsed(),
+            waits_for: waits_for.collect(),
+        }
+    }
+}
+
+/// The epoch that a request of a round is for.
+pub fn epoch_of(request: &GcStep) -> Epoch {
+    match request {
+        GcStep::Ask(round) => round.id.epoch,
+        GcStep::Mark { id, .. } | GcStep::End { id, .. } => id.epoch,
+    }
+}
+
+async fn collect_done(
+    keys: impl Iterator<Item = impl Future<Output = Result<Option<ObjectKey>, StoreError>>>,
+) -> Result<BTreeSet<ObjectKey>, StoreError> {
+    let done = stream::iter(keys).buffer_unordered(PARALLEL_KEYS);
+    done.try_filter_map(|key| std::future::ready(Ok(key))).try_collect().await
+}
+
+/// An unreadable key is not done, and the others continue.
+fn key_if_done(key: ObjectKey, done: Result<bool, StoreError>) -> Result<Option<ObjectKey>, StoreError> {
+    match done {
+        Ok(is_done) => Ok(is_done.then_some(key)),
+        Err(StoreError::Damaged(reason)) => {
+            tracing::error!(reason, "tombstone GC cannot read a tombstone");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,142 @@
+//! Admission control: how many requests this node coordinates at once, and how many bytes their values have. Further
+//! requests are rejected immediately, with the time after which to retry. A queue would only make them late.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use starling_core::report::Refusal;
+use starling_proto::data::RequestError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::runtime::counters::Counters;
+use crate::runtime::latency::Latency;
+use crate::runtime::memory::{ByteBudget, Share};
+
+/// With this many requests in flight, background work waits.
+const BUSY: usize = 16;
+/// But not for longer than this.
+const MAX_YIELD: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+pub struct Admission {
+    requests: Arc<Semaphore>,
+    max_requests: usize,
+    bytes: ByteBudget,
+    /// How long requests take.
+    latency: Latency,
+    counters: Arc<Counters>,
+}
+
+/// The capacity that one request uses, until its last replica has answered.
+#[derive(Debug)]
+pub struct Admitted {
+    _request: OwnedSemaphorePermit,
+    bytes: Share,
+}
+
+impl Admission {
+    pub fn new(max_requests: usize, max_bytes: u64, counters: &Arc<Counters>) -> Arc<Admission> {
+        Arc::new(Admission {
+            requests: Arc::new(Semaphore::new(max_requests)),
+            max_requests,
+            bytes: ByteBudget::new(usize::try_from(max_bytes).unwrap_or(usize::MAX)),
+            latency: Latency::default(),
+            counters: Arc::clone(counters),
+        })
+    }
+
+    /// # Errors
+    /// [`Refusal::Overloaded`] at either limit.
+    pub fn admit(&self, bytes: usize) -> Result<Admitted, RequestError> {
+        self.try_admit(bytes).ok_or_else(|| self.overloaded())
+    }
+
+    fn try_admit(&self, bytes: usize) -> Option<Admitted> {
+        if !self.bytes.could_hold(bytes) {
+            return None;
+        }
+        Some(Admitted {
+            _request: Arc::clone(&self.requests).try_acquire_owned().ok()?,
+            bytes: self.bytes.try_take(bytes)?,
+        })
+    }
+
+    /// Counts the bytes that a read has found. An object above the limit is admitted when it is alone, or it could never
+    /// be read.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] at the limit.
+    pub fn enlarge(&self, admitted: &mut Admitted, bytes: usize) -> Result<(), RequestError> {
+        if self.bytes.try_grow(&mut admitted.bytes, bytes) { Ok(()) } else { Err(self.overloaded()) }
+    }
+
+    /// Counts a refusal.
+    pub fn overloaded(&self) -> RequestError {
+        self.counters.requests_refused.add(1);
+        RequestError::Refused(Refusal::Overloaded)
+    }
+
+    pub fn in_flight(&self) -> usize {
+        self.max_requests.saturating_sub(self.requests.available_permits())
+    }
+
+    /// Waits until no request is in flight, and admits none from then on.
+    pub async fn close(&self) {
+        let all = u32::try_from(self.max_requests).unwrap_or(u32::MAX);
+        if let Ok(all) = self.requests.acquire_many(all).await {
+            all.forget();
+        }
+    }
+
+    pub fn note_answered(&self, began: Instant) {
+        self.latency.note(began.elapsed());
+    }
+
+    /// After this time, most requests that are in flight now have been answered.
+    pub fn retry_after(&self) -> Duration {
+        self.latency.slow_after()
+    }
+
+    /// Delays background work for a while if many requests are in flight.
+    pub async fn yield_to_requests(&self) {
+        let began = Instant::now();
+        while self.in_flight() >= BUSY && began.elapsed() < MAX_YIELD {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admission(max_requests: usize, max_bytes: u64) -> Arc<Admission> {
+        Admission::new(max_requests, max_bytes, &Arc::default())
+    }
+
+    #[test]
+    fn requests_are_limited_by_number_and_by_bytes() {
+        let admission = admission(3, 4096);
+        let small = [admission.admit(1), admission.admit(1024)];
+        assert!(small.iter().all(Result::is_ok));
+        assert!(admission.admit(2049).is_err(), "two of four kibibytes are taken");
+        let third = admission.admit(2048);
+        assert!(third.is_ok() && admission.admit(0).is_err(), "three requests are the limit");
+        assert_eq!(admission.in_flight(), 3);
+        drop(small);
+        assert!(admission.admit(2048).is_ok());
+        drop(third);
+        assert!(admission.admit(4097).is_err(), "a write above the limit is refused even when it is alone");
+    }
+
+    #[test]
+    fn the_bytes_that_a_read_finds_count_too() {
+        let admission = admission(3, 4096);
+        let (mut first, mut second) = (admission.admit(0).unwrap(), admission.admit(0).unwrap());
+        assert!(admission.enlarge(&mut first, 3000).is_ok());
+        assert!(admission.enlarge(&mut second, 3000).is_err() && admission.enlarge(&mut second, 1024).is_ok());
+        drop((first, second));
+        let mut alone = admission.admit(0).unwrap();
+        assert!(admission.enlarge(&mut alone, 1 << 30).is_ok(), "or it could never be read");
+    }
+}

@@ -1,0 +1,155 @@
+//! Changes of users, roles and keys: this node applies one, and answers when a majority of the members has stored it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_core::access::{AccessChange, ChangeId, TokenRecord};
+use starling_core::expiry::ExpiryTime;
+use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
+use starling_core::name::{NodeName, UserName};
+use starling_core::ring::Ring;
+use starling_core::secret::Secret;
+use starling_core::wall::WallTime;
+use starling_proto::access::{AccessError, AccessReply, AccessRequest, NewToken, SecurityOffer};
+
+use crate::support::security::{Caller, Security, TlsState, tokens};
+
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
+
+impl Security {
+    /// The caller has to have the right `admin`.
+    ///
+    /// # Errors
+    /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect here, and still spreads.
+    pub async fn change_access(&self, caller: &Caller, request: AccessRequest) -> Result<AccessReply, AccessError> {
+        let mut act = request.to_string();
+        let applied = self.apply(request).await;
+        if let Ok((_, AccessReply { token: Some(token), .. })) = &applied {
+            act = format!("{act}, with the id {}", token.id);
+        }
+        // Before the wait for the peers, during which the caller may go.
+        self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
+        let (ring, reply) = applied?;
+        let missing = self.tls_state()?.spread(&ring).await;
+        let missing =
+            missing.inspect_err(|error| self.audit(caller, &format!("replicate: {act}"), Err(error.to_string())))?;
+        Ok(AccessReply { missing, ..reply })
+    }
+
+    /// The answer to a peer's offer.
+    ///
+    /// # Errors
+    /// The peer belongs to another cluster, or its state cannot be stored.
+    pub async fn exchange(&self, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
+        self.tls_state()?.sync.answer(offer).await
+    }
+
+    async fn apply(&self, request: AccessRequest) -> Result<(Arc<Ring>, AccessReply), AccessError> {
+        let tls_state = self.tls_state()?;
+        let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
+        let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
+        if !tls_state.sync.wait_until_caught_up().await {
+            return Err(not_serving(
+                "it has synced users and roles with too few members; start those that are down, or remove them"
+                    .to_owned(),
+            ));
+        }
+        Ok((ring, tls_state.apply(request, self.cluster.expiry_time()).await?))
+    }
+}
+
+impl TlsState {
+    async fn apply(&self, request: AccessRequest, time: ExpiryTime) -> Result<AccessReply, AccessError> {
+        let mut reply = AccessReply::default();
+        let change = |change| self.change(change, time);
+        match request {
+            AccessRequest::AddUser { user, roles, password } => {
+                change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
+            }
+            AccessRequest::SetPassword { user, password } => {
+                change(AccessChange::SetPassword { user, password_hash: self.hash(password).await? })?;
+            }
+            AccessRequest::RemoveUser(user) => change(AccessChange::RemoveUser(user))?,
+            AccessRequest::GrantRoles { user, roles } => change(AccessChange::GrantRoles { user, roles })?,
+            AccessRequest::RevokeRoles { user, roles } => change(AccessChange::RevokeRoles { user, roles })?,
+            AccessRequest::SetRole { role, grants } => change(AccessChange::SetRole { role, grants })?,
+            AccessRequest::RemoveRole(role) => change(AccessChange::RemoveRole(role))?,
+            AccessRequest::CreateToken { user, lifetime, label } => {
+                reply.token = Some(self.create_token(user, lifetime, label, time)?)
+            }
+            AccessRequest::RevokeToken(id) => change(AccessChange::RevokeToken(id))?,
+            AccessRequest::AddKey(purpose) => {
+                reply.generation = Some(self.add_key(purpose, time.now)?);
+            }
+            AccessRequest::SwitchKey(purpose, generation) => {
+                let switched = self.change_keys(purpose, |keys| keys.switch_to(generation));
+                switched.map_err(|unknown| AccessError::NotFound(unknown.to_string()))?;
+            }
+            AccessRequest::RetireKeys(purpose) => self.change_keys(purpose, Keyring::retire_older),
+        }
+        Ok(reply)
+    }
+
+    async fn hash(&self, password: Option<Secret>) -> Result<Option<Secret>, AccessError> {
+        match password {
+            Some(password) => self.parts.passwords.hash(password).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn create_token(
+        &self,
+        user: UserName,
+        lifetime: Duration,
+        label: String,
+        time: ExpiryTime,
+    ) -> Result<NewToken, AccessError> {
+        if !(Duration::from_secs(1)..=MAX_TOKEN_LIFETIME).contains(&lifetime) {
+            return Err(AccessError::Invalid("a token lasts from 1 second to 10 years".to_owned()));
+        }
+        let ((id, token), expires) = (tokens::generate(), time.now.after(lifetime));
+        self.change(
+            AccessChange::AddToken { id, token: TokenRecord { user, hash: tokens::hash_of(&token), expires, label } },
+            time,
+        )?;
+        Ok(NewToken { id, token, expires })
+    }
+
+    /// A change also removes expired tokens on all nodes. So one wrong clock must not decide what has expired (R12).
+    fn change(&self, change: AccessChange, time: ExpiryTime) -> Result<(), AccessError> {
+        let now = if time.is_confirmed() { time.now } else { WallTime(0) };
+        Ok(self.parts.store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), now))?)
+    }
+
+    fn add_key(&self, purpose: KeyPurpose, now: WallTime) -> Result<Generation, AccessError> {
+        let (added, in_use) =
+            self.change_keys(purpose, |keys| (keys.add(SecretKey(rand::random()), now), keys.in_use().0));
+        let exhausted =
+            || format!("the {purpose} has the last possible generation: its state was damaged or tampered with");
+        if added > in_use { Ok(added) } else { Err(AccessError::Invalid(exhausted())) }
+    }
+
+    fn change_keys<T>(&self, purpose: KeyPurpose, change: impl FnOnce(&mut Keyring) -> T) -> T {
+        self.parts.store.update(|file| match purpose {
+            KeyPurpose::Gossip => change(&mut file.state.gossip_keys),
+            KeyPurpose::Contexts => change(&mut file.state.context_keys),
+        })
+    }
+
+    /// Returns the members that have not stored the state.
+    async fn spread(&self, ring: &Ring) -> Result<Vec<NodeName>, AccessError> {
+        let stored = self.sync.spread().await;
+        let missing = ring.members().into_iter().filter(|(node, _)| !stored.contains(node) && !ring.is_dead(*node));
+        let mut missing: Vec<NodeName> = missing.map(|(_, member)| member.name.clone()).collect();
+        missing.sort();
+        if ring.has_majority_in(&stored) {
+            return Ok(missing);
+        }
+        let names: Vec<&str> = missing.iter().map(NodeName::as_str).collect();
+        Err(AccessError::NoMajority(format!(
+            "no majority has stored the change, because {} did not confirm it; it is in effect on the others, and spreads when these \
+             are back",
+            names.join(", ")
+        )))
+    }
+}
