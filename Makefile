@@ -121,10 +121,10 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/performance.md
+bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/reference/performance.md
 	cargo build --release --package starling-node --package starling-baseline
 	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open --scenarios growth,faults,large \
-		--write docs/performance.md --output docs/performance.json
+		--write docs/reference/performance.md --output docs/reference/performance.json
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

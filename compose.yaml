@@ -6,7 +6,7 @@
 #   curl http://127.0.0.1:7480/buckets/carts/keys/alice
 #   docker compose kill n2
 #
-# Ports are published on this machine's loopback only: this cluster is open (docs/security.md turns TLS on).
+# Ports are published on this machine's loopback only: this cluster is open (docs/guide/security.md turns TLS on).
 
 x-node: &node
   image: starling

@@ -221,7 +221,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} listens beyond loopback without TLS, so anybody who reaches it can read, write and
-            wipe. Secure the cluster as docs/security.md describes.
+            wipe. Secure the cluster as docs/guide/security.md describes.
 
       # The way from an open cluster to a secure one takes two rolling restarts.
       - alert: StarlingPlainTextAccepted

@@ -1,7 +1,7 @@
 //! Reports about a cluster, which the command line prints and the HTTP interface serves.
 //!
 //! A [`Survey`](survey::Survey) finds the nodes through one of them, and asks each ([`probe`]). A report, such as
-//! [`status`], combines the answers. It is made without any connection, and serde writes it as the JSON of `docs/json.md`.
+//! [`status`], combines the answers. It is made without any connection, and serde writes it as the JSON of `docs/reference/json.md`.
 //! All connections are opened through [`network`], which has the login of the process.
 //!
 //! Left out on purpose: tables and colours (`cli`), and changes of a cluster, except the steps of [`key_rotation`].

@@ -27,7 +27,7 @@ pub fn open_nodes(statuses: &[&NodeStatus]) -> Vec<String> {
     let exposed = with(Protection::Exposed).map(|nodes| {
         format!(
             "listening beyond loopback without TLS, so anybody who reaches the port can read, write and wipe: {nodes}. \
-             docs/security.md says how to secure a running cluster"
+             docs/guide/security.md says how to secure a running cluster"
         )
     });
     let prefer = with(Protection::Prefer).map(|nodes| {

@@ -55,7 +55,7 @@ pub struct Global {
     /// The configuration file, instead of STARLING_CONFIG or ~/.config/starling/config.toml
     #[arg(long, global = true, value_name = "FILE", help_heading = "Everywhere")]
     pub config: Option<PathBuf>,
-    /// Text for people, or one line of JSON, which docs/json.md documents
+    /// Text for people, or one line of JSON, which docs/reference/json.md documents
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Everywhere")]
     pub output: Format,
     #[command(flatten)]

@@ -2,7 +2,7 @@
 //!
 //! The first line is a header, the last one has the totals. Between them is a line for each value, in ascending order of the
 //! keys. So other tools can read the file, a truncated file is recognised, and an interrupted export resumes after its last
-//! complete key. `docs/json.md` documents the format; a change of it gets a new format number, unless it only adds
+//! complete key. `docs/reference/json.md` documents the format; a change of it gets a new format number, unless it only adds
 //! an optional field.
 
 use std::collections::BTreeMap;

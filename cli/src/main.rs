@@ -1,7 +1,7 @@
 //! `starling`, the command line.
 //!
 //! clap parses the arguments (`args.rs`). A command (`commands/`) asks the cluster, and returns a report (`report/`), which is
-//! printed as text or as JSON. `docs/json.md` documents the JSON. The reports that HTTP serves too are made in
+//! printed as text or as JSON. `docs/reference/json.md` documents the JSON. The reports that HTTP serves too are made in
 //! `starling-admin`.
 //!
 //! Where to read next: `commands/get.rs` and `report/get.rs` for the simplest command; `session.rs` for connections to data,

@@ -6,7 +6,7 @@
 //!
 //! The cart accepts every change at any time. Changes from two devices are merged: nothing is lost, and removed items
 //! stay removed. The stock uses conditional writes. During a failure, two buyers can still get the last unit, so the
-//! shop detects this afterwards and cancels one order. `docs/tutorial.md` explains both in detail.
+//! shop detects this afterwards and cancels one order. `docs/guide/tutorial.md` explains both in detail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;

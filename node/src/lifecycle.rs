@@ -159,7 +159,7 @@ fn log_start(cluster: &Cluster) {
     match (cluster.config.security.mode, cluster.config.exposed_address()) {
         (TlsMode::Off, Some(listen)) => tracing::warn!(
             %listen,
-            "connections are neither encrypted nor authenticated: use trusted networks only, or set `certs_dir` (docs/security.md)"
+            "connections are neither encrypted nor authenticated: use trusted networks only, or set `certs_dir` (docs/guide/security.md)"
         ),
         (TlsMode::Prefer, _) => tracing::warn!("plain text needs no login until `tls` is `require`"),
         (TlsMode::Off, None) | (TlsMode::Require, _) => {}

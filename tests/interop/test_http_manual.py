@@ -1,4 +1,4 @@
-"""The transcripts of docs/http.md run as printed."""
+"""The transcripts of docs/reference/http.md run as printed."""
 
 import re
 import subprocess
@@ -26,7 +26,7 @@ def stable(output):
 
 
 def test_each_command_prints_what_the_manual_shows():
-    steps = transcript("http.md")
+    steps = transcript("reference/http.md")
     assert len(steps) > 20
     for (command, shown), printed in zip(steps, outputs_of(command for command, _ in steps), strict=True):
         assert stable(printed) == stable(shown), command

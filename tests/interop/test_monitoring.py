@@ -19,7 +19,7 @@ from cluster import ROOT, Cluster, eventually
 RULES = ROOT / "deploy" / "prometheus-alerts.yml"
 RULE_TESTS = ROOT / "deploy" / "prometheus-alerts.test.yml"
 DASHBOARD = json.loads((ROOT / "deploy" / "grafana-dashboard.json").read_text())
-MANUAL = (ROOT / "docs" / "monitoring.md").read_text()
+MANUAL = (ROOT / "docs" / "reference" / "monitoring.md").read_text()
 
 VARIABLES = {"$job": "starling", "$instance": ".+", "$__rate_interval": "5m"}
 TARGETS = [target for panel in DASHBOARD["panels"] for target in panel.get("targets", [])]

@@ -170,7 +170,7 @@ def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
 )
 def test_reports_of_work_in_progress_fit_the_document(path: str, heading: str) -> None:
     """These states pass quickly, so they come from the manual, which another test compares with the program."""
-    section = (ROOT / "docs" / "json.md").read_text().split(f"\n## {heading}\n")[1]
+    section = (ROOT / "docs" / "reference" / "json.md").read_text().split(f"\n## {heading}\n")[1]
     example = json.loads(section.split("```json")[1].split("```")[0])
     response = httpx.Response(200, json=example, request=httpx.Request("GET", f"http://127.0.0.1{path}"))
     response.elapsed = timedelta()

@@ -1,4 +1,4 @@
-"""Both clients and curl behind real proxies: as docs/proxies.md sets them up, and as a careless operator does."""
+"""Both clients and curl behind real proxies: as docs/guide/proxies.md sets them up, and as a careless operator does."""
 
 import gzip
 import json
@@ -17,7 +17,7 @@ from cluster import ROOT, Cluster, eventually
 from proxies import PROGRAMS, free_port, nginx, running
 from starling import Client, StarlingError
 
-GUIDE = (ROOT / "docs" / "proxies.md").read_text()
+GUIDE = (ROOT / "docs" / "guide" / "proxies.md").read_text()
 ODD_KEY = "a//../b c+%2F?ü"
 # Near the limit of a node, and with names that nginx drops by default.
 METADATA = {"a_b.c": "Zürich", "empty": "", "long": "x" * 7900}

@@ -1,4 +1,4 @@
-//! Checks the tables of reads and writes in `docs/consistency.md` row by row: in a healthy cluster, with one primary of the key
+//! Checks the tables of reads and writes in `docs/reference/consistency.md` row by row: in a healthy cluster, with one primary of the key
 //! down, and with all of them down.
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer, Resurre
 use starling_client::ClientError;
 use starling_tests::{Cluster, Recorder, level, short_or_soak, texts};
 
-/// The bound of docs/consistency.md. A client leaves a silent coordinator after 750 ms. The next coordinator asks fallbacks
+/// The bound of docs/reference/consistency.md. A client leaves a silent coordinator after 750 ms. The next coordinator asks fallbacks
 /// once a replica has exceeded its usual delay, after at most 750 ms. The rest is for busy machines.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 /// How long after its deadline a request may fail.

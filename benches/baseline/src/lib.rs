@@ -7,7 +7,7 @@
 //!
 //! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all alike.
 //! `scenarios.rs` measures larger clusters, faulty nodes and more data, and `builds.rs` the effect of a change.
-//! `docs/performance.md` explains the result.
+//! `docs/reference/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!

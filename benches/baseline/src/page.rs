@@ -45,6 +45,6 @@ mod tests {
 
     #[test]
     fn the_documentation_has_a_place_for_measurements() {
-        check(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md"))).unwrap();
+        check(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/performance.md"))).unwrap();
     }
 }

@@ -9,7 +9,7 @@ use starling_proto::control::NodeStatus;
 use crate::analysis::diagnosis::{NodeProbe, Problem};
 use crate::report::certs::day;
 
-const ADVICE: &str = "docs/security.md has the steps, and none of them needs a stop";
+const ADVICE: &str = "docs/guide/security.md has the steps, and none of them needs a stop";
 
 pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
     let denied = probes.iter().filter_map(|probe| {

@@ -1,4 +1,4 @@
-//! `docs/json.md` against what is really written: each example has to be the line that the report makes, and each field in it
+//! `docs/reference/json.md` against what is really written: each example has to be the line that the report makes, and each field in it
 //! has to be explained where the example stands, or where the document speaks of all of them.
 
 use crate::examples::layout;
@@ -19,7 +19,7 @@ use crate::report::{
     listing, local, locate, node, plan, repair, restore, tests, tombstones, top, trace, transfers, write,
 };
 
-const DOCUMENT: &str = include_str!("../../../docs/json.md");
+const DOCUMENT: &str = include_str!("../../../docs/reference/json.md");
 /// Above a part that speaks of several shapes.
 const COMMON: &str = "Common to all";
 
@@ -135,9 +135,14 @@ fn every_example_is_what_is_really_written() {
         .filter(|pair| !documented.contains(pair))
         .map(|(heading, line)| format!("under `{heading}`:\n{line}"))
         .collect();
-    assert!(missing.is_empty(), "docs/json.md should have, {}", missing.join("\n"));
+    assert!(missing.is_empty(), "docs/reference/json.md should have, {}", missing.join("\n"));
     for pair in &documented {
-        assert!(written.contains(pair), "docs/json.md has, under `{}`, what nothing writes:\n{}", pair.0, pair.1);
+        assert!(
+            written.contains(pair),
+            "docs/reference/json.md has, under `{}`, what nothing writes:\n{}",
+            pair.0,
+            pair.1
+        );
     }
 }
 
@@ -153,7 +158,7 @@ fn every_field_of_an_example_is_explained() {
             for field in fields {
                 let named = format!("`{field}`");
                 let explained = section.text.contains(&named) || common.contains(&named);
-                assert!(explained, "docs/json.md does not explain `{field}` under `{}`", section.heading);
+                assert!(explained, "docs/reference/json.md does not explain `{field}` under `{}`", section.heading);
             }
         }
     }
@@ -189,6 +194,6 @@ fn every_kind_of_failure_is_listed_with_its_exit_code() {
     ];
     for kind in kinds {
         let row = format!("| `{kind}` | {} |", kind.code());
-        assert!(DOCUMENT.contains(&row), "docs/json.md has no row {row}");
+        assert!(DOCUMENT.contains(&row), "docs/reference/json.md has no row {row}");
     }
 }

@@ -3,7 +3,7 @@
 //! The result of a command is a report: data that serde writes as JSON (`-o json`: one line on standard output), and
 //! [`Report`] shows to people. Both forms are made without any connection, so tests need no cluster.
 //!
-//! `docs/json.md` promises the JSON: fields are only ever added. `documented.rs` compares each example there with what is
+//! `docs/reference/json.md` promises the JSON: fields are only ever added. `documented.rs` compares each example there with what is
 //! written here, so tests beside the reports need only check the text.
 //!
 //! A failure goes to standard error. A missing key is no failure: `get` prints `"found": false` and exits with 3.

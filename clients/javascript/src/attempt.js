@@ -110,7 +110,7 @@ async function failureOfAnswer({ status, headers, body, isDecoded }) {
  */
 function reasonOfProxy(status) {
   if ([413, 414, 431].includes(status)) {
-    return `status ${status}: the request is too large for a proxy. Raise its limit (docs/proxies.md)`;
+    return `status ${status}: the request is too large for a proxy. Raise its limit (docs/guide/proxies.md)`;
   }
   const finding = status < 400 ? "a redirect, which the client does not follow" : "not an answer of Starling";
   return `status ${status} is ${finding}: check the URL, and any proxy`;

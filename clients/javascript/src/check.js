@@ -1,4 +1,4 @@
-// The header X-Starling-Check, with which a node and its client notice what a proxy has changed (docs/http.md).
+// The header X-Starling-Check, with which a node and its client notice what a proxy has changed (docs/reference/http.md).
 //
 // The dashboard uses this file too, so it imports nothing. Header values have one character for each byte.
 
@@ -18,7 +18,7 @@ const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
 export class Misunderstood extends Error {
   /** @param {string} finding */
   constructor(finding) {
-    super(`${finding}: check the URL, and any proxy (docs/proxies.md)`);
+    super(`${finding}: check the URL, and any proxy (docs/guide/proxies.md)`);
   }
 }
 

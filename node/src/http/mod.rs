@@ -1,4 +1,4 @@
-//! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/http.md` describes
+//! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/reference/http.md` describes
 //! it, and `openapi.json` specifies it.
 //!
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake → `connection.rs`

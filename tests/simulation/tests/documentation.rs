@@ -6,13 +6,13 @@ use starling_core::fault::Fault;
 use starling_core::settings::Setting;
 use starling_node::config::{KEYS, Settings, Source};
 
-const TESTING: &str = include_str!("../../../docs/testing.md");
-const CONFIGURATION: &str = include_str!("../../../docs/configuration.md");
+const TESTING: &str = include_str!("../../../docs/internals/testing.md");
+const CONFIGURATION: &str = include_str!("../../../docs/reference/configuration.md");
 
 #[test]
 fn the_quoted_command_prints_the_quoted_transcript() {
     let section = TESTING.split("\n## ").find(|section| section.starts_with("Reading a transcript\n"));
-    let section = section.expect("docs/testing.md has this section");
+    let section = section.expect("docs/internals/testing.md has this section");
     let indented: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let (command, quoted) = indented.split_first().expect("a command and its output are quoted");
     let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags(command)).output().unwrap();
@@ -76,10 +76,11 @@ fn a_node_accepts_the_variables_of_the_command_line() {
     }
 }
 
-/// The first two columns of the first table below a heading of `docs/configuration.md`, sorted.
+/// The first two columns of the first table below a heading of `docs/reference/configuration.md`, sorted.
 fn names_and_defaults(heading: &str) -> Vec<(String, String)> {
-    let (_, section) =
-        CONFIGURATION.split_once(&format!("\n## {heading}\n")).expect("docs/configuration.md has this section");
+    let (_, section) = CONFIGURATION
+        .split_once(&format!("\n## {heading}\n"))
+        .expect("docs/reference/configuration.md has this section");
     let table = section.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
     let cell = |text: &str| text.trim().trim_matches('`').to_owned();
     let pair = |row: &str| {
@@ -100,7 +101,8 @@ fn collect(environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Settings {
 
 /// Translates `make simulate SEED=2 FAULT=…` to the arguments that the Makefile passes to the simulator.
 fn flags(command: &str) -> Vec<String> {
-    let words = command.strip_prefix("make simulate ").expect("docs/testing.md quotes a make command").split(' ');
+    let words =
+        command.strip_prefix("make simulate ").expect("docs/internals/testing.md quotes a make command").split(' ');
     let flag = |word: &str| {
         let (name, value) = word.split_once('=').expect("NAME=VALUE");
         format!("--{}={value}", name.to_lowercase())

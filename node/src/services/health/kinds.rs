@@ -1,4 +1,4 @@
-//! Every problem that a node can find in itself. `docs/monitoring.md` has a row for each.
+//! Every problem that a node can find in itself. `docs/reference/monitoring.md` has a row for each.
 
 use starling_proto::problems::{Impact, NodeProblem};
 
@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_the_problems_and_their_impacts() {
-        let (_, table) = include_str!("../../../../docs/monitoring.md").split_once("| problem | impact |").unwrap();
+        let (_, table) =
+            include_str!("../../../../docs/reference/monitoring.md").split_once("| problem | impact |").unwrap();
         let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
         let cells = rows.map(|row| row.split('|').map(|cell| cell.trim().trim_matches('`')).collect::<Vec<_>>());
         let documented: BTreeMap<&str, &str> = cells.map(|cells| (cells[1], cells[2])).collect();

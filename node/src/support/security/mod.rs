@@ -1,4 +1,4 @@
-//! Who gets in, and what they may do. `docs/security.md` describes it for operators.
+//! Who gets in, and what they may do. `docs/guide/security.md` describes it for operators.
 //!
 //! A request, in reading order: the server terminates TLS and reads the login → `authenticate.rs` makes a [`Caller`] of it (`passwords.rs`,
 //! `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's present rights → `audit.rs` records refusals and
@@ -165,8 +165,7 @@ impl Security {
     }
 
     fn tls_state(&self) -> Result<&TlsState, AccessError> {
-        let open =
-            "this node runs without TLS, so it has no users, roles or keys: docs/security.md says how to turn it on";
+        let open = "this node runs without TLS, so it has no users, roles or keys: docs/guide/security.md says how to turn it on";
         self.tls_state.as_ref().ok_or_else(|| AccessError::Invalid(open.to_owned()))
     }
 }

@@ -7,7 +7,7 @@ use starling_tests::{Local, Starling, list, program, text};
 
 use super::mode;
 
-const TUTORIAL: &str = include_str!("../../../../docs/tutorial.md");
+const TUTORIAL: &str = include_str!("../../../../docs/guide/tutorial.md");
 
 /// Runs lines of a shell script that finds the local cluster by itself. Each line must end with its exit code.
 fn run_script(starling: &Starling, local: &Local, lines: &[(&str, i32)]) -> String {
