@@ -23,6 +23,11 @@ impl DecodeError {
     pub fn invalid(what: &'static str, reason: impl std::fmt::Display) -> DecodeError {
         DecodeError { what, source: serde::de::Error::custom(reason) }
     }
+
+    /// What is wrong with the bytes.
+    pub fn reason(&self) -> impl fmt::Display {
+        &self.source
+    }
 }
 
 /// Encodes a value of one of Starling's types, none of which fails to serialise.

@@ -19,6 +19,7 @@
 //!   [`restoration`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
+//! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
 //! - users, roles and tokens: [`access`]; the keys that seal gossip and sign contexts: [`keyring`].
 
@@ -43,6 +44,7 @@ pub mod layout;
 pub mod metadata;
 pub mod name;
 pub mod object;
+pub mod options;
 pub mod pacing;
 pub mod paxos;
 mod placement;

@@ -108,6 +108,45 @@ checked_string! {
     RoleName, is_label, InvalidName, InvalidName::Label
 }
 
+/// A namespace of buckets that hold one kind of value. Only [`BucketType::Default`] exists so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[serde(into = "&str", try_from = "&str")]
+#[non_exhaustive]
+pub enum BucketType {
+    /// Values that Starling does not interpret.
+    #[default]
+    Default,
+}
+
+/// The name of a bucket type that this build does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("there is no such bucket type; the only type is `default`")]
+pub struct UnknownBucketType;
+
+impl BucketType {
+    pub const ALL: &[BucketType] = &[BucketType::Default];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            BucketType::Default => "default",
+        }
+    }
+}
+
+impl From<BucketType> for &'static str {
+    fn from(bucket_type: BucketType) -> &'static str {
+        bucket_type.as_str()
+    }
+}
+
+impl TryFrom<&str> for BucketType {
+    type Error = UnknownBucketType;
+
+    fn try_from(name: &str) -> Result<BucketType, UnknownBucketType> {
+        BucketType::ALL.iter().copied().find(|known| known.as_str() == name).ok_or(UnknownBucketType)
+    }
+}
+
 const ROOT: &str = "root";
 
 impl UserName {

@@ -7,12 +7,20 @@
 //!
 //! [`client`] makes calls: a [`Caller`](client::Caller) goes into the client that tarpc has generated for the service.
 //! [`server`] answers them.
+//!
+//! A newer build may send a method or a required [option](mod@starling_core::options) that this build does not know. Such a
+//! request fails with an explanation, and the connection stays open. See [`not_understood`]. An answer that cannot be decoded
+//! closes the connection, so a reply may have a required option only if the request asked for that option.
 
 pub mod client;
 pub mod server;
 pub(crate) mod unsent;
 
+use std::io;
+
 use bytes::BytesMut;
+
+use crate::{RpcError, ServerError};
 
 /// Messages that one side receives before other tasks get their turn.
 const MESSAGES_AT_ONCE: usize = 64;
@@ -20,6 +28,24 @@ const MESSAGES_AT_ONCE: usize = 64;
 const MAX_UNSENT: usize = 1 << 20;
 /// A larger buffer is freed when it is empty.
 const MAX_IDLE_BUFFER: usize = 256 << 10;
+
+/// The kind of [`ServerError`] for a request that the other side cannot decode.
+const NOT_UNDERSTOOD: io::ErrorKind = io::ErrorKind::InvalidInput;
+
+/// The explanation, if the call failed because the other side does not know its method or a required option. Nothing was
+/// done then.
+pub fn not_understood(error: &RpcError) -> Option<&str> {
+    match error {
+        RpcError::Server(ServerError { kind: NOT_UNDERSTOOD, detail, .. }) => Some(detail),
+        _ => None,
+    }
+}
+
+/// The error that [`not_understood`] recognises. `build` is the version of the node that lacks something.
+pub fn refusal(build: &str, reason: impl std::fmt::Display) -> ServerError {
+    let words = format!("this node runs {build} and does not understand the request: {reason}; upgrade the node");
+    ServerError::new(NOT_UNDERSTOOD, words)
+}
 
 /// Frees an empty buffer that has carried a large message.
 fn shrink(buffer: &mut BytesMut) {

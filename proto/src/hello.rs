@@ -13,8 +13,8 @@ use starling_core::ids::{ClusterId, NodeId, Run};
 use starling_core::name::NodeName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::BUILD;
 use crate::login::Denied;
+use crate::{BUILD, compat};
 
 const VERSION: u8 = 1;
 const HELLO: Format = Format { magic: b"STARLING", max_bytes: MAX_HELLO_BYTES, what: "a hello" };
@@ -22,8 +22,8 @@ const HELLO: Format = Format { magic: b"STARLING", max_bytes: MAX_HELLO_BYTES, w
 /// Longest body of a hello. An acceptor reads no more than this before it knows the dialer.
 pub const MAX_HELLO_BYTES: usize = 4096;
 
-/// The protocol versions of this build.
-pub const PROTOCOLS: ProtocolRange = ProtocolRange { oldest: 1, newest: 1 };
+/// The protocol versions of this build. Version 1 is in [`compat`](crate::compat).
+pub const PROTOCOLS: ProtocolRange = ProtocolRange { oldest: compat::PROTOCOL, newest: 2 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProtocolRange {

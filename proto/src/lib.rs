@@ -29,6 +29,7 @@
 
 pub mod access;
 pub mod calls;
+pub mod compat;
 pub mod conditions;
 pub mod connection;
 pub mod control;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, ready};
 use futures::{FutureExt as _, StreamExt as _};
+use starling_core::options::NoOptions;
 use starling_proto::calls::client::{self, Caller};
+use starling_proto::calls::not_understood;
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{ReceiveBudget, calls_at_once, channel, client_limits, client_transport, drive};
 use starling_proto::hello::Class;
@@ -289,4 +291,42 @@ async fn the_caller_learns_the_kind_and_the_message_of_a_refusal() {
         let Err(RpcError::Server(error)) = answer else { panic!("{answer:?}") };
         assert_eq!(Denied::of(&error), Some(denied));
     }
+}
+
+starling_core::options! {
+    struct LaterOptions {
+        optional 1 => is_urgent: bool,
+        required 2 => is_secret: bool,
+    }
+}
+
+#[tarpc::service]
+trait Earlier {
+    async fn echo(text: String, options: NoOptions) -> String;
+}
+
+#[tarpc::service]
+trait Later {
+    async fn echo(text: String, options: LaterOptions) -> String;
+    async fn shout(text: String) -> String;
+}
+
+#[tokio::test]
+async fn an_unknown_method_or_required_option_is_refused_in_words_and_the_connection_stays() {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let _serving = spawn(async move {
+        let echo = |_, EarlierRequest::Echo { text, .. }| ready(Ok(EarlierResponse::Echo(text)));
+        serve(far, Class::Data, &ReceiveBudget::new(1 << 30), echo).await;
+    });
+    let (caller, calls) = client::open(near, Class::Data);
+    let (client, _calls) = (LaterClient::from(caller), spawn(calls));
+    let context = || call_within(Duration::from_secs(60));
+
+    let unknown_method = client.shout(context(), "a".into()).await.unwrap_err();
+    assert!(not_understood(&unknown_method).unwrap().ends_with("upgrade the node"));
+    let required = LaterOptions { is_secret: true, ..LaterOptions::default() };
+    let unknown_option = client.echo(context(), "b".into(), required).await.unwrap_err();
+    assert!(not_understood(&unknown_option).unwrap().contains("it requires option 2"));
+    let optional = LaterOptions { is_urgent: true, ..LaterOptions::default() };
+    assert_eq!(client.echo(context(), "c".into(), optional).await.unwrap(), "c");
 }

@@ -70,7 +70,7 @@ async fn malformed_input_closes_its_connection_and_does_not_affect_others() {
         frame(1 << 20, &random_bytes(1 << 10)),
         frame(1000, &random_bytes(1000)),
         frame(0, &[]),
-        // An unknown method.
+        // A request with a malformed context.
         frame(23, &[&[0][..], &[0; 16], &[0, 1, 7, 99, 0, 0]].concat()),
     ];
     let send_after_hello = async |class: Class, bytes: &[u8]| {

@@ -2,6 +2,7 @@
 //! service that the connection is for. `rights.rs` says who may make which call.
 
 mod acts;
+mod compat;
 mod control_service;
 mod data_service;
 mod login;

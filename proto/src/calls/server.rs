@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use bincode::Options as _;
 use futures::future::CatchUnwind;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Sink as _, StreamExt as _};
@@ -19,13 +20,13 @@ use starling_core::codec;
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Sleep;
 
-use crate::CallContext;
 use crate::calls::unsent::UnsentShare;
-use crate::calls::{MAX_UNSENT, MESSAGES_AT_ONCE, shrink};
+use crate::calls::{MAX_UNSENT, MESSAGES_AT_ONCE, refusal, shrink};
 use crate::connection::{MAX_LARGE_BYTES, MessageLimits, ReceiveBudget, calls_at_once, clamp_deadline};
 use crate::frames::{Frames, SMALL};
 use crate::hello::Class;
 use crate::network::ByteStream;
+use crate::{BUILD, CallContext};
 
 /// Answers the calls of a connection until it closes, or this future is dropped.
 pub async fn serve<Req, Resp, F>(
@@ -145,8 +146,10 @@ where
                 Poll::Ready(Some(message)) => {
                     // A large message counts as many, so that its handler admits or refuses it before more arrive.
                     *left = left.saturating_sub(1 + message.len() / SMALL);
-                    let message = codec::decode(&message, MAX_LARGE_BYTES, "a call").map_err(io::Error::other)?;
-                    self.start(clamp_deadline(message))?;
+                    match codec::decode(&message, MAX_LARGE_BYTES, "a call") {
+                        Ok(message) => self.start(clamp_deadline(message))?,
+                        Err(error) => self.refuse(&message, error)?,
+                    }
                     received = Poll::Ready(Ok(true));
                 }
                 Poll::Ready(None) => return Poll::Ready(Ok(false)),
@@ -175,6 +178,15 @@ where
             _ => {}
         }
         Ok(())
+    }
+
+    /// Answers a request that cannot be decoded. Anything else that cannot be decoded ends the connection.
+    fn refuse(&mut self, message: &[u8], error: codec::DecodeError) -> io::Result<()> {
+        let header = codec::options().allow_trailing_bytes().deserialize::<ClientMessage<()>>(message);
+        let Ok(ClientMessage::Request(Request { id, .. })) = header else {
+            return Err(io::Error::other(error));
+        };
+        self.frames.append(&Response::<Resp> { request_id: id, message: Err(refusal(BUILD, error.reason())) })
     }
 
     fn is_full(&self) -> bool {

@@ -1,0 +1,1 @@
+//! Serves the control service of protocol 1.

@@ -1,0 +1,1 @@
+//! Serves the data service of protocol 1.

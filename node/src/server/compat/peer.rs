@@ -1,0 +1,1 @@
+//! Serves the peer service of protocol 1.

@@ -1,0 +1,1 @@
+//! The data service of protocol 1.

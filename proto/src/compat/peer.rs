@@ -1,0 +1,1 @@
+//! The peer service of protocol 1.
