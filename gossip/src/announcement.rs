@@ -13,9 +13,9 @@ use starling_core::settings::SettingsChecksum;
 
 /// Longest address: a DNS name of 253 bytes, a colon, a port.
 pub const MAX_ADDRESS_BYTES: usize = 259;
-/// Longest [`ShortText`].
+/// Maximum length of a [`ShortText`].
 pub const MAX_TEXT_BYTES: usize = 200;
-/// Most targets that a node lists for its hints. With more of them it announces hints for any node.
+/// Maximum number of hint targets that a node lists. A node with more announces that it may hold hints for any node.
 pub const MAX_HINT_TARGETS: usize = 256;
 
 /// What a node publishes about itself. It is not stored anywhere: each start of the node makes a new one.
@@ -24,9 +24,9 @@ pub struct Announcement {
     pub name: NodeName,
     pub zone: Zone,
     pub run: Run,
-    /// The address of its RPC services.
+    /// The address of the node's RPC services.
     pub address: Address,
-    /// The versions of the wire protocol that it supports.
+    /// The versions of the wire protocol that the node supports.
     pub protocol: RangeInclusive<u16>,
     /// Optional abilities, one bit each.
     pub features: u64,
@@ -34,35 +34,36 @@ pub struct Announcement {
     pub build: ShortText,
     /// None until the node belongs to a cluster.
     pub cluster: Option<ClusterId>,
-    /// The layout that it uses for reads.
+    /// The layout that the node uses for reads.
     pub layout: Option<LayoutVersion>,
-    /// The last entry of the layout log that it has adopted and synced.
+    /// The last entry of the layout log that the node has adopted and synced.
     pub log: Option<(Epoch, EntryChecksum)>,
     pub hints_for: HintTargets,
-    /// It is rebuilding: its directory is new, and may lack acknowledged writes (R8).
+    /// The node is rebuilding: its data directory is new, and may lack acknowledged writes (R8).
     pub is_rebuilding: bool,
-    /// Checksum of the plain settings that it uses. Nodes compare it to find out who has newer settings.
+    /// Checksum of the node's cluster and bucket settings. Nodes compare checksums to notice that their settings
+    /// differ.
     pub settings: Option<SettingsChecksum>,
     pub standing: Standing,
 }
 
-/// Whether a node wants to receive requests. There can never be a fifth variant, because earlier builds could not read
-/// the announcement.
+/// Whether a node wants to receive requests. Do not add a variant: nodes of other builds could not decode the
+/// announcement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// It is recovering, and answers no request yet.
+    /// The node is recovering, and answers no request yet.
     Starting,
     Serving,
-    /// Its directory is an old copy (R3), or its disk failed. An operator has to act.
+    /// The node's directory is an old copy (R3), or its disk failed. An operator has to act.
     Retired {
         reason: ShortText,
     },
-    /// It stops soon, and should be asked last.
+    /// The node is about to stop, and should be asked last.
     Leaving,
 }
 
-/// The nodes for which a node holds hints. These nodes may lack writes, so a set that is too large is safe and one that
-/// is too small is not: with more than [`MAX_HINT_TARGETS`] nodes it contains every node.
+/// The nodes for which a node holds hints. These targets may lack writes, so naming too many is safe and naming too few
+/// is not. With more than [`MAX_HINT_TARGETS`] targets, the set therefore stands for all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HintTargets(Targets);
 

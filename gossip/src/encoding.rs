@@ -29,8 +29,8 @@ use starling_core::settings::SettingsChecksum;
 
 use crate::announcement::{Announcement, HintTargets, ShortText, Standing};
 
-/// Longest value. Chitchat sends the values of a node from the oldest to the newest, as many as fit into a datagram. A
-/// value that never fits would block all later ones, although the node still looks alive.
+/// Maximum length of a value. Chitchat sends a node's values oldest first, as many as fit into a datagram. A value that
+/// never fits would block all later values, while the node would still look alive.
 pub const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 const NONE: &str = "-";

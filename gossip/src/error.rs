@@ -13,7 +13,7 @@ pub enum GossipError {
     Bind { listen: SocketAddr, source: Source },
     #[error("gossip could not start")]
     Start { source: Source },
-    /// This node and the others do not hear of each other any more, so it should stop.
+    /// This node and its peers no longer exchange gossip, so the node should stop.
     #[error("gossip has failed: {reason}")]
     Ended { reason: String },
     #[error("gossip did not stop within {} s and was aborted", crate::gossip::STOP_LIMIT.as_secs())]

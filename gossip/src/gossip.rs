@@ -21,7 +21,7 @@ use crate::socket::BoundSocket;
 use crate::view::View;
 use crate::view_builder::{ChitchatNode, ViewBuilder};
 
-/// Limit for the shutdown. It takes longer than a moment only while a datagram is being sent.
+/// Timeout of the shutdown, which has to wait only for a datagram that is being sent.
 pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 /// The gossip of this node. It ends when the handle is shut down or dropped.
@@ -95,7 +95,7 @@ impl Gossip {
         });
     }
 
-    /// Replaces the addresses at which to look for nodes. Those at which a live node is known are passed over.
+    /// Replaces the seed addresses. A seed is not contacted while a live node is known at its address.
     pub fn set_seeds(&self, seeds: BTreeSet<SocketAddr>) {
         self.seeds.send_if_modified(|current| {
             let changed = *current != seeds;
@@ -136,7 +136,7 @@ impl GossipTask {
     async fn run(mut self, every: Duration) -> Result<(), GossipError> {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        // Chitchat reports changes of live nodes only. The regular updates cover the others.
+        // Chitchat reports changes of live nodes only. The periodic updates pick up changes of dead nodes.
         let mut live = self.handle.chitchat().lock().await.live_nodes_watcher();
         let mut ended = pin!(self.handle.termination_watcher());
         loop {

@@ -18,7 +18,7 @@
 //! - Layouts. They are sent by RPC, because a gossip value is limited to [`MAX_VALUE_BYTES`].
 //! - Deciding which of two runs really is the node. The handshake between nodes does that.
 //! - Making, storing and distributing the keys of the seal. The node does that, over TLS.
-//! - A goodbye. A node that stops is detected by its silence, like one that was killed.
+//! - A shutdown message. A node that stops is detected by its silence, like one that was killed.
 //!
 //! Chitchat sends the list of all nodes in one datagram, so a cluster can have hundreds of nodes, not thousands.
 

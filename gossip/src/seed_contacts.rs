@@ -1,20 +1,20 @@
 //! Decides which seeds a node contacts in a round of gossip.
 //!
-//! Chitchat itself seldom contacts dead nodes, and never those that it has not heard of.
+//! Chitchat itself seldom contacts dead nodes, and never contacts nodes that it has not heard of.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Seeds contacted in a round. The others follow in the next rounds.
+/// Maximum number of seeds contacted in one round. The remaining seeds follow in later rounds.
 const SEEDS_PER_ROUND: usize = 3;
-/// A node that sees others contacts seeds only once in this many rounds. Otherwise an address that many nodes miss would
-/// get a message from each of them in each round.
+/// A node that has live peers contacts seeds only once in this many rounds. Otherwise a seed that is down would get a
+/// message from every node in every round.
 const ROUNDS_BETWEEN_SEEDS: usize = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct SeedContacts {
     rounds: usize,
-    /// How many seeds were contacted, so that the next round continues with the next ones.
+    /// How many seeds have been contacted so far. The next round continues from this position.
     contacted: usize,
 }
 

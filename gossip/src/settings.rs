@@ -11,10 +11,10 @@ use starling_core::ids::NodeId;
 pub const MAX_CLUSTER_NAME_BYTES: usize = 255;
 /// Shortest and longest [`Timing::interval`].
 pub const INTERVALS: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
-/// Least [`Timing::patience`], in rounds of gossip. With fewer rounds, a few lost datagrams would look like a dead
+/// Minimum of [`Timing::patience`], in rounds of gossip. With fewer rounds, a few lost datagrams would look like a dead
 /// node.
 pub const MIN_PATIENCE_ROUNDS: u32 = 4;
-/// Least [`Timing::forget_after`], in multiples of the patience.
+/// Minimum of [`Timing::forget_after`], as a multiple of [`Timing::patience`].
 pub const MIN_MEMORY: u32 = 20;
 
 #[derive(Debug, Clone)]
@@ -23,8 +23,8 @@ pub struct Settings {
     /// The name is neither a secret nor the cluster's id.
     pub cluster_name: String,
     pub node: NodeId,
-    /// Has to be higher at each start of the node, even if its directory was restored from a backup. With a repeated
-    /// generation at the same address, the node looks dead for as long as the old run lasted.
+    /// Must be higher at each start of the node, even if its directory was restored from a backup. A node that reuses a
+    /// generation at the same address looks dead for as long as its old run lasted.
     pub generation: u64,
     /// The local UDP address. Port 0 binds any free port.
     pub listen: SocketAddr,
@@ -43,12 +43,12 @@ pub struct Timing {
     pub interval: Duration,
     /// A peer counts as alive at least this long after its last heartbeat.
     pub patience: Duration,
-    /// A dead peer leaves the view after this time. After half of it, nodes stop passing on its state.
+    /// A dead peer leaves the view after this time. After half of this time, nodes stop passing on its state.
     pub forget_after: Duration,
 }
 
 impl Default for Timing {
-    /// `failure_detector` explains these values.
+    /// The docs of `failure_detector` explain these values.
     fn default() -> Self {
         Timing {
             interval: Duration::from_millis(200),
@@ -97,7 +97,8 @@ impl Settings {
             cluster_id: self.cluster_name.clone(),
             gossip_interval: self.timing.interval,
             listen_addr: self.listen,
-            // Chitchat would resolve names one after another, and warn of an absent seed at each round.
+            // This crate contacts the seeds itself. Chitchat would resolve their names one by one, and warn about each
+            // absent seed in every round.
             seed_nodes: Vec::new(),
             failure_detector_config: failure_detector(&self.timing),
             // No effect: keys of an announcement are never deleted.
@@ -143,8 +144,8 @@ const PRIOR_WEIGHT: u32 = 5;
 /// round. A peer gets more time if its heartbeats arrive less often, because it is slow or datagrams are lost. The next
 /// update adds up to one round, and in large clusters the last heartbeats take some more rounds to reach every node.
 ///
-/// A peer that is new or has come back has one interval in its window, so it gets (1 round × 5 × 3 / 6) = 2.5 times the
-/// patience. Starting nodes are busy, and this also dampens flapping.
+/// A peer that is new or has come back has only one interval in its window, so its mean is about 5 × 3 / 6 = 2.5
+/// rounds, and it gets 2.5 times the patience. That suits starting nodes, which are busy, and it dampens flapping.
 ///
 /// `tests/cluster/liveness.rs` checks both sides: how soon a killed node is detected, and that packet loss and short
 /// pauses are not taken for a death.

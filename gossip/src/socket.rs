@@ -1,5 +1,7 @@
-//! Binds the gossip socket before chitchat starts, because the announced address contains the bound port. It also gives
-//! a failed bind an error of its own, and reports an unreachable address only once. Chitchat would warn in each round.
+//! Binds the gossip socket before chitchat starts, because the announced address contains the bound port.
+//!
+//! The wrapper also gives a failed bind its own error, and logs an unreachable address only once, where chitchat would
+//! warn in every round.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -38,7 +40,7 @@ impl Transport for BoundSocket {
     }
 }
 
-/// Unreachable addresses that are remembered. Failures at further ones are not reported.
+/// Maximum number of unreachable addresses that are remembered. Failures to reach further addresses are not logged.
 const MAX_REPORTED: usize = 1000;
 
 /// A socket that reports only the first of several failures to send to an address. The datagrams count as lost, which
@@ -80,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    /// Cannot send to IPv6 addresses.
+    /// A socket that cannot send to IPv6 addresses.
     struct Ipv4Socket;
 
     #[async_trait::async_trait]

@@ -18,7 +18,8 @@ pub struct View {
     pub peers: BTreeMap<NodeId, Peer>,
     /// Live nodes without a readable announcement: it has not arrived yet, or it is malformed.
     pub unreadable: BTreeMap<NodeId, Unreadable>,
-    /// Live runs that may not serve, while another directory runs under the same id at another address.
+    /// Live runs that are retired and have been replaced: another data directory runs under the same node id at another
+    /// address.
     pub displaced: Vec<Peer>,
     /// Contradictions that a healthy cluster does not have.
     pub conflicts: Vec<Conflict>,
@@ -31,10 +32,11 @@ pub struct Peer {
     pub run: GossipRun,
     pub announcement: Arc<Announcement>,
     pub alive: bool,
-    /// This run has been alive at some time. Gossip hears of a new run some rounds before it calls the run alive.
+    /// Whether this run has ever been considered alive. Gossip learns of a new run a few rounds before it marks the run
+    /// alive.
     pub was_alive: bool,
-    /// When `alive` last changed, by the clock of this process. For a node that was already dead when this one first
-    /// heard of it, the time of that.
+    /// When `alive` last changed, by the clock of this process. If the peer was already dead when this node first heard
+    /// of it, this is the time of that first news.
     pub since: Instant,
 }
 
@@ -42,7 +44,7 @@ pub struct Peer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GossipRun {
     pub generation: u64,
-    /// The gossip address. RPC services have another one.
+    /// The gossip address, which differs from the address of the RPC services.
     pub gossip: SocketAddr,
 }
 

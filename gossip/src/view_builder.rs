@@ -3,11 +3,12 @@
 //! Chitchat keeps a state for each *run* of a node (a restart begins another run) and knows which runs it considers
 //! alive. A view has one peer per node, chosen by these rules:
 //!
-//! - A live run wins over a dead one, then one that may serve over a retired one, then the highest generation wins. This
-//!   node is always its own run.
-//! - A run whose announcement cannot be read is no peer. While it is alive, the view lists it as unreadable.
-//! - After a pause of this process, chitchat calls nodes dead only because it received nothing meanwhile. So a node
-//!   that chitchat calls dead then gets the patience once more to be heard.
+//! - A live run wins over a dead run. Next, a run that may serve wins over a retired run. Next, the highest generation
+//!   wins. For this node itself, the current run always wins.
+//! - A run whose announcement cannot be read does not become a peer. While it is alive, the view lists it as
+//!   unreadable.
+//! - After this process was paused, chitchat marks nodes dead only because it received nothing during the pause. These
+//!   nodes stay alive in the view for one more `patience`, so that their heartbeats can arrive.
 //!
 //! The current time is an argument.
 
@@ -24,8 +25,8 @@ use crate::announcement::{Announcement, Standing};
 use crate::encoding::{self, Unreadable};
 use crate::view::{Conflict, GossipRun, Peer, View};
 
-/// Two runs of one node are a conflict once both have been alive for this many times the patience. After a restart,
-/// chitchat calls the old run dead earlier.
+/// Two runs of one node are a conflict once both have been alive for this multiple of `patience`. After a normal
+/// restart, chitchat marks the old run dead sooner than that.
 const RESTART: u32 = 5;
 
 /// The current state of a run in chitchat.
@@ -40,7 +41,7 @@ pub(crate) struct ViewBuilder {
     patience: Duration,
     runs: BTreeMap<ChitchatId, KnownRun>,
     last_update: Instant,
-    /// Until then, a node that chitchat calls dead gets more time.
+    /// End of the grace period after a pause of this process. Until then, nodes that chitchat marks dead get more time.
     lenient_until: Instant,
 }
 
@@ -54,7 +55,7 @@ struct KnownRun {
     was_alive: bool,
     /// When `alive` last changed.
     since: Instant,
-    /// Since when chitchat calls it dead.
+    /// When chitchat began to consider the run dead.
     called_dead: Option<Instant>,
 }
 

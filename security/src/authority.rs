@@ -1,4 +1,4 @@
-//! The certificates of one authority file, and whether they vouch for a chain.
+//! The certificates of one CA file, and the verification of chains against them.
 
 use std::sync::Arc;
 
@@ -17,18 +17,18 @@ use crate::pem::PemFile;
 #[derive(Debug)]
 pub(crate) struct Authority {
     certificates: Vec<Certificate>,
-    /// One for each certificate, in the same order.
+    /// One trust anchor for each certificate, in the same order.
     anchors: Arc<RootCertStore>,
 }
 
-/// The side of a connection that shows a certificate.
+/// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Usage {
     Server,
     Client,
 }
 
-/// What one side shows in a handshake.
+/// The certificates that one side presents in a handshake.
 #[derive(Clone, Copy)]
 pub(crate) struct Chain<'a> {
     pub leaf: &'a CertificateDer<'a>,
@@ -46,7 +46,8 @@ impl Authority {
         let certificates = file.certificates()?;
         let mut anchors = RootCertStore::empty();
         for certificate in &certificates {
-            // The holder of a leaf could otherwise sign certificates. Version 1 cannot say what it is.
+            // Refuse a leaf certificate as a CA, or its holder could sign certificates. X.509 version 1 has no CA flag,
+            // so such certificates are accepted.
             if !certificate.is_authority() && !certificate.is_version_1() {
                 let name = certificate.common_name().unwrap_or_default();
                 return Err(file.unusable(format!(
@@ -59,19 +60,21 @@ impl Authority {
         Ok(Authority { certificates, anchors: Arc::new(anchors) })
     }
 
-    /// Checks signatures, times and usage, but no name.
+    /// Checks signatures, validity periods and key usage. Does not check names.
     pub fn verify(&self, chain: Chain, usage: Usage, now: UnixTime) -> Result<(), Error> {
         verify(&self.anchors, chain, usage, now)?;
         if !self.certificates.iter().any(|certificate| certificate.has_expired(now)) {
             return Ok(());
         }
-        // rustls ignores the expiry of a trusted certificate. HTTPS clients do not, and both ports should agree.
+        // rustls ignores the expiry of a trust anchor, but HTTPS clients check it. Verify again without the expired
+        // anchors, so that the native port and the HTTPS port agree.
         let both = self.certificates.iter().zip(&self.anchors.roots);
         let valid = both.filter(|(certificate, _)| !certificate.has_expired(now)).map(|(_, anchor)| anchor.clone());
         verify(&Arc::new(valid.collect()), chain, usage, now).map_err(|_| CertificateError::Expired.into())
     }
 
-    /// The earliest expiry. Bundles often keep certificates that have expired; those count only if there are no others.
+    /// The earliest expiry. Bundles often keep certificates that have expired; these are ignored unless all have
+    /// expired.
     pub fn expires(&self, now: UnixTime) -> WallTime {
         let first =
             self.certificates.iter().min_by_key(|certificate| (certificate.has_expired(now), certificate.expires));
@@ -82,8 +85,8 @@ impl Authority {
         &self.certificates
     }
 
-    /// The links of a chain that lead to this authority, and the certificate here that vouches for them the longest. Other
-    /// certificates of the two files may expire without harm.
+    /// Returns the part of `chain` that leads to this CA, and the issuer in the CA file that expires last. Only the
+    /// expiry of these certificates matters; the others in both files are unused.
     pub fn path_of<'a>(&'a self, chain: &'a [Certificate]) -> (&'a [Certificate], Option<&'a Certificate>) {
         for (index, link) in chain.iter().enumerate() {
             let issuers = self.certificates.iter().filter(|issuer| link.is_signed_by(issuer));
@@ -91,11 +94,12 @@ impl Authority {
                 return (&chain[..=index], Some(issuer));
             }
         }
-        // rustls verifies some algorithms that the parser does not.
+        // No issuer was found, which can happen because rustls verifies signature algorithms that the X.509 parser does
+        // not support.
         (chain, self.certificates.iter().max_by_key(|certificate| certificate.expires))
     }
 
-    /// Whether the two have a key in common, or one has signed the other.
+    /// Whether the two CAs have a key in common, or one has signed the other.
     pub fn overlaps(&self, other: &Authority) -> bool {
         let related = |a: &Certificate, b: &Certificate| {
             a.public_key() == b.public_key() || a.is_signed_by(b) || b.is_signed_by(a)
@@ -103,7 +107,8 @@ impl Authority {
         self.certificates.iter().any(|ours| other.certificates.iter().any(|theirs| related(ours, theirs)))
     }
 
-    /// A trusted certificate that has signed another CA, in this file or in `chain`. Whatever else it signs is trusted too.
+    /// A trusted certificate that has signed another CA, in this file or in `chain`. Such a parent widens the trust,
+    /// because everything else that it signs is accepted too.
     pub fn parent_of<'a>(&'a self, chain: &[Certificate]) -> Option<&'a Certificate> {
         let is_parent = |parent: &&Certificate| {
             let mut authorities = chain.iter().chain(&self.certificates).filter(|child| child.is_authority());
@@ -127,13 +132,13 @@ fn verify(anchors: &Arc<RootCertStore>, chain: Chain, usage: Usage, now: UnixTim
         Usage::Client => {
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(Arc::clone(anchors), Arc::clone(&PROVIDER)).build();
-            // It fails only without anchors.
+            // Building the verifier fails only if there are no trust anchors.
             let verifier = verifier.map_err(|_| CertificateError::UnknownIssuer)?;
             verifier.verify_client_cert(chain.leaf, chain.intermediates, now).map(drop)
         }
     };
     verified.map_err(|error| match error {
-        // Another authority of the same name.
+        // A bad signature means that the issuer is a different CA with the same name.
         Error::InvalidCertificate(
             CertificateError::BadSignature | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
         ) => CertificateError::UnknownIssuer.into(),

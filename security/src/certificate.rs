@@ -1,4 +1,4 @@
-//! What a certificate says: its name, its hosts, its validity.
+//! Parses an X.509 certificate: its name, its hosts and its validity period.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use x509_parser::x509::X509Version;
 
 use crate::Validity;
 
-/// Begins the URI that names a node exactly. A common name cannot, if the node's name has a dot.
+/// Prefix of the URI that holds a node's exact name. The common name is cut at its first dot, so it cannot hold a name
+/// with a dot.
 pub(crate) const NODE_URI: &str = "starling:node:";
 /// Marks a certificate that any node may use. Only the CA can grant this, so other certificates stay bound to their names.
 pub(crate) const SHARED_URI: &str = "starling:node:*";
 
-/// A certificate that is well formed. Nothing in it is verified.
+/// A well-formed certificate that has not been verified.
 #[derive(Debug, Clone)]
 pub(crate) struct Certificate {
     pub der: CertificateDer<'static>,
@@ -39,7 +40,7 @@ impl Certificate {
         Validity { starts: self.starts, expires: self.expires }
     }
 
-    /// None if there are several, because tools disagree on which one counts.
+    /// The subject's common name. `None` if there are several, because tools disagree on which one counts.
     pub fn common_name(&self) -> Option<String> {
         match self.x509().subject().iter_common_name().collect::<Vec<_>>()[..] {
             [name] => name.as_str().ok().map(str::to_owned),
@@ -51,7 +52,8 @@ impl Certificate {
         self.common_name()?.parse().ok()
     }
 
-    /// The name in the node's URI; else the common name up to its first dot; else the first label of the first DNS name.
+    /// The node's name, taken from the first of these that exists: the `starling:node:` URI, the common name up to its
+    /// first dot, the first label of the first DNS name.
     pub fn node_name(&self) -> Option<NodeName> {
         let exact = self.alternative_names(|name| match name {
             GeneralName::URI(uri) => uri.strip_prefix(NODE_URI).map(str::to_owned),
@@ -66,12 +68,12 @@ impl Certificate {
         host?.split('.').next()?.to_ascii_lowercase().parse().ok()
     }
 
-    /// Whether it stands for any node.
+    /// Whether any node may use this certificate.
     pub fn is_shared(&self) -> bool {
         !self.alternative_names(|name| matches!(name, GeneralName::URI(SHARED_URI)).then(String::new)).is_empty()
     }
 
-    /// Its DNS names and IP addresses.
+    /// The DNS names and IP addresses in the certificate.
     pub fn hosts(&self) -> Vec<String> {
         self.alternative_names(|name| dns_name(name).or_else(|| ip_address(name)))
     }
@@ -97,7 +99,7 @@ impl Certificate {
         if self.has_expired(time) { Err(CertificateError::ExpiredContext { time, not_after }) } else { Ok(()) }
     }
 
-    /// A certificate without extended key usages allows all of them.
+    /// A certificate without extended key usages allows every usage.
     pub fn allows_server_auth(&self) -> bool {
         self.x509().extended_key_usage().is_ok_and(|usages| usages.is_none_or(|usages| usages.value.server_auth))
     }

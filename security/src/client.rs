@@ -1,4 +1,4 @@
-//! The TLS of a client.
+//! The client side of TLS.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::{Folder, LoginSource, PlainText, SecurityError};
 /// The PEM files of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The authorities that sign nodes.
+    /// The CAs that sign node certificates.
     pub authority: PathBuf,
     /// The client's certificate and its key. A client with a password or a token needs neither.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -35,15 +35,15 @@ pub struct ClientFiles {
 
 /// Connects over TCP with TLS, and logs in. It never sends a login in plain text.
 ///
-/// The files are read again before each new connection, and a [`LoginSource`] is asked again. If that fails, the earlier
-/// certificates or the earlier login stay in use.
+/// Before each new connection, the files are read again and the [`LoginSource`] is asked again. If that fails, the
+/// previous certificates or credentials stay in use.
 #[derive(Clone)]
 pub struct ClientTls(Arc<Shared>);
 
 struct Shared {
     files: ClientFiles,
     source: LoginSource,
-    /// The last login that the source gave.
+    /// The most recent credentials from the source.
     login: ArcSwap<Login>,
     loaded: ArcSwap<Loaded>,
     has_warned: AtomicBool,
@@ -52,15 +52,15 @@ struct Shared {
 struct Loaded {
     contents: Contents,
     config: Arc<ClientConfig>,
-    /// Of the certificate and its intermediates.
+    /// The validity periods of the certificate and its intermediates.
     validities: Vec<Validity>,
 }
 
-/// What one connection shows to a node.
+/// The certificate and the login that one connection presents to a node.
 struct Credentials {
     config: Arc<ClientConfig>,
     login: Arc<Login>,
-    /// Why the renewal has failed, in which case these are the earlier credentials.
+    /// Why the renewal failed, if it did. The other fields then hold the previous credentials.
     failure: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl ClientTls {
         Ok(ClientTls(Arc::new(Shared { files, source, login, loaded, has_warned: AtomicBool::new(false) })))
     }
 
-    /// Logs in with the user's certificate from a folder of `starling certs`.
+    /// Logs in with the user's certificate from a directory that `starling certs` has made.
     ///
     /// # Errors
     /// As [`ClientTls::new`], or `user` is not a valid name.
@@ -124,12 +124,12 @@ impl ClientTls {
         self.0.loaded.load().validities.iter().any(|validity| validity.is_renewal_due(now))
     }
 
-    /// Connects to a node's HTTP port, and offers the protocol `alpn`. Unless `alpn` is empty, the node shows its own
-    /// certificate, even if it has another one for HTTPS. No login is sent, and a refusal of the client's certificate is an
-    /// error of the first read. The caller sets the timeout.
+    /// Connects to a node's HTTP port, and offers the protocol `alpn`. Unless `alpn` is empty, the node presents its
+    /// node certificate, even if it has a separate HTTPS certificate. No login is sent, and a refusal of the client's
+    /// certificate appears as an error of the first read. The caller sets the timeout.
     ///
     /// # Errors
-    /// The node cannot be reached, does not speak TLS, or has no certificate of the authority.
+    /// The node cannot be reached, does not speak TLS, or has no certificate from the trusted CA.
     pub async fn https(&self, address: &str, alpn: &[u8]) -> Result<BoxedStream, HelloError> {
         let credentials = self.renew().await;
         let mut dialer = credentials.dialer(address);
@@ -191,7 +191,8 @@ impl Credentials {
         Dialer { network: &Tcp, config, login: &self.login, plain: PlainText::Refused, address }
     }
 
-    /// Adds the failure of the renewal to a refusal, which it may have caused.
+    /// If the renewal of the credentials failed, adds that to a refusal, because stale credentials may have caused the
+    /// refusal.
     fn explain(&self, error: HelloError) -> HelloError {
         let Some(failure) = &self.failure else { return error };
         let explained = |refusal| format!("{refusal}; the credentials could not be renewed: {failure}");

@@ -1,5 +1,5 @@
-//! How rustls is set up: TLS 1.3 with aws-lc-rs, and no resumption. A resumed session skips the check of certificates, so
-//! it would outlive the removal of an authority.
+//! How rustls is set up: TLS 1.3 with aws-lc-rs, and no resumption. A resumed session skips the certificate check, so
+//! it would keep working after its CA was removed.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,12 +16,14 @@ use crate::pem::PemFile;
 use crate::verifiers::Trust;
 use crate::{Port, SecurityError};
 
-/// Names the native protocol in the handshake, so that a connection to the wrong port fails there.
+/// The ALPN name of the native protocol. With it, a connection to the wrong port fails in the handshake.
 const NATIVE_ALPN: &[u8] = b"starling";
-/// Offered beside an HTTP version, and never chosen. It asks the HTTPS port for the node's own certificate.
+/// A pseudo-protocol that a client offers beside an HTTP version, and that is never selected. It asks the HTTPS port to
+/// present the node certificate.
 pub(crate) const NODE_CERTIFICATE_ALPN: &[u8] = b"starling-node-certificate";
 
-/// Passed explicitly: the process's default belongs to the application that links the client.
+/// The provider is always passed explicitly, because the process-wide default belongs to the application that links the
+/// client.
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
 
@@ -35,7 +37,7 @@ pub(crate) struct Identity {
 impl Identity {
     pub fn parse(certificate: &PemFile, key: &PemFile) -> Result<Identity, SecurityError> {
         let chain = certificate.certificates()?;
-        // The commands of openssl make both of these by default.
+        // By default, the `openssl` commands make version 1 certificates or CA certificates, so explain both mistakes.
         if chain[0].is_version_1() {
             return Err(certificate.unusable(
                 "is an X.509 version 1 certificate: issue it with an extension, such as `basicConstraints=CA:FALSE`",
@@ -49,7 +51,8 @@ impl Identity {
         Identity::with_key(chain, certificate, key)
     }
 
-    /// Checks only that the key belongs to the first certificate of `chain`, which is from the file `certificate`.
+    /// Checks only that the key belongs to the first certificate of `chain`, which was read from the file
+    /// `certificate`.
     pub fn with_key(chain: Vec<Certificate>, certificate: &PemFile, key: &PemFile) -> Result<Identity, SecurityError> {
         let signing_key = PROVIDER.key_provider.load_private_key(key.key()?).map_err(|_| {
             key.unusable(
@@ -73,7 +76,7 @@ impl Identity {
 
 pub(crate) fn server(trust: &Arc<Trust>, identity: &Identity, port: Port) -> Arc<ServerConfig> {
     let verifier: Arc<dyn ClientCertVerifier> = match port {
-        // A browser would ask its user for a certificate that nobody can have.
+        // Without a client CA, do not request a certificate: a browser would prompt its user for one that cannot exist.
         Port::Http if !trust.has_clients() => Arc::new(NoClientAuth),
         Port::Http | Port::Native => trust.clone(),
     };

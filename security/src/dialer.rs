@@ -1,6 +1,6 @@
 //! Opens a connection: the TLS handshake, the login, the hello.
 //!
-//! A refusal becomes [`HelloError::Tls`], which nobody retries. A connection that merely breaks stays an I/O error.
+//! A refusal becomes [`HelloError::Tls`], which is not retried. A connection that merely breaks stays an I/O error.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -21,14 +21,14 @@ use tokio_rustls::client::TlsStream;
 use crate::certificate::Certificate;
 use crate::reasons::{self, NO_TLS, is_not_tls, tls_error};
 
-/// TLS and the login take two more round trips, and a password may wait for its hash.
+/// Added to the connect timeout: TLS and the login take two more round trips, and the node may have to hash a password.
 pub(crate) const EXTRA_TIME: Duration = Duration::from_secs(3);
 
 /// What a node does if a peer does not speak TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainText {
     Refused,
-    /// Falls back to plain text. It never does after a certificate was refused.
+    /// Falls back to plain text, but never after a certificate was refused.
     Allowed,
 }
 
@@ -69,7 +69,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// The TLS handshake alone.
+    /// Performs only the TLS handshake, without a login or a hello.
     pub async fn https(self) -> Result<BoxedStream, HelloError> {
         match self.attempt().await {
             Ok(Attempt::Established(stream)) => Ok(stream),
@@ -83,7 +83,8 @@ impl Dialer<'_> {
         }
     }
 
-    /// The stream, and the name in the node's certificate unless the stream is plain or the certificate is shared.
+    /// Connects and logs in. Returns the stream and the node name in the certificate. There is no name if the stream is
+    /// plain text or the certificate is shared.
     async fn log_in(&self) -> Result<(BoxedStream, Option<NodeName>), HelloError> {
         let Some(mut stream) = self.handshake().await? else {
             return match self.plain {
@@ -92,11 +93,11 @@ impl Dialer<'_> {
             };
         };
         let certified = certified_name(&stream)?;
-        // In TLS 1.3 the dialer finishes first. It learns that its certificate was refused only when it reads.
+        // In TLS 1.3 the dialer finishes first. The dialer learns that its certificate was refused only when it reads.
         match login::dial(&mut stream, self.login).await {
             Ok(()) => Ok((stream, certified)),
             Err(HelloError::Io(error)) => {
-                // If writing has failed, the alert is still unread.
+                // If the write failed, the TLS alert with the reason is still waiting to be read.
                 let unread = || refusal(&stream.read_u8().now_or_never()?.err()?);
                 Err(refusal(&error).or_else(unread).unwrap_or(HelloError::Io(error)))
             }
@@ -104,10 +105,10 @@ impl Dialer<'_> {
         }
     }
 
-    /// None if the node does not speak TLS.
+    /// Performs the TLS handshake. Returns `None` if the node does not speak TLS.
     ///
-    /// A node without TLS may hang up without a word, and so does one that dies. The first kind answers a plain hello,
-    /// and then hangs up on TLS again.
+    /// A closed connection is ambiguous: the node may lack TLS, or it may have crashed. It lacks TLS if it answers a
+    /// plain-text hello and then closes a second TLS attempt too.
     async fn handshake(&self) -> Result<Option<Box<TlsStream<BoxedStream>>>, HelloError> {
         let attempt = match self.attempt().await? {
             Attempt::Broken(error) if !self.answers_plain_text().await => return Err(error.into()),
@@ -117,7 +118,7 @@ impl Dialer<'_> {
         match attempt {
             Attempt::Established(stream) => Ok(Some(stream)),
             Attempt::NotTls => Ok(None),
-            // It may have died just now.
+            // The node may have crashed since it answered in plain text, so check again.
             Attempt::Broken(error) if !self.answers_plain_text().await => Err(error.into()),
             Attempt::Broken(_) => Ok(None),
         }
@@ -132,7 +133,7 @@ impl Dialer<'_> {
         }
     }
 
-    /// Sends nothing but the hello of an anonymous client.
+    /// Whether the node answers a plain-text hello. The hello is anonymous, so no credentials are exposed.
     async fn answers_plain_text(&self) -> bool {
         let Ok(mut stream) = self.connect_plain().await else { return false };
         match hello::dial(&mut stream, &Hello::of_client(Class::Control, None)).await {
@@ -158,7 +159,7 @@ fn refusal(error: &io::Error) -> Option<HelloError> {
     })
 }
 
-/// None for a certificate that stands for any node.
+/// The node name in the peer's certificate. `None` for a shared certificate, which any node may use.
 fn certified_name(stream: &TlsStream<BoxedStream>) -> Result<Option<NodeName>, HelloError> {
     let nameless = || HelloError::Tls("the node has no name".to_owned());
     let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -166,7 +167,7 @@ fn certified_name(stream: &TlsStream<BoxedStream>) -> Result<Option<NodeName>, H
     if leaf.is_shared() { Ok(None) } else { leaf.node_name().map(Some).ok_or_else(nameless) }
 }
 
-/// The host of an address, for proxies that route by it. rustls sends none for an IP address.
+/// The server name (SNI) for an address, for proxies that route by SNI. rustls sends no SNI for an IP address.
 fn server_name(address: &str) -> ServerName<'static> {
     let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
     ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()))

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a file cannot be used, or a connection was not accepted. No text contains a secret.
+/// Why a file cannot be used, or a connection was not accepted. No message contains a secret.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecurityError {
@@ -18,22 +18,22 @@ pub enum SecurityError {
         quoted(path)
     )]
     LooseMode { path: PathBuf, mode: u32 },
-    /// The content of a file is of no use. `problem` continues a sentence that begins with the path.
+    /// The content of a file is invalid. `problem` continues a sentence that begins with the path.
     #[error("{} {problem}", path.display())]
     Unusable { path: PathBuf, problem: String },
     /// A file of a [`Folder`](crate::Folder) would be overwritten.
     #[error("{} exists already: `starling certs renew {stem}` replaces it", path.display())]
     Exists { path: PathBuf, stem: String },
-    /// A file of a [`Folder`](crate::Folder) has not been made.
+    /// A file of a [`Folder`](crate::Folder) does not exist.
     #[error("{} does not exist: {advice}", path.display())]
     Missing { path: PathBuf, advice: String },
     /// A name, a host or a lifetime that no certificate can have.
     #[error("{0}")]
     Invalid(String),
-    /// One side has refused the other.
+    /// One side refused the other in the TLS handshake.
     #[error("{0}")]
     Handshake(String),
-    /// The other side went away. Nobody has refused anything.
+    /// The connection broke during the handshake, without a refusal.
     #[error("the connection broke during the TLS handshake: {0}")]
     Broken(#[source] io::Error),
 }
@@ -50,7 +50,7 @@ impl SecurityError {
     }
 }
 
-/// A path as one word of a shell command.
+/// Quotes a path for use in a shell command.
 pub(crate) fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     if text.chars().all(|c| c.is_alphanumeric() || "/._-@+".contains(c)) {

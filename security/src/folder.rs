@@ -1,7 +1,7 @@
-//! The folder of `starling certs`: two authorities, and the certificates that they have signed.
+//! The certificate directory of `starling certs`: two CAs, and the certificates that they have signed.
 //!
-//! Each certificate `STEM.crt` has its key in `STEM.key`. The stems are `nodes-authority`, `clients-authority`, `node-NAME`,
-//! `nodes-shared` and `client-NAME`. A machine needs only its own key and the authorities' certificates.
+//! Each certificate `STEM.crt` has its key in `STEM.key`. The stems are `nodes-authority`, `clients-authority`,
+//! `node-NAME`, `nodes-shared` and `client-NAME`. A machine needs only its own key and the CA certificates.
 
 mod issue;
 mod renewal;
@@ -25,28 +25,28 @@ use crate::secret_file::create_secret;
 use crate::{ClientFiles, NodeFiles, SecurityError};
 
 const DAY: u64 = 24 * 60 * 60;
-/// How long an authority lasts by default: 10 years.
+/// Default validity of a CA certificate: 10 years.
 pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3650 * DAY);
-/// How long the certificate of a node or a client lasts by default: 1 year.
+/// Default validity of a node or client certificate: 1 year.
 pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(365 * DAY);
 
-/// A folder of certificates. It makes keys for ECDSA P-256 and files with mode 0600, and overwrites only to renew.
+/// A certificate directory. New keys use ECDSA P-256, and new files get mode 0600. Only a renewal overwrites a file.
 #[derive(Debug, Clone)]
 pub struct Folder {
     path: PathBuf,
 }
 
-/// The first certificate of a file. Of an authority, that is the newest.
+/// Describes the first certificate of a file. In a CA file, that is the newest certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateInfo {
     pub file: PathBuf,
     pub kind: CertificateKind,
     pub name: String,
-    /// The DNS names and IP addresses that HTTPS clients accept it for.
+    /// The DNS names and IP addresses that HTTPS clients accept the certificate for.
     pub hosts: Vec<String>,
     pub starts: WallTime,
     pub expires: WallTime,
-    /// Whether its key is in the folder.
+    /// Whether the certificate's key is in the directory.
     pub has_key: bool,
 }
 
@@ -63,10 +63,11 @@ impl Folder {
         Stem::AUTHORITIES.iter().all(|stem| self.certificate_path(stem).exists())
     }
 
-    /// Makes both authorities, and the folder with mode 0700 if it is missing.
+    /// Creates both CAs. A missing directory is created with mode 0700.
     ///
     /// # Errors
-    /// An authority exists, or the folder cannot be written.
+    ///
+    /// A CA exists already, or the directory cannot be written.
     pub fn create_authorities(&self, lifetime: Duration) -> Result<Vec<CertificateInfo>, SecurityError> {
         Stem::AUTHORITIES.iter().try_for_each(|stem| self.check_absent(stem))?;
         let issued = Stem::AUTHORITIES.iter().map(|stem| issue::new_authority(stem, lifetime));
@@ -78,7 +79,7 @@ impl Folder {
     /// Makes a node's certificate. It is valid for `hosts`, the node's name, and loopback.
     ///
     /// # Errors
-    /// It exists, a host is not valid, or the authority of nodes or its key is missing.
+    /// The certificate exists already, a host is not valid, or the node CA or its key is missing.
     pub fn create_node(
         &self,
         name: &NodeName,
@@ -99,24 +100,28 @@ impl Folder {
         self.create(&Stem::NodesShared, &self.signer(&Stem::NodesAuthority)?.shared(hosts, lifetime)?)
     }
 
+    /// Makes a user's client certificate.
+    ///
     /// # Errors
-    /// It exists, or the authority of clients or its key is missing.
+    ///
+    /// The certificate exists already, or the client CA or its key is missing.
     pub fn create_client(&self, name: &UserName, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
         let stem = Stem::Client(name.clone());
         self.check_absent(&stem)?;
         self.create(&stem, &self.signer(&Stem::ClientsAuthority)?.client(name, lifetime)?)
     }
 
-    /// The authorities, the nodes, then the clients. Files with other names are ignored.
+    /// Lists the certificates: first the CAs, then the nodes, then the clients. Other files are ignored.
     ///
     /// # Errors
-    /// The folder or a certificate cannot be read.
+    ///
+    /// The directory or a certificate cannot be read.
     pub fn list(&self) -> Result<Vec<CertificateInfo>, SecurityError> {
         self.stems()?.iter().map(|stem| self.info(stem)).collect()
     }
 
-    /// The files of a node: its own certificate, or else the shared one. They name the authority of clients only if it is
-    /// in the folder.
+    /// The files of a node, with its own certificate or else the shared certificate. The client CA is included only if
+    /// its file exists.
     pub fn node_files(&self, name: &NodeName) -> NodeFiles {
         let own = Stem::Node(name.clone());
         let is_shared = !self.certificate_path(&own).exists() && self.certificate_path(&Stem::NodesShared).exists();
@@ -130,7 +135,7 @@ impl Folder {
         }
     }
 
-    /// The files of a client; without a user, of one that has no certificate.
+    /// The files of a client. Without `user`, the client has no certificate.
     pub fn client_files(&self, user: Option<&UserName>) -> ClientFiles {
         let stem = user.cloned().map(Stem::Client);
         ClientFiles {

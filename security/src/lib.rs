@@ -1,8 +1,8 @@
 //! TLS for Starling's connections, its certificates, and files that hold secrets.
 //!
-//! A cluster has two authorities: one signs the certificates of nodes, the other those of clients. The authority that
-//! verifies a certificate decides what its holder is, so a client never passes for a node. Only TLS 1.3 is spoken, and no
-//! session is resumed: every connection is judged by the present authorities.
+//! A cluster has two certificate authorities (CAs): one signs node certificates, the other client certificates. The CA
+//! that verifies a certificate decides whether its holder is a node or a user, so a client can never pose as a node.
+//! Only TLS 1.3 is supported. Sessions are never resumed, so every connection is checked against the current CAs.
 //!
 //! | to | use |
 //! | --- | --- |
@@ -13,7 +13,7 @@
 //!
 //! Read `verifiers.rs` next for who is accepted, and `dialer.rs` for how a connection is opened.
 //!
-//! Not in this crate: users and their rights (core), and the check of a login (node).
+//! Not in this crate: users and their permissions (`core`), and authentication (`node`).
 
 mod authority;
 mod certificate;

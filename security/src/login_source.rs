@@ -1,4 +1,5 @@
-//! Where a client gets the login for each new connection. Tokens expire and passwords change while a program runs.
+//! Where a client gets the credentials for each new connection. Tokens expire and passwords change while a program
+//! runs.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,12 +14,12 @@ use tokio::time::{Instant, timeout};
 
 use crate::{SecurityError, read_secret};
 
-/// A callback that takes longer has failed. The time for opening a connection covers this.
+/// Timeout of the callback. The timeout for opening a connection leaves room for it.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A login that can be renewed, for [`ClientTls::with_source`](crate::ClientTls::with_source).
 ///
-/// The source is asked before each new connection. If it fails then, the last login that it gave stays in use.
+/// The source is asked before each new connection. If the source fails, its previous login stays in use.
 #[derive(Clone)]
 pub struct LoginSource {
     first: Login,
@@ -28,7 +29,7 @@ pub struct LoginSource {
 #[derive(Clone)]
 enum Origin {
     Fixed,
-    /// The password of this user, or a token if there is no user.
+    /// A file with the password of the given user, or with a token if no user is given.
     File(PathBuf, Option<UserName>),
     Callback(Arc<Callback>),
 }
@@ -38,7 +39,7 @@ type Renewed = Result<Login, String>;
 
 struct Callback {
     function: Box<dyn Fn() -> BoxFuture<'static, Renewed> + Send + Sync>,
-    /// The call whose result no connection has taken yet.
+    /// The running or finished call of the callback, until a connection takes its result.
     pending: Mutex<Option<Call>>,
 }
 
@@ -65,8 +66,8 @@ impl LoginSource {
         LoginSource::file(path.into(), Some(user))
     }
 
-    /// Calls `function` now, and again before each new connection. Those later calls may take 3 s, and connections that
-    /// open at the same time share one. The function should keep a token for as long as it is valid.
+    /// Calls `function` now, and again before each new connection. The later calls time out after 3 s, and connections
+    /// that open at the same time share one call. The function should cache a token for as long as it is valid.
     ///
     /// # Errors
     /// The error of the first call.
@@ -90,7 +91,8 @@ impl LoginSource {
         &self.first
     }
 
-    /// Whether a new connection may get in where an earlier one no longer does.
+    /// Whether the credentials can change, so that a new connection may be accepted after an earlier connection was
+    /// refused.
     pub(crate) fn is_renewable(&self) -> bool {
         !matches!(self.origin, Origin::Fixed) || self.first == Login::Certificate
     }
@@ -121,8 +123,8 @@ impl fmt::Debug for LoginSource {
 }
 
 impl Callback {
-    /// The call outlives a caller that gives up, and the next caller gets its result. Otherwise a function that is slower
-    /// than one attempt of a request would never finish.
+    /// The call outlives a caller that gives up, and the next caller gets its result. Otherwise a callback that takes
+    /// longer than one attempt of a request would never finish.
     async fn call(self: Arc<Self>) -> Renewed {
         let call = {
             let mut pending = self.pending();
@@ -169,7 +171,7 @@ mod tests {
         Login::Token(Secret::new(number.to_string()))
     }
 
-    /// Its calls take this long, and return the tokens 0, 1, 2 and so on.
+    /// A source whose calls take `delay`, and return the tokens 0, 1, 2 and so on.
     async fn counting(delay: Duration) -> LoginSource {
         let calls = AtomicU32::new(0);
         let function = move || {

@@ -1,4 +1,5 @@
-//! The TLS of a node: it accepts and dials with one certificate, and takes new files while it runs.
+//! The node side of TLS. A node accepts and dials connections with one certificate, and reloads its files while it
+//! runs.
 
 mod files;
 mod https;
@@ -30,41 +31,41 @@ pub use crate::node::in_use::{CertificateInUse, CertificateRole};
 use crate::pem::PemFile;
 use crate::{Certified, PlainText, SecurityError, reasons};
 
-/// A refused connection stays open for this long, or this many bytes, unless the caller closes it. Closing a socket with
-/// unread data resets it, and the reset can overtake the alert that tells the caller why.
+/// After a refusal, the node keeps reading for this long or up to `LINGER_BYTES`, unless the caller closes first.
+/// Closing a socket with unread data resets it, and the reset can overtake the alert that tells the caller why.
 const LINGER: Duration = Duration::from_millis(100);
 const LINGER_BYTES: u64 = 64 << 10;
 
 /// The PEM files of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeFiles {
-    /// The authorities that sign nodes.
+    /// The CAs that sign node certificates.
     pub authority: PathBuf,
     /// The node's certificate, followed by any intermediates.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The authorities that sign clients. Without them no client logs in by certificate.
+    /// The CAs that sign client certificates. Without this file, clients cannot authenticate by certificate.
     pub client_authority: Option<PathBuf>,
-    /// What the HTTPS port shows in place of the node's certificate.
+    /// A certificate that the HTTPS port presents instead of the node certificate.
     pub https: Option<HttpsFiles>,
 }
 
-/// Where a connection has arrived.
+/// The port on which a connection arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Port {
     Native,
-    /// Offers `h2` and `http/1.1`, and asks for a certificate only if there is an authority of clients.
+    /// Offers `h2` and `http/1.1`, and asks for a certificate only if there is a client CA.
     Http,
 }
 
 /// What a handshake has shown about the caller.
 #[derive(Debug, Clone)]
 pub struct Handshake {
-    /// None if the caller has shown no certificate.
+    /// `None` if the caller presented no certificate.
     pub certified: Option<Certified>,
 }
 
-/// A node's certificate and the authorities that it trusts.
+/// A node's certificate and the CAs that it trusts.
 pub struct NodeTls {
     files: NodeFiles,
     name: NodeName,
@@ -74,20 +75,21 @@ pub struct NodeTls {
 
 impl NodeTls {
     /// # Errors
-    /// A file cannot be read, or other nodes would refuse this one: its certificate has another name, does not fit the key,
-    /// has expired, or is of another authority. Or nodes and clients have the same authority.
+    /// A file cannot be read, or other nodes would refuse this one: its certificate has another name, does not match
+    /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA.
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);
         let https = files.https.clone().map(HttpsCertificate::load).transpose()?;
         Ok(Arc::new(NodeTls { files, name: name.clone(), loaded, https }))
     }
 
-    /// Reads the files again, and says whether they had changed. It blocks. Standing connections are not affected.
+    /// Reads the files again, and says whether they had changed. It blocks. Open connections are not affected.
     ///
     /// # Errors
     /// As [`NodeTls::load`]. The earlier files stay in use, so a certificate and its key may be replaced one after the other.
     pub fn reload(&self) -> Result<bool, SecurityError> {
-        // Different issuers renew the two certificates, so a mistake in one must not hold back the other.
+        // Reload both certificates even if one fails. They have different issuers, and a mistake in one must not block
+        // the renewal of the other.
         let (own, https) = (self.reload_own(), self.https.as_ref().map_or(Ok(false), HttpsCertificate::reload));
         Ok(own? | https?)
     }
@@ -105,14 +107,14 @@ impl NodeTls {
         Ok(has_changed)
     }
 
-    /// The earliest expiry of the certificates, their intermediates and the authorities.
+    /// The earliest expiry of the certificates, their intermediates and the CAs.
     pub fn expires(&self) -> WallTime {
         let of_https = self.https.iter().flat_map(HttpsCertificate::in_use).map(|used| used.validity.expires);
         of_https.fold(self.loaded.load().expires, WallTime::min)
     }
 
-    /// The certificates on which the node depends. Bundles often keep CAs that have expired or are not valid yet, so such a CA
-    /// of clients counts only if there is no valid one.
+    /// The certificates on which the node depends. Bundles often keep CAs that have expired or are not valid yet, so
+    /// invalid client CAs are listed only if no client CA is valid.
     pub fn certificates(&self, now: WallTime) -> Vec<CertificateInUse> {
         let is_of_clients = |used: &CertificateInUse| used.role == CertificateRole::ClientsAuthority;
         let is_valid = |used: &CertificateInUse| (used.validity.starts..=used.validity.expires).contains(&now);
@@ -124,12 +126,14 @@ impl NodeTls {
         in_use
     }
 
-    /// A CA above the intermediate that signs nodes, if the node trusts one. It may sign for other services too.
+    /// The trusted CA above the intermediate that signs node certificates, if there is one. Such a root may also sign
+    /// certificates for other services.
     pub fn trusted_root(&self) -> Option<CertificateInUse> {
         self.loaded.load().root.clone()
     }
 
-    /// Performs the acceptor's side of the handshake. A caller need not show a certificate. There is no timeout here.
+    /// Performs the acceptor's side of the handshake. A caller need not present a certificate. There is no timeout
+    /// here.
     ///
     /// # Errors
     /// [`SecurityError::Handshake`] if either side refuses, [`SecurityError::Broken`] if the caller goes away.
@@ -150,7 +154,8 @@ impl NodeTls {
                 return Err(refusal);
             }
         };
-        // rustls does not hand out what its verifier has found.
+        // Verify the chain a second time to identify the caller, because rustls does not return the result of its
+        // verifier.
         let chain = stream.get_ref().1.peer_certificates().and_then(Chain::of);
         let certified = chain.map(|chain| loaded.trust.identify(chain, Usage::Client, UnixTime::now())).transpose();
         let certified = certified.map_err(|error| refused(&error))?;

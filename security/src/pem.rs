@@ -11,8 +11,8 @@ use crate::certificate::Certificate;
 use crate::error::quoted;
 use crate::secret_file::{MAX_FILE_BYTES, decode, read_public, read_secret_bytes};
 
-/// The content of a file at one moment. A change is noticed by the content, because a swapped symbolic link or a copy may
-/// keep the time and the size.
+/// The content of a file at one moment. Changes are detected by comparing content, because a swapped symbolic link or a
+/// copy may keep the modification time and the size.
 #[derive(PartialEq, Eq)]
 pub(crate) struct PemFile {
     pub path: PathBuf,
@@ -28,7 +28,7 @@ impl PemFile {
         Ok(PemFile { path: path.to_owned(), bytes: read_secret_bytes(path, MAX_FILE_BYTES)? })
     }
 
-    /// A pipe, such as a shell makes of `<(command)`, can be read only once.
+    /// Whether the path is a pipe, as with `<(command)` in a shell. A pipe can be read only once.
     pub fn is_pipe(path: &Path) -> bool {
         path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo())
     }
@@ -64,8 +64,8 @@ impl PemFile {
         SecurityError::unusable(&self.path, problem)
     }
 
-    /// The lines without indentation and byte order marks. `cat` leaves such marks in the middle of a bundle, and joins two
-    /// lines if a file lacks its last line end, as those of Vault do.
+    /// The text without indentation and byte order marks. This repairs bundles made with `cat`, which leaves byte order
+    /// marks in the middle, and joins two lines if a file has no final newline (as with Vault).
     fn text(&self) -> String {
         let text = decode(&self.bytes).unwrap_or_else(|| String::from_utf8_lossy(&self.bytes).into_owned());
         let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
@@ -73,12 +73,12 @@ impl PemFile {
     }
 
     fn sections<T: PemObject>(&self, text: &str) -> Result<Vec<T>, SecurityError> {
-        // The parser skips a section without a first line, which would silently drop an authority.
+        // The parser skips a section that lacks its BEGIN line, which would silently drop a CA.
         let count = |marker| text.lines().filter(|line| line.starts_with(marker)).count();
         if count("-----BEGIN ") != count("-----END ") {
             return Err(self.damaged());
         }
-        // The parser's errors quote the file, which may be a key.
+        // Discard the parser's error, because it quotes the file, which may be a private key.
         T::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|_| self.damaged())
     }
 

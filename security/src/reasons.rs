@@ -13,17 +13,17 @@ const OLD_TLS: &str = "the other side does not speak TLS 1.3; older versions are
 const WRONG_AUTHORITY: &str = "is not signed by a trusted authority";
 const EXPIRED: &str = "has expired, or its authority has, or it is not valid yet: check the clocks, and renew it";
 
-/// The error of TLS behind an error of a stream. None if the connection merely broke.
+/// The TLS error inside an I/O error. `None` if the connection merely broke.
 pub(crate) fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether the other side has sent something that is no TLS record.
+/// Whether the other side has sent something that is not a TLS record.
 pub(crate) fn is_not_tls(error: &Error) -> bool {
     matches!(error, Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion))
 }
 
-/// `other` names the other side: "the node" or "the caller".
+/// Explains a failed handshake. `other` names the other side: "the node" or "the caller".
 pub(crate) fn of_handshake(error: &Error, other: &str) -> String {
     match error {
         Error::InvalidCertificate(_) => format!("{other}'s certificate {}", of_certificate(error)),
@@ -46,7 +46,7 @@ pub(crate) fn of_handshake(error: &Error, other: &str) -> String {
     }
 }
 
-/// Continues a sentence that begins with a certificate.
+/// Explains why a certificate was refused, as the rest of a sentence that begins "the certificate".
 pub(crate) fn of_certificate(error: &Error) -> String {
     let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
     match error {
@@ -87,6 +87,6 @@ fn of_alert(alert: AlertDescription) -> Option<&'static str> {
 }
 
 fn date(time: UnixTime) -> impl std::fmt::Display {
-    // The years of X.509 have four digits, as those of RFC 3339.
+    // Formatting cannot fail, because years have four digits in both X.509 and RFC 3339.
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()))
 }

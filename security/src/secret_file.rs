@@ -12,21 +12,22 @@ use crate::SecurityError;
 use crate::configs::random;
 use crate::error::quoted;
 
-/// Longest file with a secret, a key or certificates. A longer one is refused.
+/// Maximum size of a file with a secret, a key or certificates.
 pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// Reads a password or a token: the one line of a file that is not blank.
 ///
 /// # Errors
-/// The file cannot be read, is open to other users, is not text, or has more than 1 MiB. Or it has no such line, several,
-/// or one that ends with a space.
+/// The file cannot be read, is open to other users, is not text, or has more than 1 MiB. It is also an error if the
+/// file does not have exactly one non-blank line, or if that line ends with a space.
 pub fn read_secret(path: &Path) -> Result<Secret, SecurityError> {
     let bytes = read_secret_bytes(path, MAX_FILE_BYTES)?;
     let text = decode(&bytes).ok_or_else(|| SecurityError::unusable(path, "is not text: save it as UTF-8"))?;
     let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
     let problem = match lines[..] {
         [] => "is empty: write the secret into it",
-        // `echo secret > file` adds one on Windows. Nobody can see whether it belongs to the secret.
+        // On Windows, `echo secret > file` adds a trailing space. Refuse it, because it may or may not belong to the
+        // secret.
         [line] if line.ends_with(char::is_whitespace) => "has a space at the end of its line: remove it",
         [line] => return Ok(Secret::new(line)),
         _ => "has several lines: keep only the one with the secret",
@@ -34,8 +35,8 @@ pub fn read_secret(path: &Path) -> Result<Secret, SecurityError> {
     Err(SecurityError::unusable(path, problem))
 }
 
-/// Reads a file that no other user may have access to. Its group may, if the file belongs to root and this process to
-/// another user. On a read-only volume any mode is accepted.
+/// Reads a file that other users must not be able to access. Group access is allowed if root owns the file and this
+/// process does not run as root. On a read-only volume any mode is accepted.
 ///
 /// # Errors
 /// The file cannot be read, is open to other users, or has more than `limit` bytes.
@@ -50,9 +51,10 @@ pub fn read_secret_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, SecurityE
     read_at_most(file, path, limit)
 }
 
-/// Replaces a file in one step by one with mode 0600, and syncs it and its directory.
+/// Atomically replaces a file with a new file of mode 0600, and syncs the file and its directory.
 ///
 /// # Errors
+///
 /// The directory cannot be written. The old file is then unchanged.
 pub fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace(path, bytes, None)
@@ -75,7 +77,7 @@ pub(crate) fn read_public(path: &Path) -> Result<Vec<u8>, SecurityError> {
     read_at_most(File::open(path).map_err(unreadable(path))?, path, MAX_FILE_BYTES)
 }
 
-/// Writes a file with mode 0600 that must not exist yet.
+/// Creates a file with mode 0600. Fails if the file exists.
 pub(crate) fn create_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create(path, bytes, None)?;
     sync_directory_of(path)
@@ -94,14 +96,15 @@ impl Ownership {
         Ownership { user: old.uid(), group: old.gid(), mode: 0o600 | (old.mode() & 0o044) }
     }
 
-    /// A key stays readable by its group only if root owns it and root replaces it.
+    /// The ownership for a replaced key. The key stays group-readable only if root owns it and this process runs as
+    /// root.
     pub fn of_key(old: &Metadata) -> Ownership {
         let readers = if old.uid() == 0 && geteuid().is_root() { old.mode() & 0o040 } else { 0 };
         Ownership { mode: 0o600 | readers, ..Ownership::of_certificate(old) }
     }
 
     fn apply_to(self, file: &File) -> io::Result<()> {
-        // Only root can give a file away.
+        // Only root can change the owner of a file.
         if geteuid().is_root() {
             fchown(file, Some(self.user), Some(self.group))?;
         }
@@ -162,7 +165,7 @@ fn refusal_of_mode(path: &Path, metadata: &Metadata) -> SecurityError {
     if user.is_root() || metadata.uid() == user.as_raw() {
         return SecurityError::LooseMode { path: path.to_owned(), mode };
     }
-    // After a `chmod 600` alone, this process could not read the file.
+    // Advise `chown` too: after `chmod 600` alone, this process could not read the file.
     let (user, file) = (user.as_raw(), quoted(path));
     let problem = format!(
         "holds a secret, but is open to other users (mode {mode:04o}): in a container, mount it read-only; elsewhere, run \
@@ -190,7 +193,8 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> SecurityError {
     }
 }
 
-/// What to do about a file that cannot be opened. It leaves out the path, which may be a secret given by mistake.
+/// What to do about a file that cannot be opened. The advice omits the path, because the user may have passed a secret
+/// as the path by mistake.
 fn advice(path: &Path, kind: io::ErrorKind) -> Option<String> {
     let is_of_certs_dir = path.file_name().is_some_and(|name| name == "nodes-authority.crt");
     match kind {

@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 use starling_proto::network::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// The type of a handshake record (RFC 8446, section 5.1). Neither HTTP nor the hello can begin with it.
+/// The type of a handshake record (RFC 8446, section 5.1). Neither an HTTP request nor Starling's hello can begin with
+/// this byte.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Waits for the first byte, and says whether it begins TLS. The returned stream still has that byte. The caller sets

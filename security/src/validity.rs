@@ -1,16 +1,16 @@
 //! When a certificate is valid, and how urgent its renewal is.
 //!
-//! Urgency goes by the share of the lifetime that is left. cert-manager and step-ca renew with a third left, so a certificate
-//! that they look after is never overdue, whether it lasts a day or three months.
+//! Urgency depends on the fraction of the lifetime that is left. cert-manager and step-ca renew with a third left, so
+//! their certificates are never overdue, whether they last a day or three months.
 
 use std::time::Duration;
 
 use starling_core::wall::WallTime;
 use starling_proto::conditions::EXPIRY_WARNING;
 
-/// Renewal is overdue in the last quarter of the lifetime, but for no longer than [`EXPIRY_WARNING`].
+/// Renewal is overdue in the last quarter of the lifetime, but at most [`EXPIRY_WARNING`] before the expiry.
 const OVERDUE_DIVISOR: u32 = 4;
-/// Renewal is urgent in the last tenth of the lifetime, but for no longer than [`MAX_URGENT`].
+/// Renewal is urgent in the last tenth of the lifetime, but at most [`MAX_URGENT`] before the expiry.
 const URGENT_DIVISOR: u32 = 10;
 const MAX_URGENT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 

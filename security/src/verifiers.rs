@@ -1,4 +1,4 @@
-//! Decides whose certificate the other side has shown.
+//! Verifies the other side's certificate, and decides which node or user it identifies.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::authority::{Authority, Chain, Usage};
 use crate::certificate::{Certificate, SHARED_URI};
 use crate::configs::PROVIDER;
 
-/// A node names up to this many authorities of clients in the handshake, so that a browser offers the right certificate.
-/// Beyond that it names none.
+/// A node names up to this many client CAs in the handshake, so that a browser offers the right certificate. A node
+/// with more CAs names none.
 const MAX_CLIENT_ISSUERS: usize = 16;
 
 /// What a verified certificate proves.
@@ -25,7 +25,8 @@ pub struct Certified {
     pub expires: WallTime,
 }
 
-/// The holder of a certificate. The authority that verifies it decides between node and user, never its content.
+/// The holder of a certificate. The CA that verifies the certificate decides whether the holder is a node or a user;
+/// the certificate's content does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     Node(NodeName),
@@ -56,7 +57,7 @@ impl From<IdentityError> for Error {
     }
 }
 
-/// The authorities that one side trusts. Clients know only that of the nodes.
+/// The CAs that one side trusts. Clients know only the node CA.
 #[derive(Debug)]
 pub(crate) struct Trust {
     nodes: Authority,
@@ -83,7 +84,7 @@ impl Trust {
             (Ok(()), _) if leaf.is_shared() => Subject::AnyNode,
             (Ok(()), _) => Subject::Node(leaf.node_name().ok_or(IdentityError::NoNodeName)?),
             (Err(_), Some(Ok(()))) => Subject::User(leaf.user_name().ok_or(IdentityError::NoUserName)?),
-            // The authority that knows the issuer has the better reason.
+            // Both CAs refused. Report the error of the CA that recognised the issuer, because it is more specific.
             (Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)), Some(Err(error))) | (Err(error), _) => {
                 return Err(error);
             }

@@ -1,9 +1,10 @@
-//! Which node is at an address. Chitchat sends to addresses, but a receiver cannot check those: NAT rewrites them.
+//! Tracks which node is at which address, so that a datagram can name its addressee. A receiver can check a name, but
+//! not an address, because NAT rewrites addresses.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Addresses that are remembered. At the limit all are forgotten, and learned again from the next datagrams.
+/// Maximum number of remembered addresses. At the limit the map is cleared, and the next datagrams fill it again.
 const MAX_ADDRESSES: usize = 1024;
 /// After this many messages without an answer the name is forgotten, because another node may have the address now.
 pub(super) const MAX_UNANSWERED: u8 = 8;

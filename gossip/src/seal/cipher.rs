@@ -9,7 +9,7 @@ use starling_core::keyring::{Generation, Keyring};
 use super::format::{HEADER_BYTES, Header, SessionId};
 use super::rejection::Rejection;
 
-/// Derived keys that are cached. At the limit the cache is emptied, and keys are derived again.
+/// Maximum number of cached keys. At the limit the cache is cleared, and keys are derived again.
 const MAX_CACHED_KEYS: usize = 1024;
 const PURPOSE: &[u8] = b"starling gossip 1 ";
 
@@ -54,7 +54,8 @@ impl Cipher {
         Ok((header, body))
     }
 
-    /// A key is cached only after it has worked, so forged datagrams leave nothing behind.
+    /// Runs `work` with the session's key. The key is cached only if `work` succeeds, so forged datagrams cannot fill
+    /// the cache.
     fn with_key<T>(&mut self, header: &Header, work: impl FnOnce(&LessSafeKey) -> Option<T>) -> Result<T, Rejection> {
         let id = (header.generation, header.session);
         if let Some(key) = self.derived.get(&id) {

@@ -6,7 +6,8 @@
 //! tag:                    16
 //! ```
 //!
-//! An empty addressee means any node. A datagram with both forms is `plain | sealed | length of sealed 2`.
+//! An empty addressee means any node. A datagram that carries a message both plain and sealed is
+//! `plain | sealed | length of sealed 2`.
 
 use starling_core::keyring::Generation;
 use starling_core::name::MAX_LABEL_BYTES;
@@ -48,7 +49,7 @@ impl Header {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Body<'a> {
-    /// By the sender's clock.
+    /// When the datagram was sealed, by the sender's clock.
     pub time: WallTime,
     pub sender: &'a str,
     pub addressee: Option<&'a str>,
@@ -59,7 +60,7 @@ pub(super) struct Body<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Message,
-    /// The second part has the next counter.
+    /// The first half of a large message. The second half is sent with the next counter.
     FirstPart,
     SecondPart,
     /// Asks `session` for a proof, because its datagram with the counter `refused` was refused.
@@ -67,8 +68,8 @@ pub(super) enum Kind {
         session: SessionId,
         refused: u64,
     },
-    /// Answers the challenge that `session` sent with the counter `challenge`. The payload is the refused message, or
-    /// empty.
+    /// Answers the challenge that `session` sent with the counter `challenge`. The payload repeats the refused message,
+    /// or is empty.
     Proof {
         session: SessionId,
         challenge: u64,
@@ -137,7 +138,7 @@ impl<'a> Forms<'a> {
     }
 }
 
-/// One datagram with both forms of a message; none if they do not fit.
+/// Joins the plain and the sealed form of a message into one datagram. Returns `None` if they do not fit.
 pub(super) fn join_forms(plain: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let length = u16::try_from(sealed.len()).ok()?.to_be_bytes();
     (plain.len() + sealed.len() + length.len() <= MAX_DATAGRAM_BYTES).then(|| [plain, sealed, &length].concat())

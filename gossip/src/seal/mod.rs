@@ -9,7 +9,8 @@
 //! *proof*. The proof gives the receiver two things:
 //!
 //! - A floor for the counter. Whatever was sealed earlier is refused, so a receiver that has restarted, or has
-//!   forgotten the session, cannot be fed a recording. Above the floor, a sliding window accepts each counter once.
+//!   forgotten the session, does not accept replayed datagrams. Above the floor, a sliding window accepts each counter
+//!   once.
 //! - The offset between the two clocks. A datagram that is older than [`MAX_AGE`] by this offset is refused, and causes
 //!   a new challenge. So clocks may be wrong by any amount, and may jump.
 //!
@@ -17,19 +18,20 @@
 //! gossip.
 //!
 //! **Names.** Each datagram contains its sender's name, and the name of its addressee if the sender has recently heard
-//! from that address. Another node refuses a copy of it.
+//! from that address. Any other node refuses the datagram.
 //!
 //! **Size.** Chitchat fills datagrams up to the limit of UDP. A message that does not fit with the seal goes in two
 //! parts.
 //!
 //! **Migration.** In [`SealMode::Prefer`] a datagram holds the plain message, followed by the sealed one. Chitchat
-//! ignores trailing bytes, so an open node of any build reads the first without a warning, and a node that requires
-//! seals reads the second.
+//! ignores trailing bytes, so a node without a seal reads the plain message without a warning, and a node that requires
+//! seals reads the sealed message.
 //!
 //! A refused datagram raises a counter ([`Rejection`]) and is never logged.
 //!
 //! Where to read next: `sealer.rs` makes all decisions, without I/O, clocks or random numbers. `format.rs` has the
-//! bytes, `sessions.rs` the rules of freshness. `socket.rs` runs a sealer on a [`Wire`], and `udp.rs` is the real one.
+//! bytes, `sessions.rs` the rules of freshness. `socket.rs` runs a sealer on a [`Wire`], and `udp.rs` implements that
+//! trait over UDP.
 
 mod addressees;
 mod cipher;
@@ -58,7 +60,8 @@ use starling_core::wall::WallTime;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SealMode {
-    /// Gossips with open nodes and with sealing ones. It sends and accepts plain messages, so it protects nothing.
+    /// Gossips with nodes that seal and with nodes that do not. This mode sends and accepts plain messages, so it
+    /// protects nothing.
     Prefer,
     /// Sends and accepts sealed messages only.
     Require,

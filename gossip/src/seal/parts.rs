@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::format::SessionId;
 
-/// Parts that wait for their other half. At the limit the oldest is dropped, like a lost datagram.
+/// Maximum number of parts that wait for their other half. At the limit the oldest is dropped, like a lost datagram.
 const MAX_WAITING: usize = 16;
 
 #[derive(Default)]

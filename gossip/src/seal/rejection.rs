@@ -2,21 +2,21 @@
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rejection {
-    /// It has no seal, and this node requires one.
+    /// The datagram has no seal, and this node requires one.
     Unsealed,
-    /// It is truncated, or its content cannot be decoded.
+    /// The datagram is truncated, or its content cannot be decoded.
     Malformed,
-    /// It names a generation of the key that this node does not have, or has retired.
+    /// The datagram names a generation of the key that this node does not have, or has retired.
     UnknownKey,
-    /// It was altered, or sealed with another key or for another cluster.
+    /// The datagram was altered, or sealed with another key or for another cluster.
     Forged,
-    /// It is authentic, but was sent to another node.
+    /// The datagram is authentic, but was sent to another node.
     Misdirected,
-    /// It is authentic, but its session has not answered a challenge yet. This is normal at first contact.
+    /// The datagram is authentic, but its session has not answered a challenge yet. This is normal at first contact.
     Unproven,
-    /// It is authentic, but was already received, or was sealed before its session's proof.
+    /// The datagram is authentic, but was already received, or was sealed before its session's proof.
     Replayed,
-    /// It is authentic, but beyond the age bound. A jump of a clock causes this too.
+    /// The datagram is authentic, but older than `MAX_AGE`. A clock jump has the same effect.
     Old,
 }
 

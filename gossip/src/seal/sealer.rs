@@ -16,9 +16,10 @@ use super::parts::Parts;
 use super::rejection::Rejection;
 use super::sessions::{self, Sessions};
 
-/// Sent messages that are kept for a proof to repeat. The proof for an earlier one is empty, and the message is lost.
+/// How many sent messages are kept so that a proof can repeat them. If an older message is challenged, the proof is
+/// empty and the message is lost.
 const MAX_RECENT: usize = 32;
-/// A proof does not repeat an older message, because it would pass for a fresh one.
+/// A proof repeats only messages younger than this, because the receiver treats the repeated message as fresh.
 const REPEAT_WITHIN: Duration = Duration::from_secs(2);
 
 pub struct Sealer {
@@ -93,7 +94,7 @@ impl Sealer {
         Ok(datagrams)
     }
 
-    /// Handles a datagram from anybody.
+    /// Handles an incoming datagram, which is not authenticated yet.
     pub fn open(&mut self, from: SocketAddr, datagram: &[u8], now: WallTime) -> Opened {
         let opened = match (Forms::of(datagram), self.mode) {
             (Forms::Plain(plain) | Forms::Both { plain, .. }, SealMode::Prefer) => {
@@ -149,7 +150,7 @@ impl Sealer {
             return Err(Rejection::Misdirected);
         }
         match body.kind {
-            // It was meant for an earlier run of this node.
+            // The datagram was meant for an earlier run of this node.
             Kind::Challenge { session, .. } | Kind::Proof { session, .. } if session != self.session => {
                 return Err(Rejection::Replayed);
             }

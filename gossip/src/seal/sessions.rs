@@ -9,11 +9,12 @@ use super::format::SessionId;
 use super::rejection::Rejection;
 use super::window::ReplayWindow;
 
-/// A datagram is refused if it was sealed longer ago, or seems to come from further in the future.
+/// A datagram is refused if its timestamp is further than this in the past or in the future.
 pub const MAX_AGE: Duration = Duration::from_secs(30);
-/// Sessions that are remembered. At the limit the one that was silent longest is forgotten, and needs a new proof.
+/// Maximum number of remembered sessions. At the limit, the session that has been silent longest is forgotten, and
+/// needs a new proof.
 pub(super) const MAX_SESSIONS: usize = 1024;
-/// Least time between two challenges to one session.
+/// Minimum time between two challenges to one session.
 const CHALLENGE_INTERVAL: Duration = Duration::from_millis(100);
 /// A challenge has to be answered within this time.
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(10);
@@ -27,7 +28,8 @@ impl Sessions {
             let silent = self.0.iter().min_by_key(|(_, session)| session.heard).map(|(id, _)| *id);
             self.0.retain(|id, _| Some(*id) != silent);
         }
-        // A recording of many sessions must not displace the live ones, so a new session begins as a silent one.
+        // A new session counts as long silent, so it is evicted first. Otherwise a replay of many old sessions could
+        // evict the live sessions.
         self.0.entry(id).or_insert_with(|| Session { heard: now.before(MAX_AGE), ..Session::default() })
     }
 
@@ -82,8 +84,8 @@ impl Session {
 
     /// Decides whether a refused datagram causes a challenge, and notes that it is sent with the counter `challenge`.
     ///
-    /// Only a datagram that is newer than all refused ones does. Otherwise a replay could use up the rate limit, and the
-    /// real sender would never be challenged.
+    /// A datagram causes a challenge only if it is newer than all datagrams refused so far. Otherwise a replay could
+    /// use up the rate limit, and the real sender would never be challenged.
     pub fn begin_challenge(&mut self, refused: u64, challenge: u64, now: WallTime) -> bool {
         let open = self.open_challenges.filter(|open| open.is_current(now));
         let is_too_soon = open.is_some_and(|open| is_within(CHALLENGE_INTERVAL, open.last_sent, now));
@@ -95,24 +97,26 @@ impl Session {
         true
     }
 
-    /// Learns from a proof with this `counter` and `time`, if it answers an open challenge.
+    /// If the proof answers an open challenge, takes the clock offset from its `time` and the replay floor from its
+    /// `counter`.
     pub fn prove(&mut self, challenge: u64, counter: u64, time: WallTime, now: WallTime) {
         let is_answered = |open: &mut OpenChallenges| open.is_current(now) && challenge >= open.first_counter;
         if let Some(open) = self.open_challenges.take_if(is_answered) {
-            // The proof was sealed after the challenge. So holding it back cannot make later datagrams look younger.
+            // Measure from when the challenge was sent, not from now. An attacker who delays the proof then cannot make
+            // later datagrams look younger.
             self.offset = Some(difference(time, open.first_sent));
             self.window.raise_floor(counter);
         }
     }
 
-    /// Whether this challenge of the session is new, and so gets a proof. Challenges need no proof themselves, or two
-    /// new nodes would wait for each other.
+    /// Returns whether the session's challenge is new, and so has to be answered. Challenges from unproven sessions are
+    /// answered too; otherwise two new nodes would wait for each other forever.
     pub fn begin_proof(&mut self, challenge: u64) -> bool {
         raise(&mut self.highest_answered, challenge)
     }
 }
 
-/// In either direction, because wall clocks jump back too.
+/// Whether two times are less than `limit` apart, in either direction: wall clocks can jump back.
 pub(super) fn is_within(limit: Duration, one: WallTime, other: WallTime) -> bool {
     difference(one, other).unsigned_abs() < limit.as_millis()
 }
@@ -121,7 +125,7 @@ fn difference(one: WallTime, other: WallTime) -> i128 {
     i128::from(one.0) - i128::from(other.0)
 }
 
-/// Returns whether `counter` is above all earlier ones.
+/// Raises `highest` to `counter`, and returns whether that changed it.
 fn raise(highest: &mut Option<u64>, counter: u64) -> bool {
     let before = *highest;
     *highest = before.max(Some(counter));

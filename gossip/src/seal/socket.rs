@@ -8,7 +8,7 @@ use chitchat::transport::{RecvOutcome, SendOutcome, Socket};
 
 use super::{Rejection, Seal};
 
-/// What sealed gossip runs on: a network for bytes, and a way between bytes and chitchat's envelopes.
+/// What sealed gossip runs on: a network for datagrams, and a codec for chitchat's envelopes.
 ///
 /// `receive` and `decode` must be cancel-safe. An error of either ends gossip.
 #[async_trait::async_trait]
@@ -29,7 +29,8 @@ pub trait Wire: Send + Sync + 'static {
 pub(super) struct SealedSocket<W> {
     seal: Arc<Seal>,
     wire: W,
-    /// A message that is being decoded. It waits here because chitchat cancels `recv` at each round.
+    /// The message that is being decoded. It is kept here so that it is not lost when chitchat cancels `recv`, as it
+    /// does in each round.
     opened: Option<(SocketAddr, Vec<u8>)>,
 }
 
@@ -43,7 +44,7 @@ impl<W: Wire> SealedSocket<W> {
         let opened = self.seal.sealer().open(from, &datagram, self.seal.now());
         self.opened = opened.message.map(|message| (from, message));
         if let Some(reply) = opened.reply {
-            // A reply that cannot be sent counts as lost. The next datagram of the peer causes another one.
+            // A reply that cannot be sent counts as lost. The next datagram of the peer triggers a new reply.
             drop(self.wire.send(from, &reply).await);
         }
         Ok(())

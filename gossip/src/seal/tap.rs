@@ -1,8 +1,8 @@
 //! Converts between chitchat's envelopes and bytes.
 //!
-//! Chitchat keeps its serialisation private; only its UDP socket does it. So an envelope passes between such a socket
-//! and one of ours, both on the loopback interface. Other local processes can send to them too. Each side therefore
-//! takes only what comes from the other's address, which no other socket can have.
+//! Chitchat's serialisation is private, and only its UDP socket uses it. So this module converts an envelope by sending
+//! it between a chitchat socket and a plain socket, both on loopback. Other local processes can send to these sockets
+//! too, so each socket accepts only datagrams from the other's address.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Tap {
     }
 
     pub async fn encode(&mut self, envelope: ChitchatEnvelope) -> anyhow::Result<Vec<u8>> {
-        // An envelope that arrived after its limit must not pass for this one.
+        // Discard envelopes that arrived after an earlier timeout, so that they are not mistaken for this envelope.
         while self.ours.try_recv(&mut self.buffer).is_ok() {}
         let sent = self.chitchat.send(self.our_address, envelope).await?.num_bytes_sent;
         let receive = async {
@@ -65,7 +65,7 @@ impl Tap {
                 return Ok(None);
             }
         }
-        // Chitchat would log a warning for each invalid datagram.
+        // Suppress logging here, because chitchat would warn about each invalid datagram.
         let receive = self.envelope_before(&marker).with_subscriber(Dispatch::none());
         timeout(LIMIT, receive).await.unwrap_or(Ok(None))
     }

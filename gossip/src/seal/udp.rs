@@ -59,7 +59,7 @@ impl Wire for UdpWire {
     }
 }
 
-/// The errors that chitchat's own socket survives.
+/// Whether the error is one that chitchat's own socket ignores too.
 fn is_transient(error: ErrorKind) -> bool {
     matches!(error, ErrorKind::OutOfMemory | ErrorKind::ConnectionReset | ErrorKind::ConnectionRefused)
 }

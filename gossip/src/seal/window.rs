@@ -1,12 +1,12 @@
 //! A sliding window that accepts each counter once, like that of IPsec.
 
-/// A counter this far below the highest is refused. A sender counts its datagrams to all peers together, about 50 a
-/// second, so a datagram may be overtaken by those of the next 20 s.
+/// A counter this far below the highest is refused. A sender uses one counter for all peers and sends about 50
+/// datagrams per second, so the window tolerates about 20 s of reordering.
 const WIDTH: u64 = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct ReplayWindow {
-    /// Lower counters are refused. It is at most [`WIDTH`] below the highest counter that was seen.
+    /// Lower counters are refused. The floor is at most [`WIDTH`] below the highest counter that was seen.
     floor: u64,
     /// One bit for each counter from the floor on, at the counter modulo the width.
     seen: [u64; WIDTH as usize / 64],
@@ -18,7 +18,7 @@ impl ReplayWindow {
         counter.checked_sub(self.floor).is_some_and(|above| above >= WIDTH || self.seen[word] & bit == 0)
     }
 
-    /// `counter` has to be new.
+    /// Marks `counter` as seen. The caller has checked that it is new.
     pub fn insert(&mut self, counter: u64) {
         self.raise_floor(counter.saturating_sub(WIDTH - 1));
         let (word, bit) = position(counter);

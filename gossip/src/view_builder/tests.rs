@@ -7,7 +7,7 @@ use crate::announcement::{HintTargets, ShortText, Standing};
 const PATIENCE: Duration = Duration::from_secs(2);
 const ROUND: Duration = Duration::from_millis(250);
 
-/// Stands in for chitchat: the runs that it knows, what they announce, and whether they are alive.
+/// A fake of chitchat's state: the known runs, their announcements, and whether they are alive.
 struct FakeChitchat {
     builder: ViewBuilder,
     now: Instant,
@@ -134,7 +134,7 @@ fn a_restart_replaces_the_old_run_and_is_no_conflict() {
     assert_eq!(view.conflicts, []);
 }
 
-/// Another directory was registered for n2, and the node with the old one has been started again.
+/// A new directory has been registered for n2, and then the node with the old directory was started again.
 #[test]
 fn a_run_that_may_serve_wins_over_a_later_one_that_may_not() {
     let mut chitchat = FakeChitchat::new();

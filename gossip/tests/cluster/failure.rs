@@ -9,7 +9,7 @@ use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use starling_gossip::{Gossip, GossipError};
 use tokio::sync::Notify;
 
-/// A socket that works until the cable is cut.
+/// A socket that works until the test signals it to fail.
 struct Cable(&'static Notify);
 
 #[async_trait]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 async fn cluster(size: u64, transport: &dyn Transport) -> Vec<Gossip> {
     let mut nodes: Vec<Gossip> = Vec::new();
     for node in 1..=size {
-        // Real nodes do not gossip at the same moment.
+        // Stagger the starts, because real nodes do not gossip in lockstep.
         tokio::time::advance(Duration::from_millis(node * 67 % 200)).await;
         let seeds: Vec<_> = nodes.first().iter().map(|seed| seed.local_address()).collect();
         let own = announcement(&format!("n{node}"));

@@ -20,7 +20,7 @@ fn keys(byte: u8) -> Keyring {
     Keyring::new(SecretKey([byte; 32]), WallTime(0))
 }
 
-/// The clocks of any two nodes are hours apart.
+/// A seal for the node. The clocks of any two nodes are hours apart.
 fn seal(node: u64, mode: SealMode, key: u8) -> Arc<Seal> {
     let started = std::time::Instant::now();
     let clock = Arc::new(move || WallTime(node * 10_000_000).after(started.elapsed()));
@@ -86,7 +86,7 @@ async fn a_node_that_prefers_seals_gossips_with_each_kind_of_node() {
     }
 }
 
-/// So an open node has no invalid datagram to warn of.
+/// A node without a seal would log a warning for each datagram that it cannot decode.
 #[tokio::test]
 async fn an_open_node_can_read_every_byte_that_a_preferring_node_sends() {
     let (mut prefers, mut plain) = (open(&seal(1, SealMode::Prefer, 7).transport()).await, open(&UdpTransport).await);

@@ -9,7 +9,7 @@ use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, St
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Only a hang takes this long, even on a busy machine.
+/// Timeout of every wait. Only a hang takes this long, even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Settings of a node on a free port of the loopback interface.

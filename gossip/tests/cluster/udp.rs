@@ -126,7 +126,7 @@ async fn nodes_with_another_cluster_name_stay_unknown() {
     let mut elsewhere = settings(2, 1, &[n1.local_address()]);
     elsewhere.cluster_name = "herd".to_owned();
     let n2 = Gossip::start(elsewhere, announcement("n2")).await.unwrap();
-    // Once n3 has found n1, n2 has had more than enough time for it.
+    // n3 starts after n2. Once n3 has found n1, n2 has had more than enough time to find n1 too.
     let _n3 = start(3, 1, Some(&n1)).await;
     sees(&n1, "n3", all_alive([3])).await;
     assert!(n1.view().borrow().peer(NodeId(2)).is_none());

@@ -32,13 +32,13 @@ pub(super) struct Issued {
     pub key: Secret,
 }
 
-/// An authority with its key.
+/// A CA with its private key.
 pub(super) struct Signer {
     stem: Stem,
     key: KeyPair,
-    /// The certificate of that key.
+    /// The CA certificate that belongs to `key`.
     pub certificate: Certificate,
-    /// The other certificates of its file.
+    /// The other certificates in the CA file.
     pub others: Vec<Certificate>,
 }
 
@@ -53,7 +53,7 @@ impl Signer {
     }
 
     pub fn node(&self, name: &NodeName, hosts: &[String], lifetime: Duration) -> Result<Issued, SecurityError> {
-        // Not every name of a node is a host name.
+        // Include the node's name as a host only if it is a valid host name.
         let own = Some(name.to_string()).filter(|name| host(name).is_ok());
         let mut params = node_params(name.as_str(), own.iter().chain(hosts), lifetime)?;
         if name.as_str().contains('.') {
@@ -74,7 +74,7 @@ impl Signer {
         self.sign(params)
     }
 
-    /// The authority's own certificate with a new expiry.
+    /// Issues the CA's certificate again, with the same key and a new expiry.
     pub fn renewed(&self, lifetime: Duration) -> Result<Certificate, SecurityError> {
         let renewed = authority(&self.stem, &self.key, lifetime)?;
         if renewed.subject() != self.certificate.subject() {
@@ -111,7 +111,8 @@ pub(super) fn to_pem<'a>(certificates: impl IntoIterator<Item = &'a Certificate>
 }
 
 fn authority(stem: &Stem, key: &KeyPair, lifetime: Duration) -> Result<Certificate, SecurityError> {
-    // Verifiers find an issuer by its name, so an old and a new key need different ones.
+    // Put a key id into the name. Verifiers look up an issuer by name, so the old and the new key of a rotated CA need
+    // different names.
     let id: String =
         CertificateParams::default().key_identifier(key)[..4].iter().map(|byte| format!("{byte:02x}")).collect();
     let mut params = params(&format!("Starling {stem} {id}"), lifetime)?;
@@ -143,7 +144,7 @@ fn params(common_name: &str, lifetime: Duration) -> Result<CertificateParams, Se
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
     (params.not_before, params.not_after) = (now - BACKDATING, now + lifetime);
-    // rcgen would derive it from the key, which a renewed authority keeps.
+    // Use a random serial number. rcgen would derive it from the key, so a renewed CA would repeat its serial number.
     params.serial_number = Some(random::<16>().to_vec().into());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);

@@ -1,7 +1,8 @@
 //! Replaces certificates while their cluster runs.
 //!
-//! An authority is rotated in three steps, and each must have reached every machine before the next: `rotate_authority`
-//! makes all trust a new key too, `renew` moves each certificate to it, and `retire_old_authorities` ends the old trust.
+//! A CA is rotated in three steps, and each step must reach every machine before the next begins. `rotate_authority`
+//! adds a new key to the trusted CA file, `renew` signs each certificate with the new key, and `retire_old_authorities`
+//! removes the old key from the CA file.
 
 use std::fs::Metadata;
 use std::path::Path;
@@ -14,11 +15,11 @@ use crate::secret_file::Ownership;
 use crate::{SecurityError, secret_file};
 
 impl Folder {
-    /// Replaces the certificate `stem`, such as `node-n1`. A node or a client gets a new key, and keeps its name and hosts.
-    /// An authority keeps its key, so all that it has signed stays valid.
+    /// Replaces the certificate `stem`, such as `node-n1`. A node or a client gets a new key, and keeps its name and
+    /// hosts. A CA keeps its key, so everything that it has signed stays valid.
     ///
     /// # Errors
-    /// The certificate or the key of its authority is missing, or the folder cannot be written.
+    /// The certificate or the key of its CA is missing, or the directory cannot be written.
     pub fn renew(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
         let stem: Stem = stem.parse()?;
         let old = self.certificates(&stem)?;
@@ -36,27 +37,31 @@ impl Folder {
         self.write_bundle(&stem, [&issued.certificate])
     }
 
-    /// Gives an authority a new key, which signs from now on. Its file keeps the old certificates, so they stay trusted.
+    /// Gives a CA a new key, which signs from now on. The CA file keeps the old certificates, so they stay trusted.
     ///
     /// # Errors
-    /// `stem` is not an authority of this folder, another tool has made it, or the folder cannot be written.
+    ///
+    /// `stem` is not a CA of this directory, another tool has made the CA, or the directory cannot be written.
     pub fn rotate_authority(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
         let stem = authority(stem)?;
-        // The key of another tool's authority must not be overwritten. A lost key may be replaced.
+        // A trial renewal fails if another tool has made the CA, whose key must not be overwritten. A lost key may be
+        // replaced.
         if self.key_path(&stem).exists() {
             self.signer(&stem)?.renewed(lifetime)?;
         }
         let (old, new) = (self.certificates(&stem)?, issue::new_authority(&stem, lifetime)?);
-        // The certificates come first: after a crash in between, the old key still has its own and goes on signing.
+        // Write the certificates before the key. After a crash in between, the old key still has its certificate in the
+        // file, and can still sign.
         self.write_bundle(&stem, [&new.certificate].into_iter().chain(&old))?;
         replace(&self.key_path(&stem), new.key.expose(), Ownership::of_key)?;
         self.info(&stem)
     }
 
-    /// Removes all certificates from an authority's file but the one that signs.
+    /// Removes all certificates from a CA file except the one whose key signs now.
     ///
     /// # Errors
-    /// A certificate in the folder is still signed by an old key.
+    ///
+    /// A certificate in the directory is still signed by an old key.
     pub fn retire_old_authorities(&self, stem: &str) -> Result<CertificateInfo, SecurityError> {
         let stem = authority(stem)?;
         let signer = self.signer(&stem)?;
@@ -94,7 +99,8 @@ fn authority(text: &str) -> Result<Stem, SecurityError> {
     })
 }
 
-/// Keeps the owner and the readers, so that a node can still read what root has renewed.
+/// Replaces a file but keeps its owner and read permissions, so that a node can still read a file that root has
+/// renewed.
 fn replace(path: &Path, text: &str, ownership: fn(&Metadata) -> Ownership) -> Result<(), SecurityError> {
     secret_file::replace(path, text.as_bytes(), path.metadata().ok().as_ref().map(ownership)).map_err(unwritable(path))
 }

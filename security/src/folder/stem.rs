@@ -1,4 +1,4 @@
-//! The names of the files in a folder.
+//! The names of the files in a certificate directory.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use starling_core::name::{NodeName, UserName};
 
 use crate::SecurityError;
 
-/// What a certificate in a folder is for.
+/// What a certificate in the directory is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateKind {
     NodesAuthority,
@@ -30,7 +30,8 @@ impl CertificateKind {
     }
 }
 
-/// The name of a file without `.crt` or `.key`. No name has a slash, so none leads out of the folder.
+/// The name of a file without `.crt` or `.key`. A stem never contains a slash, so it cannot point outside the
+/// directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stem {
     NodesAuthority,
@@ -53,7 +54,7 @@ impl Stem {
         }
     }
 
-    /// The authority that signs it. None for an authority.
+    /// The CA that signs this certificate. `None` for a CA.
     pub fn authority(&self) -> Option<Stem> {
         match self {
             Stem::NodesAuthority | Stem::ClientsAuthority => None,
@@ -62,7 +63,7 @@ impl Stem {
         }
     }
 
-    /// What to do if its file is missing.
+    /// What the user should do if the file is missing.
     pub fn advice(&self) -> String {
         match self {
             Stem::NodesAuthority | Stem::ClientsAuthority => {

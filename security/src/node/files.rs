@@ -1,4 +1,5 @@
-//! Checks a node's files as its peers would, so that a mistake shows here and not as refusals on other machines.
+//! Checks a node's files as its peers would, so that a mistake is reported on this node, and not as refused connections
+//! on other machines.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::pem::PemFile;
 use crate::verifiers::Trust;
 use crate::{NodeFiles, Port, SecurityError, Subject, reasons};
 
-/// The files at one moment.
+/// The contents of the files at one moment.
 #[derive(PartialEq)]
 pub(super) struct Contents {
     authority: PemFile,
@@ -24,7 +25,7 @@ pub(super) struct Contents {
     client_authority: Option<PemFile>,
 }
 
-/// Files that fit together, ready for use.
+/// Files that passed all checks, as rustls configurations.
 pub(super) struct Loaded {
     pub contents: Contents,
     pub trust: Arc<Trust>,

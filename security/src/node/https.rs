@@ -1,5 +1,5 @@
-//! A separate certificate for the HTTPS port, such as one of a public CA. It proves nothing to other nodes, so it needs no
-//! node's name, no `clientAuth`, and no CA that this node trusts.
+//! A separate certificate for the HTTPS port, for example from a public CA. It does not authenticate the node to its
+//! peers, so it needs no node name, no `clientAuth`, and no CA that this node trusts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl HttpsCertificate {
         Ok(HttpsCertificate { files, loaded })
     }
 
-    /// Returns whether the files had changed. After an error, the earlier ones stay in use.
+    /// Reloads the files, and returns whether they had changed. After an error, the previous certificate stays in use.
     pub fn reload(&self) -> Result<bool, SecurityError> {
         if PemFile::is_pipe(&self.files.certificate) || PemFile::is_pipe(&self.files.key) {
             return Ok(false);
@@ -61,12 +61,12 @@ impl HttpsCertificate {
         Ok(has_changed)
     }
 
-    /// The certificate, and its issuer if the file has it.
+    /// The certificate, and its issuer if the file contains the issuer.
     pub fn in_use(&self) -> Vec<CertificateInUse> {
         self.loaded.load().in_use.clone()
     }
 
-    /// Adds this certificate to a configuration that has only the node's.
+    /// Adds the HTTPS certificate to a configuration that has only the node certificate.
     pub fn added_to(&self, config: &ServerConfig) -> Arc<ServerConfig> {
         let (https, node) = (Arc::clone(&self.loaded.load().signer), Arc::clone(&config.cert_resolver));
         let mut config = config.clone();
@@ -84,8 +84,8 @@ impl Contents {
         let now = UnixTime::now();
         let Identity { chain, signer } =
             Identity::with_key(self.certificate.certificates()?, &self.certificate, &self.key)?;
-        // Only the certificate and its issuer count. Further links are often cross-signatures, which clients skip once
-        // they have expired.
+        // Check only the certificate and its issuer. Certificates further up the chain are often cross-signatures,
+        // which clients skip once they have expired.
         let leaf = &chain[0];
         let issuer = chain[1..].iter().filter(|link| leaf.is_signed_by(link)).max_by_key(|link| link.expires);
         if let Some(problem) = problem_of(leaf, issuer, now) {
@@ -109,8 +109,8 @@ fn problem_of(leaf: &Certificate, issuer: Option<&Certificate>, now: UnixTime) -
     (!leaf.allows_server_auth()).then(|| "lacks the extended key usage serverAuth, which HTTPS needs".to_owned())
 }
 
-/// Shows the HTTPS certificate, except to clients that can only accept the node's: those that ask for it by ALPN, and
-/// those that name a host which only the node's certificate has.
+/// Presents the HTTPS certificate, except to clients that need the node certificate. Such a client asks for it by ALPN,
+/// or names a host that only the node certificate covers.
 #[derive(Debug)]
 struct Resolver {
     https: Arc<CertifiedKey>,

@@ -9,17 +9,18 @@ use crate::certificate::Certificate;
 pub struct CertificateInUse {
     pub role: CertificateRole,
     pub file: PathBuf,
-    /// Its common name, which tells the certificates of one file apart.
+    /// The common name, which tells the certificates of one file apart.
     pub name: Option<String>,
     pub validity: Validity,
 }
 
-/// What stops when a certificate expires.
+/// What a certificate is used for, and so what stops working when it expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateRole {
-    /// A link of the node's chain, the CA above it, or a link of the HTTPS port's chain. Clients cannot connect without it.
+    /// A certificate in the node's chain or the HTTPS chain, or the node CA. Clients cannot connect once it has
+    /// expired.
     Node,
-    /// A CA of clients. Passwords and tokens work without it.
+    /// A client CA. Passwords and tokens keep working after it has expired.
     ClientsAuthority,
 }
 

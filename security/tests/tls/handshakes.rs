@@ -1,4 +1,4 @@
-//! Who is accepted as what, and what both sides are told otherwise.
+//! Which certificates are accepted as which node or user, and what both sides are told after a refusal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

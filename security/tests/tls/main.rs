@@ -1,6 +1,6 @@
 //! Handshakes on loopback, with certificates of this crate and of the `openssl` command.
 
-// A panic is how the helpers of these tests fail.
+// Test helpers report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 mod folder;

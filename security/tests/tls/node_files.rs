@@ -1,4 +1,4 @@
-//! Which files a node takes, at its start and while it runs.
+//! Which files a node accepts, at its start and on a reload.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};

@@ -1,4 +1,4 @@
-//! Makes certificates with the `openssl` command, as an operator with an authority of their own would.
+//! Makes certificates with the `openssl` command, as an operator with their own CA would.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,7 +40,7 @@ impl Openssl {
         std::fs::write(self.0.join(into), parts.collect::<String>()).unwrap();
     }
 
-    /// Returns what it prints.
+    /// Runs `openssl`, and returns its output.
     pub fn run(&self, arguments: &str) -> String {
         let output = Command::new("openssl").args(arguments.split_whitespace()).current_dir(&self.0).output();
         let output = output.expect("this test needs the command `openssl`, version 3");

@@ -1,4 +1,4 @@
-//! Certificates in the forms of `openssl`, Vault and cert-manager.
+//! Certificates as produced by `openssl`, Vault and cert-manager.
 
 use starling_proto::login::Login;
 use starling_security::{ClientFiles, ClientTls, HttpsFiles, NodeFiles, NodeTls, Subject};

@@ -1,4 +1,4 @@
-//! A folder of certificates, and an acceptor that does no more than TLS, the login and the hello.
+//! Test helpers: a certificate directory, and a server that only performs the TLS handshake, the login and the hello.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-/// Both authorities, the nodes n1 and n2, and the client alice.
+/// A certificate directory with both CAs, the nodes n1 and n2, and the client alice.
 pub struct Certs {
     pub folder: Folder,
     _directory: TempDir,
@@ -46,7 +46,7 @@ impl Certs {
         ClientTls::from_folder(self.folder.path(), "alice").unwrap()
     }
 
-    /// Trusts the nodes of this folder, and shows the certificate `stem` of `holder`.
+    /// A client that trusts this directory's node CA, and presents the certificate `stem` from the directory `holder`.
     pub fn showing(&self, holder: &Certs, stem: &str) -> ClientTls {
         let file = |end| holder.folder.path().join(format!("{stem}.{end}"));
         let files = ClientFiles { identity: Some((file("crt"), file("key"))), ..self.folder.client_files(None) };
@@ -60,7 +60,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Says in its hello that it is `claimed`.
+    /// Starts a server whose hello claims the node name `claimed`.
     pub async fn start(tls: &Arc<NodeTls>, claimed: &'static str) -> Acceptor {
         Acceptor::start_on(tls, claimed, Port::Native).await
     }
@@ -90,13 +90,13 @@ impl Acceptor {
         self.outcomes.recv().await.unwrap()
     }
 
-    /// Who the acceptor takes this dialer for.
+    /// Connects with `dialer`, and returns the identity that the server saw.
     pub async fn accepts(&mut self, dialer: &dyn Network) -> Option<Subject> {
         open(dialer, &self.address).await.unwrap();
         self.outcome().await.unwrap()
     }
 
-    /// The reasons of the dialer and of the acceptor.
+    /// Expects a refusal, and returns the reason seen by the dialer and the reason seen by the server.
     pub async fn refuses(&mut self, dialer: &dyn Network) -> (String, String) {
         let error = open(dialer, &self.address).await.unwrap_err();
         let HelloError::Tls(reason) = error else { panic!("{error:?}") };
@@ -135,7 +135,7 @@ pub async fn open(dialer: &dyn Network, address: &str) -> Result<ServerHello, He
 }
 
 pub async fn wait_until_past(end: WallTime) {
-    // Certificates count whole seconds, and are valid during their last.
+    // Validity has a resolution of one second, and includes the last second.
     while now() <= end.after(Duration::from_secs(1)) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

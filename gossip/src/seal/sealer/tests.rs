@@ -65,7 +65,7 @@ fn wait(duration: Duration, nodes: [&mut Node; 2]) {
     }
 }
 
-/// Nothing is delivered, and nothing is sent.
+/// The outcome of a refused datagram: no message is delivered, and no reply is sent.
 fn dropped(reason: Rejection) -> Opened {
     Opened { rejection: Some(reason), ..Opened::default() }
 }
@@ -321,7 +321,7 @@ proptest! {
         prop_assert_eq!(&opened, &dropped(opened.rejection.unwrap()));
     }
 
-    /// A node with the key may be of another build, or broken.
+    /// Authentic does not mean well formed: a node that has the key may run another build, or have a bug.
     #[test]
     fn an_authentic_datagram_with_any_body_is_survived(body in prop::collection::vec(0..5u8, 0..60), counter: u64) {
         let (mut n1, mut n2) = acquainted();
