@@ -1,4 +1,4 @@
-//! Users, roles and tokens, in the JSON of the command line.
+//! The routes for users, roles and tokens. They use the same JSON as the CLI.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -138,7 +138,7 @@ fn accounts(api: &Api) -> Result<Accounts, HttpError> {
     api.node.security.accounts().map_err(access_error)
 }
 
-/// In a task of its own, so that the change is spread and audited also if the client leaves.
+/// Applies a change in its own task, so that the change is replicated and audited even if the client disconnects.
 async fn change(api: &Api, who: Authorized, request: AccessRequest) -> Answer {
     let security = Arc::clone(&api.node.security);
     let changed = async move { security.change_access(&who.caller, request).await };
@@ -146,7 +146,7 @@ async fn change(api: &Api, who: Authorized, request: AccessRequest) -> Answer {
     Ok(no_store_json(&ChangeReport::from(changed.map_err(access_error)?)))
 }
 
-/// The parser's own message is left out, because it can quote a password.
+/// Reads a JSON body. Errors omit the parser's message, because it could quote a password.
 async fn receive<T: DeserializeOwned>(api: &Api, body: Body, example: &str) -> Result<T, HttpError> {
     let (body, _share) = api.incoming.receive(body, LIMIT).await?;
     serde_json::from_slice(&body).map_err(|error| {

@@ -1,4 +1,4 @@
-//! The bodies of requests and responses, bounded in size, in time, and in the memory of all of them together.
+//! Request and response bodies, with limits on their size, their transfer time and their total memory.
 
 use std::time::Duration;
 
@@ -12,24 +12,24 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::error::HttpError;
 use crate::runtime::memory::{ByteBudget, Share};
 
-/// The kernel takes a response up to this size at once, so it needs no part of the budget.
+/// A response up to this size fits into the kernel's socket buffer, so it does not count against the budget.
 const SMALL_BYTES: usize = 16 << 10;
-/// A body may pause for this long.
+/// The longest allowed pause while a request body arrives.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Beyond one such pause, it has to arrive at this many bytes a second.
+/// The minimum average rate of a request body in bytes per second, after allowing for one `MAX_PAUSE`.
 const MIN_RATE: f64 = 32_768.0;
 
-/// For all bodies in one direction.
+/// The memory budget for all request bodies, or for all response bodies.
 pub struct BodyBudget(ByteBudget);
 
-/// The most bytes of a body, and the name of that limit.
+/// The maximum size of a body, and the name of that limit for error messages.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
     pub bytes: usize,
     pub name: &'static str,
 }
 
-/// A body that counts towards the budget until its last byte has left.
+/// A body that counts towards the budget until its last byte has been sent.
 struct Held {
     bytes: Bytes,
     _share: Share,
@@ -43,15 +43,16 @@ impl BodyBudget {
     /// Reads the body of a request. Memory is taken for the bytes that arrive, not for those that were announced.
     ///
     /// # Errors
-    /// 413, before anything is read if the length was announced. 408 if it is too slow, 400 if it is incomplete, and 503 if
-    /// the budget is used up.
+    /// 413 if the body is too large (before any read, if its length was announced), 408 if it is too slow, 400 if it is
+    /// incomplete, and 503 if the budget is used up.
     pub async fn receive(&self, mut body: Body, limit: Limit) -> Result<(Bytes, Share), HttpError> {
         let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         limit.check(announced)?;
-        // A body that cannot fit now would only displace those that are arriving.
+        // Refuse at once if the announced size does not fit. Otherwise this body would take memory from bodies that
+        // could finish.
         drop(self.take(announced)?);
         let (began, mut share) = (Instant::now(), self.take(0)?);
-        // A copy, because a small value would keep the buffer of the connection alive.
+        // Copy the bytes, because a small value that shared the connection's buffer would keep the whole buffer alive.
         let mut received = Vec::with_capacity(announced.min(SMALL_BYTES));
         while !body.is_end_stream() {
             let due =
@@ -67,7 +68,7 @@ impl BodyBudget {
         Ok((received.into_boxed_slice().into(), share))
     }
 
-    /// The body of a response, or a part of it.
+    /// Charges a response body, or a part of one, to the budget until it has been sent.
     ///
     /// # Errors
     /// 503 if slow readers have used up the budget.
@@ -119,7 +120,7 @@ mod tests {
     const BUDGET_BYTES: usize = 16 << 20;
     const LIMIT: Limit = Limit { bytes: 1 << 20, name: "a limit" };
 
-    /// The status for a body of 30 parts of this size, one each second.
+    /// The error status, if any, for a body that arrives in 30 parts of `part` bytes, one per second.
     async fn status_of(part: usize) -> Option<StatusCode> {
         let parts = futures::stream::iter(0..30).then(move |_| async move {
             tokio::time::sleep(Duration::from_secs(1)).await;

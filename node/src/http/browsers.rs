@@ -4,10 +4,10 @@
 //!    another origin are refused. No response allows another origin to read it.
 //! 2. A foreign site can point its own name at this node, and so become the same origin (DNS rebinding). So a browser has to use
 //!    an IP address or a name that the operator has listed.
-//! 3. Over TLS, a browser adds its user's password or certificate to each request. Whether a request of a foreign page fails
-//!    would tell that page whether a key exists. So it may only link to this node.
+//! 3. Over TLS, a browser adds its user's password or certificate to each request. A foreign page could learn whether a
+//!    key exists from whether its request fails. So foreign pages may only link to this node.
 //!
-//! Other programs send none of these headers, and are not checked.
+//! Clients that are not browsers send none of the browser headers, and are not checked.
 
 use std::net::IpAddr;
 
@@ -47,7 +47,7 @@ pub fn check<B>(config: &Config, channel: &Channel, request: &Request<B>) -> Res
     Ok(())
 }
 
-/// PowerShell names itself after a browser's prefix.
+/// Browsers begin their user agent with `Mozilla/`. So does PowerShell, which is not a browser.
 fn is_agent_of_browser(agent: &str) -> bool {
     agent.starts_with("Mozilla/") && !agent.contains("PowerShell/")
 }
@@ -65,12 +65,13 @@ fn host_of(authority: &str) -> Option<String> {
     Some(authority.parse::<Authority>().ok()?.host().to_ascii_lowercase())
 }
 
-/// Browsers send `Sec-Fetch-Site` only to localhost and over TLS. It stays correct behind a proxy that changes the host.
+/// Prefers `Sec-Fetch-Site`, which stays correct behind a proxy that changes the host. Browsers send that header only
+/// to localhost and over TLS, so `Origin` is the fallback.
 fn is_same_origin(channel: &Channel, site: Option<&str>, origin: Option<&str>, host: &str) -> bool {
     match (site, origin) {
         (Some(site), _) => site == "same-origin",
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(scheme, from)| {
-            // A proxy may have ended TLS, so plain text can have either scheme.
+            // A proxy may have terminated TLS, so on a plain-text connection the origin may be `http` or `https`.
             from.eq_ignore_ascii_case(host) && (scheme == "https" || !channel.is_tls())
         }),
         (None, None) => true,

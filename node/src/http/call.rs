@@ -1,4 +1,4 @@
-//! Hands an HTTP request to the coordinator: under a deadline, in a trace, and counted.
+//! Passes an HTTP request to the coordinator, with a deadline, a trace and metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +18,8 @@ use crate::http::{Api, headers};
 use crate::services::coordinator::Request;
 use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
 
-/// The coordinator answers by the deadline, and names the replicas that are to blame. The request is given up this much later.
+/// The HTTP layer waits this much longer than the deadline. That lets the coordinator report its own timeout, which
+/// names the slow replicas.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// What the client has asked for.
@@ -77,7 +78,7 @@ impl Api {
         }
     }
 
-    /// A read that is only a step of a client's request.
+    /// A read that is one step of a larger request, and so is not counted as a request itself.
     pub async fn read(
         &self,
         request: &Request,

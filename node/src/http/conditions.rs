@@ -8,7 +8,7 @@ use hyper::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_U
 use crate::http::error::HttpError;
 use crate::http::headers::{single, utf8};
 
-/// What identifies the present values of a key.
+/// The entity tag and the modification time of a key's current values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Validators {
     pub tag: String,
@@ -27,13 +27,14 @@ pub struct Preconditions {
 pub enum Tags {
     /// `*`.
     Any,
-    /// Without quotes. A weak tag keeps its `W/`.
+    /// Entity tags without their quotes. A weak tag keeps its `W/`.
     Listed(Vec<String>),
 }
 
 impl Preconditions {
     pub fn of(headers: &HeaderMap) -> Result<Preconditions, HttpError> {
-        // An invalid date must not turn a conditional write into a plain one. For a read, it only costs the body.
+        // Refuse an invalid `If-Unmodified-Since`, because ignoring it would make the write unconditional. An invalid
+        // `If-Modified-Since` is ignored, which only causes the body to be sent.
         let invalid =
             |_| HttpError::invalid("If-Unmodified-Since is a date as in Last-Modified: Sun, 06 Nov 1994 08:49:37 GMT");
         let unmodified =
@@ -48,20 +49,23 @@ impl Preconditions {
         })
     }
 
-    /// Whether they can only be checked by reading the key. The coordinator checks `If-None-Match: *` itself.
+    /// Whether the conditions can be checked only by reading the key. The coordinator checks `If-None-Match: *` itself.
     pub fn need_a_read(&self) -> bool {
         self.if_match.is_some()
             || self.if_unmodified_since.is_some()
             || matches!(self.if_none_match, Some(Tags::Listed(_)))
     }
 
-    /// Whether any of them applies to a write.
+    /// Whether any of the conditions applies to a write.
     pub fn restrict_a_write(&self) -> bool {
         self.need_a_read() || self.if_none_match.is_some()
     }
 
+    /// Checks the conditions of a write. `present` is `None` if the key has no value.
+    ///
     /// # Errors
-    /// 412. `present` is none if the key has no value.
+    ///
+    /// 412 if a condition is not met.
     pub fn check_write(&self, present: Option<&Validators>) -> Result<(), HttpError> {
         self.check_unchanged(present)?;
         match (&self.if_none_match, present) {
@@ -72,10 +76,11 @@ impl Preconditions {
         }
     }
 
-    /// Whether the reader has the present values already.
+    /// Whether the client already has the current values, so that the answer is 304.
     ///
     /// # Errors
-    /// 412.
+    ///
+    /// 412 if `If-Match` or `If-Unmodified-Since` is not met.
     pub fn is_not_modified(&self, present: &Validators) -> Result<bool, HttpError> {
         self.check_unchanged(Some(present))?;
         Ok(match &self.if_none_match {
@@ -104,7 +109,8 @@ impl Preconditions {
 }
 
 impl Tags {
-    /// Quotes may be missing, as in the parts of a multipart response.
+    /// Parses a list of entity tags. Tags without quotes are accepted, because the parts of a multipart response show
+    /// them that way.
     fn of(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, HttpError> {
         let mut tags = Vec::new();
         for value in headers.get_all(name) {

@@ -1,4 +1,4 @@
-//! Serves one connection: HTTP/1.1, or HTTP/2 for a client that begins with its preface.
+//! Serves one connection: HTTP/1.1, or HTTP/2 for a client that begins with the HTTP/2 preface.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -33,16 +33,16 @@ use crate::http::watched_stream::{Activity, HEAD_TIMEOUT, OpenRequest, Unanswere
 use crate::http::{Api, browsers, integrity};
 use crate::support::telemetry::labels::Outcome;
 
-/// The request line and all headers. A context of 2,000 histories fits.
+/// Maximum size of the request line and all headers. A context with 2,000 clock entries fits.
 const MAX_HEAD_BYTES: usize = 64 << 10;
-/// Requests at once on one connection of HTTP/2.
+/// Maximum number of concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 256;
-/// When the node stops, its last answers get this long to leave.
+/// When the node stops, it waits this long for its last responses to be sent.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// After the last answer, input is discarded for this long. Closing with unread input resets the connection, and the client
 /// could lose the answer.
 const LINGER: Duration = Duration::from_secs(2);
-/// The same for a connection above the limit, which holds a file descriptor that was not planned for.
+/// A shorter `LINGER` for a connection above the limit, because its file descriptor is not in the budget.
 const LINGER_REFUSED: Duration = Duration::from_millis(50);
 
 /// What the requests of one connection share.
@@ -75,7 +75,8 @@ pub async fn serve(api: Arc<Api>, router: Router, stream: BoxedStream, from: Opt
     }
 }
 
-/// Where TLS is required, an answer would cost a handshake, so there is none.
+/// Refuses a connection above the limit with a 503. If TLS is required, closes it silently, because an answer would
+/// cost a handshake.
 async fn turn_away(api: &Api, stream: BoxedStream) {
     api.responses.note(StatusCode::SERVICE_UNAVAILABLE);
     if api.transport.mode() != TlsMode::Require {
@@ -109,7 +110,8 @@ async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
         answer(session.clone(), Activity::begin_request(&activity), request.map(Body::new))
     });
     let mut builder = http1::Builder::new();
-    // The stream has the timeouts. A client may close its side of the connection before the answer.
+    // `WatchedStream` enforces the timeouts, so hyper's is off. Half-close lets a client close its side before the
+    // answer.
     builder.header_read_timeout(None).half_close(true).max_buf_size(MAX_HEAD_BYTES).title_case_headers(true);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     until_stopped(&session.api, connection, http1::Connection::graceful_shutdown).await;
@@ -165,7 +167,8 @@ async fn answer(
     Ok(response.map(|body| AnswerBody { body, open }))
 }
 
-/// hyper answers a request that it cannot parse without a text, and a slow one not at all.
+/// The error for a request that reached no handler. hyper itself would send no text for a malformed request, and no
+/// response for a slow request.
 fn explain(api: &Api, unanswered: Unanswered) -> HttpError {
     let (status, message) = match unanswered {
         Unanswered::Slow => {
@@ -201,7 +204,7 @@ async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: Option<H
     drop(timeout(linger, closed).await);
 }
 
-/// The body of a response. Its request is open until hyper has taken all of it.
+/// The body of a response. The request counts as open until hyper has consumed the whole body.
 struct AnswerBody {
     body: Body,
     open: OpenRequest,

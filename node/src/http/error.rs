@@ -18,12 +18,12 @@ use crate::services::coordinator::replicas_of;
 use crate::support::telemetry::labels::Outcome;
 use crate::support::telemetry::slow_requests::describe_legs;
 
-/// The [`Outcome`] of a failed request, or `denied`, for programs.
+/// The header with the machine-readable kind of an error: an [`Outcome`], or `denied`.
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
-/// The ways to log in that a 401 offers. A browser asks its user for the first.
+/// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
 
-/// Boxed, so that results stay small.
+/// A failed request. The content is boxed, so that a `Result` stays small.
 #[derive(Debug)]
 pub struct HttpError(Box<Parts>);
 
@@ -52,7 +52,7 @@ impl HttpError {
         HttpError::refused(StatusCode::BAD_REQUEST, message)
     }
 
-    /// The request has to be changed.
+    /// An error for an invalid request, which would fail again if it were retried unchanged.
     pub fn refused(status: StatusCode, message: impl Display) -> HttpError {
         HttpError::new(status, Outcome::Invalid, message)
     }
@@ -61,7 +61,7 @@ impl HttpError {
         HttpError::new(StatusCode::NOT_FOUND, Outcome::NotFound, "not found")
     }
 
-    /// Nothing was done. The connection is closed, so that a load balancer chooses a node again.
+    /// A 503 for a request that had no effect. The connection is closed, so that a load balancer chooses a node again.
     pub fn unavailable(reason: impl Display) -> HttpError {
         let message = format!("{reason}\nNothing was done: try another node, or try again later.");
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unavailable, message).closing()
@@ -74,17 +74,17 @@ impl HttpError {
             .with_header(RETRY_AFTER, seconds.into())
     }
 
-    /// A task of this node has panicked.
+    /// A 500, for when a task of this node has panicked.
     pub fn internal() -> HttpError {
         let message = "this node has a fault: its log has the details";
         HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, Outcome::Internal, message)
     }
 
-    /// The answer to a failed login, or to a missing right.
+    /// The response to failed authentication, or to a missing permission.
     pub fn denied(Denied { kind, message }: Denied, channel: &Channel) -> HttpError {
         let in_a_second = |error: HttpError| error.with_header(RETRY_AFTER, HeaderValue::from_static("1"));
         match kind {
-            // A challenge in plain text would have a browser send a password that way.
+            // Send a challenge only over TLS. Otherwise a browser would send the password in plain text.
             DeniedKind::Unauthenticated if channel.is_tls() => CHALLENGES
                 .into_iter()
                 .fold(HttpError::refused(StatusCode::UNAUTHORIZED, message), |error, challenge| {
@@ -175,7 +175,7 @@ impl HttpError {
         &self.0.replicas
     }
 
-    /// The whole response, for a connection that has no request to answer.
+    /// The error as a raw HTTP/1.1 response, for a connection on which no request was parsed.
     pub fn into_http1(self) -> String {
         let Parts { status, outcome, message, .. } = *self.0;
         format!(
@@ -193,7 +193,7 @@ impl IntoResponse for HttpError {
         let mut response = text(message + "\n");
         *response.status_mut() = status;
         response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(kind_of(status, outcome)));
-        // A message can repeat parts of the request.
+        // The message can quote parts of the request, so browsers must not interpret it as HTML.
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         response.headers_mut().extend(headers);
         response
@@ -204,7 +204,7 @@ fn kind_of(status: StatusCode, outcome: Outcome) -> &'static str {
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) { "denied" } else { outcome.as_str() }
 }
 
-/// `w unsatisfied: got 1, wanted 2`.
+/// Describes a missed quorum, as in `w unsatisfied: got 1, wanted 2`.
 fn missed(name: &str, quorum: &Quorum, tally: Tally) -> String {
     let all = tally.primaries + tally.fallbacks;
     if all >= quorum.replicas() && tally.primaries < quorum.primaries() {

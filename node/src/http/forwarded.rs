@@ -9,7 +9,7 @@ use crate::http::Api;
 use crate::http::transport::Peer;
 use crate::support::security::Origin;
 
-/// Entries of `X-Forwarded-For` that are read, from its end.
+/// How many entries of `X-Forwarded-For` are read, counted from the end.
 const MAX_HOPS: usize = 16;
 
 impl Api {
@@ -19,8 +19,8 @@ impl Api {
     }
 }
 
-/// Each proxy appends the address that it has seen, and a client can write anything before that. So the header is read from
-/// its end, up to the first address that is no trusted proxy. Nothing before an unreadable entry is believed.
+/// Each proxy appends the address that it has seen, and a client can write anything before that. So the header is read
+/// from its end, up to the first address that is not a trusted proxy. Reading also stops at a malformed entry.
 fn client_behind(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNet]) -> Option<IpAddr> {
     let is_trusted = |address: IpAddr| trusted.iter().any(|range| range.contains(&address));
     if !is_trusted(peer.to_canonical()) {

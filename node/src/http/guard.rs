@@ -1,7 +1,8 @@
-//! What stands between a request and its handler: the login, and the right that its route states.
+//! Authenticates each request, and checks the permission that its route requires, before the handler runs.
 //!
-//! [`Routes`] takes a handler only together with a [`Right`], so no route can be added without one. The check looks at the
-//! URL and the headers only. It comes before the body is read, and before anything that could tell whether a key exists.
+//! [`Routes`] takes a handler only together with a [`Right`], so no route can be added without one. The check looks at
+//! the URL and the headers only. The check runs before the body is read, and before anything that could tell whether a
+//! key exists.
 
 use std::sync::Arc;
 
@@ -20,17 +21,17 @@ use crate::http::transport::Peer;
 use crate::http::{Answer, Api};
 use crate::support::security::Caller;
 
-/// What a route asks of its caller. Rights on a bucket are for the one that the URL names.
+/// The permission that a route requires. Bucket permissions apply to the bucket in the URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
-    /// No login. The handler gets no [`Authorized`].
+    /// No authentication is needed. The handler gets no [`Authorized`].
     Public,
-    /// Any user. The handler filters what it shows.
+    /// Any authenticated user. The handler filters its response by the user's permissions.
     Login,
     Read,
     Write,
     List,
-    /// Any right on the bucket, or `metrics`.
+    /// Any permission on the bucket, or the `metrics` permission.
     See,
     Settings,
     Metrics,
@@ -38,12 +39,12 @@ pub enum Right {
     Admin,
 }
 
-/// A caller who has the right of the route. Handlers take it as an extension of the request.
+/// A caller who has the permission that the route requires. Handlers get it as a request extension.
 #[derive(Clone)]
 pub struct Authorized {
     pub caller: Caller,
     peer: Arc<Peer>,
-    /// Names the request in the audit log. Its path could contain a key.
+    /// The name of the request in the audit log. The path is not logged, because it could contain a key.
     call: &'static str,
 }
 
@@ -58,7 +59,7 @@ pub struct Resource {
 pub struct Routes(Vec<(String, Resource)>);
 
 impl Resource {
-    /// A handler of GET also takes HEAD.
+    /// Adds the handler of a method. A GET handler also serves HEAD.
     pub fn on<H: Handler<T, Arc<Api>>, T: 'static>(mut self, method: Method, right: Right, handler: H) -> Resource {
         let filter = MethodFilter::try_from(method.clone()).expect("it is a standard method");
         self.handlers = self.handlers.on(filter, move |api, request| guarded(api, request, right, handler));
@@ -73,7 +74,8 @@ impl Routes {
         self
     }
 
-    /// Only users learn that a path or a method does not exist.
+    /// Builds the router. The fallback handlers require authentication too, so only users learn that a path or a method
+    /// does not exist.
     pub fn into_router<P, M, T: 'static, U: 'static>(self, api: Arc<Api>, wrong_path: P, wrong_method: M) -> Router
     where
         P: Handler<T, Arc<Api>>,
@@ -95,7 +97,7 @@ impl Routes {
 }
 
 impl Api {
-    /// Checks a right against the caller's present roles. A refusal is counted and audited.
+    /// Checks a permission against the caller's current roles. A refusal is counted and audited.
     pub fn authorize(&self, authorized: &Authorized, need: &Need) -> Result<(), HttpError> {
         let allowed = self.node.security.authorize(&authorized.caller, need, authorized.call);
         allowed.map_err(|denied| HttpError::denied(denied, &authorized.peer.channel))

@@ -22,10 +22,10 @@ pub const SIBLINGS: HeaderName = HeaderName::from_static("x-starling-siblings");
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-/// W3C Trace Context asks for at least this much. A longer `tracestate` is left out.
+/// W3C Trace Context requires support for at least this length. A longer `tracestate` is dropped.
 const MAX_TRACESTATE_BYTES: usize = 512;
 
-/// The header of a user's field or of an index entry is its name with this prefix.
+/// User metadata and index entries travel in headers that consist of this prefix and the field's name.
 const RIAK_PREFIX: &str = "x-riak-";
 const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 
@@ -54,7 +54,8 @@ pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     })
 }
 
-/// A context in either alphabet of base64, so that those of the command line work too. An empty header stands for none.
+/// Decodes a context. Accepts standard and URL-safe base64, so that contexts printed by the CLI work too. An empty
+/// header means no context.
 pub fn context(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Bytes>, HttpError> {
     let Some(text) = single(headers, name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
     let decoded = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
@@ -67,13 +68,13 @@ pub fn context_value(context: &[u8]) -> HeaderValue {
     value_of(STANDARD.encode(context))
 }
 
-/// For text that contains no control characters.
+/// Converts text to a header value. The text must not contain control characters.
 pub fn value_of(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("it has no control characters")
 }
 
-/// The id of a write: random, or from its `Idempotency-Key`. A key of 32 hexadecimal digits is the id itself, so a write can be
-/// repeated under the id that an error has named.
+/// The id of a write: random, or from its `Idempotency-Key`. A key of 32 hexadecimal digits is the id itself, so a
+/// client can retry a write with the id from an error message.
 pub fn request_id(headers: &HeaderMap) -> Result<RequestId, HttpError> {
     let Some(key) = single(headers, &IDEMPOTENCY_KEY)? else { return Ok(RequestId(rand::random())) };
     let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
@@ -91,7 +92,7 @@ pub fn trace(headers: &HeaderMap) -> Trace {
     headers.get(TRACEPARENT).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_else(Trace::random)
 }
 
-/// None if it is missing or invalid. Several headers are one list.
+/// The `tracestate` header, or `None` if it is missing or invalid. Repeated headers are joined into one list.
 pub fn trace_state(headers: &HeaderMap) -> Option<String> {
     let lists: Vec<&str> =
         headers.get_all(TRACESTATE).iter().map(|value| value.to_str().ok()).collect::<Option<_>>()?;
@@ -100,7 +101,7 @@ pub fn trace_state(headers: &HeaderMap) -> Option<String> {
     Some(members.join(",")).filter(|state| (1..=MAX_TRACESTATE_BYTES).contains(&state.len()))
 }
 
-/// What a write stores beside its value.
+/// Collects the metadata that a write stores with its value.
 pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     let mut fields: BTreeMap<&str, String> = BTreeMap::new();
     for (header, value) in headers {
@@ -121,8 +122,8 @@ pub fn metadata(headers: &HeaderMap) -> Result<Metadata, HttpError> {
     })
 }
 
-/// The headers for the metadata of a value, without its content type and its links. Other clients can store any names, so only
-/// the known ones become headers.
+/// The headers for the metadata of a value, without its content type and its links. Native clients can store fields
+/// with arbitrary names, so only known fields become headers.
 pub fn of_metadata(metadata: &Metadata) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
     metadata.fields().filter_map(|(name, value)| {
         let header = match name {
@@ -145,7 +146,8 @@ fn is_riak_field(name: &str) -> bool {
     name.starts_with(USER_PREFIX) || name.starts_with(INDEX_PREFIX)
 }
 
-/// Each read adds this link, and clients send back what they have read.
+/// Removes the link to the bucket. Every read adds that link, and clients send back the links that they have read, so
+/// it must not be stored.
 fn without_link_to_bucket(links: &str) -> String {
     let is_added =
         |link: &str| link.starts_with("</buckets/") && link.ends_with("rel=\"up\"") && !link.contains("/keys/");

@@ -1,4 +1,5 @@
-//! Probes for supervisors and load balancers, and Riak's `/ping` and `/stats`. They ask no other node and no disk.
+//! Probes for supervisors and load balancers, and Riak's `/ping` and `/stats`. They never wait for another node or for
+//! the disk.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ const CHECKS: [(&str, Area); 5] = [
     ("security", Area::Security),
 ];
 
-/// The name of a condition for serving, and why it is not met.
+/// The name of a readiness check, and why it fails if it does.
 type Check = (&'static str, Option<String>);
 
 pub async fn ping() -> Response {
@@ -38,7 +39,7 @@ pub async fn live() -> Response {
     text("ok\n")
 }
 
-/// Only callers with the right `metrics` learn the reasons.
+/// Serves `/readyz`. Only callers with the `metrics` permission see the reasons.
 pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
     let query: Vec<&str> = head.uri.query().unwrap_or_default().split('&').collect();
     let is_verbose = query.iter().any(|pair| pair.split('=').next() == Some("verbose"));
@@ -49,7 +50,7 @@ pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
     readiness(is_ready, if shows_checks { &checks } else { &[] })
 }
 
-/// The answer to any request before the store is open. A terse one gives no reason.
+/// The answer to any request before the store is open. With `is_terse`, it gives no reason.
 pub fn while_starting(path: &str, is_terse: bool) -> Response {
     match path {
         "/livez" => text("ok\n"),
@@ -92,7 +93,7 @@ fn checks(problems: &[Problem]) -> Vec<Check> {
     CHECKS.map(check).into()
 }
 
-/// In the form of Kubernetes' own probes.
+/// Formats the checks like the `/readyz` of Kubernetes itself.
 fn readiness(is_ready: bool, shown: &[Check]) -> Response {
     let line = |(name, problem): &Check| match problem {
         None => format!("[+] {name} ok\n"),

@@ -20,14 +20,15 @@ use crate::http::target::Query;
 const CHECK: HeaderName = HeaderName::from_static("x-starling-check");
 const BODY_CRC: HeaderName = HeaderName::from_static("x-starling-body-crc32");
 const MAX_ID_BYTES: usize = 64;
-/// A request has at most 100 headers, and fewer parameters.
+/// Maximum number of names in a check. That is enough, because a request has at most 100 headers and only a few
+/// parameters.
 const MAX_NAMES: usize = 128;
 
-/// What the answer to a request says about its integrity.
+/// What the response tells the client about the integrity check.
 pub enum Receipt {
     /// The id of the request, and a checksum of the answer.
     Checksum(String),
-    /// The request had no check. A client that sent one learns that its proxy drops headers.
+    /// The request had no check header. If the client did send one, it learns that a proxy drops headers.
     NoCheckArrived,
     Nothing,
 }
@@ -36,7 +37,7 @@ pub enum Receipt {
 struct Check<'a> {
     id: &'a str,
     crc: u32,
-    /// Headers, and parameters with a `?` in front.
+    /// The names of the covered headers and parameters. Parameters begin with `?`.
     names: Vec<&'a str>,
 }
 
@@ -108,7 +109,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// A streamed body has no checksum. All other bodies are in memory already.
+/// Adds a checksum of the body, unless the body is streamed. All other bodies are already in memory.
 async fn with_body_crc(response: Response) -> Response {
     if response.body().size_hint().exact().is_none() {
         return response;
@@ -119,7 +120,7 @@ async fn with_body_crc(response: Response) -> Response {
     Response::from_parts(head, Body::from(bytes))
 }
 
-/// Leaves out the ETag, which compressing proxies change.
+/// The check header of a response. It does not cover the ETag, which compressing proxies change.
 fn check_of_answer(id: &str, headers: &HeaderMap) -> HeaderValue {
     let is_covered = |name: &HeaderName| {
         [CONTENT_TYPE, CONTENT_ENCODING, LAST_MODIFIED].contains(name)
@@ -133,7 +134,8 @@ fn check_of_answer(id: &str, headers: &HeaderMap) -> HeaderValue {
     value_of(format!("{id} {:08x}{names}", crc.finalize()))
 }
 
-/// HTTP ignores spaces around a value, and proxies add a charset to a content type.
+/// The part of a header value that the checksum covers. It excludes surrounding spaces, which HTTP ignores, and the
+/// parameters of a content type, because proxies add a charset.
 fn covered_part<'a>(name: &str, value: &'a HeaderValue) -> Cow<'a, [u8]> {
     if name != CONTENT_TYPE {
         return value.as_bytes().trim_ascii().into();

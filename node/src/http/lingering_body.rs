@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 pub struct LingeringBody {
-    /// None after its end.
+    /// `None` once the body has ended.
     body: Option<Incoming>,
     linger: Duration,
 }
@@ -47,7 +47,8 @@ impl Body for LingeringBody {
 }
 
 impl Drop for LingeringBody {
-    /// The task ends with its stream, which counts towards the connection's limit of streams until then.
+    /// Drains the body in a new task. These tasks are bounded, because each keeps its stream open, and the connection
+    /// limits its streams.
     fn drop(&mut self) {
         let Some(mut body) = self.body.take().filter(|body| !body.is_end_stream()) else { return };
         let discard = async move { while let Some(Ok(_)) = body.frame().await {} };

@@ -26,11 +26,12 @@ use crate::http::{Api, connection, health, routes};
 use crate::node::Node;
 use crate::runtime::connection_limit::ConnectionLimit;
 
-/// Connections that are answered at once while the store is opened. Further ones wait in the kernel's backlog.
+/// Maximum number of connections that are served while the store opens. Further connections wait in the kernel's
+/// backlog.
 const MAX_PROBES: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Without a port, it does nothing.
+/// The HTTP listener. It does nothing if the node has no HTTP port.
 pub struct HttpListener(Option<Bound>);
 
 struct Bound {
@@ -42,7 +43,7 @@ struct Bound {
 
 impl HttpListener {
     /// # Errors
-    /// The operator has chosen an address that cannot be used.
+    /// The configured address cannot be bound.
     pub fn bind(config: Option<&Http>, tls: Option<Arc<NodeTls>>, mode: TlsMode) -> anyhow::Result<HttpListener> {
         let Some(&Http { listen, is_default, max_connections, .. }) = config else { return Ok(HttpListener(None)) };
         let listener = match Tcp::listen(listen) {
@@ -96,7 +97,7 @@ impl HttpListener {
 
 async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
     let (mut stream, is_terse) = match transport.open(stream).await {
-        // No login can be checked yet, so callers over TLS learn only the status.
+        // Authentication is not possible yet, so callers over TLS get only the status, without a reason.
         Ok((stream, channel)) => (BufReader::new(stream), channel.is_tls()),
         Err(Unopened::PlainText(stream)) => return connection::refuse_plain_text(stream).await,
         Err(Unopened::Gone | Unopened::Handshake(_)) => return,
@@ -119,7 +120,7 @@ async fn accept(listener: &mut TcpListener) -> (BoxedStream, Option<SocketAddr>)
         match listener.accept_from().await {
             Ok(accepted) => return accepted,
             Err(error) => {
-                // Probably out of file descriptors. Other connections may end soon.
+                // The process is probably out of file descriptors. Pause, so that other connections can close.
                 tracing::warn!(%error, "cannot accept an HTTP connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

@@ -30,13 +30,13 @@ use crate::support::telemetry::labels::Verb;
 /// Riak's two forms of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// One JSON object.
+    /// The whole list in one JSON object.
     Whole,
     /// One object for each page, and an empty list at the end.
     Stream,
 }
 
-/// The keys of a bucket with a prefix.
+/// A request to list the keys of a bucket that begin with a prefix.
 struct Listing {
     api: Arc<Api>,
     who: Authorized,
@@ -51,7 +51,7 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     check_bucket_type(head.uri.path())?;
     let mut query = Query::of(&head.uri);
     let (form, timeout) = (Form::of(&mut query, "buckets")?, timeout(&mut query)?);
-    // Riak's clients send `props=false`.
+    // Accept and ignore `props`, because Riak's clients send `props=false`.
     query.switch("props")?;
     query.finish("buckets and timeout")?;
     let call =
@@ -76,15 +76,16 @@ pub async fn keys(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let (bucket, mut query) = (bucket_of(&head.uri)?, Query::of(&head.uri));
     let form = Form::of(&mut query, "keys")?;
     let listing = Listing::of(Arc::clone(&api), who, bucket, &mut query, api.trace(&head.headers))?;
-    // Riak's clients send `props=false`.
+    // Accept and ignore `props`, because Riak's clients send `props=false`.
     query.switch("props")?;
     query.finish("keys, prefix and timeout")?;
     let mut writer = ListWriter::new(form);
-    // Before the status, so that most failures get their own.
+    // Read the first page before sending the headers, so that most failures get a proper error status.
     let first = listing.write_page(None, &mut writer).await?;
     let rest = stream::try_unfold((listing, writer), async |(listing, mut writer)| {
         let Some(after) = writer.next.take() else { return Ok(None) };
-        // The response ends without its last chunk, so no client takes the list for complete.
+        // If a later page fails, the response ends without its final chunk, so no client mistakes the list for
+        // complete.
         let page = listing.write_page(after, &mut writer).await;
         io::Result::Ok(Some((page.map_err(|_| io::Error::other("a page of a list has failed"))?, (listing, writer))))
     });
@@ -135,7 +136,7 @@ impl Listing {
     }
 
     async fn page(&self, after: Option<Bytes>, limit: usize) -> Result<KeysPage, HttpError> {
-        // For each page, so that a list that is read slowly does not outlive a revocation.
+        // Authorize each page, so that a revoked permission also stops a listing that is in progress.
         self.api.authorize(&self.who, &Need::List(self.bucket.clone()))?;
         let call =
             Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
@@ -150,15 +151,16 @@ impl Listing {
 
 /// Turns pages of keys into the text of a list.
 ///
-/// JSON has no bytes, so keys that are not UTF-8 go into a field `keys_base64`. In one whole object, that field follows all other
-/// keys. The bucket is listed a second time for it, because collecting them would take memory without a bound.
+/// JSON has no bytes, so keys that are not UTF-8 go into a field `keys_base64`. In `Form::Whole`, that field follows
+/// all other keys. Collecting its keys would take unbounded memory, so the bucket is listed a second time instead.
 struct ListWriter {
     form: Form,
-    /// After which key the next page begins; none at the end of the list.
+    /// The key after which the next page begins. The outer `None` marks the end of the list, the inner `None` its
+    /// start.
     next: Option<Option<Bytes>>,
     is_second_pass: bool,
     has_binary_keys: bool,
-    /// The present array has an item.
+    /// Whether the current JSON array has an item already.
     has_items: bool,
     has_begun: bool,
 }

@@ -1,4 +1,4 @@
-//! Who sends a request. Each request logs in, so a standing connection does not outlive a revocation.
+//! Authenticates requests. Every request is authenticated anew, so a revocation also affects open connections.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,13 +15,14 @@ impl Api {
     /// The header `Authorization` takes precedence over the certificate.
     pub async fn log_in(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Denied> {
         let (security, from) = (&self.node.security, self.origin_of(peer, headers));
-        // Credentials in plain text are not looked at. If they worked, clients would keep sending them that way.
+        // Ignore credentials that arrive in plain text. If they worked, clients would keep sending them unencrypted.
         let Channel::Tls(certified) = &peer.channel else { return Ok(security.anonymous(from)) };
         let login = login_of(headers).map_err(|reason| security.refuse_malformed_login(from, reason))?;
         security.authenticate(&login, certified.as_ref(), from).await
     }
 
-    /// For a public resource, which tells more to some callers. None if the request has no valid login.
+    /// Optional authentication, for a public resource that shows more to some users. Returns `None` without valid
+    /// credentials.
     pub async fn log_in_if_offered(&self, peer: &Peer, headers: &HeaderMap) -> Option<Caller> {
         if matches!(peer.channel, Channel::Tls(None)) && !headers.contains_key(AUTHORIZATION) {
             return None;
@@ -30,7 +31,7 @@ impl Api {
     }
 }
 
-/// The error repeats nothing of the header.
+/// Parses the `Authorization` header. The error never quotes the header.
 fn login_of(headers: &HeaderMap) -> Result<Login, &'static str> {
     const MALFORMED: &str = "the header Authorization is not understood: send it once, as Basic or as Bearer";
     let mut values = headers.get_all(AUTHORIZATION).iter();

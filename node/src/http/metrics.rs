@@ -1,4 +1,5 @@
-//! `/metrics`, in the text format of Prometheus. Requests and writers count as they go. Everything else is read for each scrape.
+//! `/metrics`, in the text format of Prometheus. Requests and writer threads update their metrics as they run. All
+//! other values are read at each scrape.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,14 +20,14 @@ use crate::runtime::counters::Counter;
 use crate::services::health::kinds::{Declaration, Kind};
 use crate::services::stats::process_usage;
 
-/// The few figures that need the disk are left out after this time, so that a node with a hanging disk can be scraped.
+/// Metrics that need the disk are omitted after this time, so that a node with a hung disk can still be scraped.
 const DISK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// HTTP responses by the first digit of their status, from 2 to 5.
 #[derive(Default)]
 pub struct ResponseCounts([Counter; 4]);
 
-/// The families of one scrape.
+/// The metric families of one scrape.
 struct Scrape(Vec<MetricFamily>);
 
 impl ResponseCounts {
@@ -203,7 +204,7 @@ impl Scrape {
         self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
     }
 
-    /// An open node has each series too, with the value 0.
+    /// A node without security exports these series too, with the value 0.
     fn security(&mut self, node: &Node) {
         let (security, conditions) = (&node.security, node.security.conditions());
         let modes = Protection::ALL.map(|mode| ([mode.as_str()], f64::from(mode == conditions.protection)));

@@ -1,10 +1,10 @@
 //! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/reference/http.md` describes
 //! it, and `openapi.json` specifies it.
 //!
-//! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake → `connection.rs`
-//! serves it → `routes.rs` finds the handler → `guard.rs` checks the login (`login.rs`) and the right →
-//! `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands it to the same
-//! coordinator as the native protocol. A get begins in `read.rs`.
+//! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
+//! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
+//! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
+//! it to the same coordinator as the native protocol. A get begins in `read.rs`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -60,15 +60,15 @@ struct Api {
     node: Arc<Node>,
     transport: Arc<Transport>,
     connections: Arc<ConnectionLimit>,
-    /// For bodies that are being received.
+    /// The memory budget for request bodies.
     incoming: BodyBudget,
-    /// For bodies that their clients have not taken yet.
+    /// The memory budget for response bodies that clients have not read yet.
     outgoing: BodyBudget,
     responses: ResponseCounts,
     surveys: Surveys,
 }
 
-/// A response that caches have to check before they use it again.
+/// A response that caches must revalidate before they reuse it.
 fn response(content_type: &'static str, body: impl Into<axum::body::Body>) -> Response {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -1,5 +1,5 @@
-//! The page at `/`. Its files in `node/page` are part of the program, and load nothing from elsewhere.
-//! `check.js` is a link to the file of the JavaScript client.
+//! The dashboard at `/`. Its files in `node/page` are compiled into the binary, and load nothing from other sites.
+//! `check.js` is a symbolic link to a file of the JavaScript client.
 
 use axum::response::Response;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
@@ -44,7 +44,8 @@ const FILES: &[(&str, &str)] = files![
     "widgets.js",
 ];
 
-/// Only files of this node, and no way to turn text into markup or into a script.
+/// The content security policy. It allows only files from this node, and forbids turning strings into markup or
+/// scripts.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";

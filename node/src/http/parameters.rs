@@ -13,7 +13,8 @@ use crate::http::target::Query;
 const KNOWN: &str =
     "r, pr, w, pw, dw, rw, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl";
 
-/// Every method takes all of them, because Riak's clients send some that do not apply.
+/// The query parameters of an object request. Every method accepts all of them, because Riak's clients send some that
+/// do not apply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parameters {
     pub r: Level,
@@ -31,7 +32,7 @@ pub struct Parameters {
     pub ttl: Ttl,
 }
 
-/// The bucket of a request.
+/// The bucket's settings, which supply the parameters that a request omits.
 #[derive(Debug, Clone, Copy)]
 pub struct Defaults {
     pub settings: BucketSettings,
@@ -67,17 +68,17 @@ impl Parameters {
             returns_body: query.switch("returnbody")?.unwrap_or(false),
             ttl: ttl.unwrap_or(Ttl::BucketDefault),
         };
-        // Every write gets a dot of its own, and the context of a deleted key is always sent.
+        // Accept and ignore these two: every write gets its own dot, and the context of a deleted key is always sent.
         query.switch("asis")?;
         query.switch("deletedvclock")?;
-        // Every acknowledged copy is synced.
+        // Accept and ignore `sync_on_write`: every acknowledged copy is synced anyway.
         let is_sync_mode = |text: &str| matches!(text, "default" | "backend" | "one" | "all").then_some(());
         query.parsed("sync_on_write", "default, backend, one or all", is_sync_mode)?;
         query.finish(KNOWN)?;
         Ok(parameters)
     }
 
-    /// Applies `rw`, which stands for `r` and `w` of a delete.
+    /// Applies `rw`, which is the default for both `r` and `w` of a delete.
     pub fn of_delete(self, bucket: Defaults) -> Parameters {
         let rw = bucket.or_setting(self.rw, bucket.settings.http.rw);
         let or_rw = |level| if level == Level::Default { rw } else { level };
@@ -97,7 +98,8 @@ impl Parameters {
         bucket.raise(bucket.settings.w_for(self.w, bucket.replicas), [("dw", dw), ("node_confirms", confirms)])
     }
 
-    /// The quorum of a second read after one with `r` has found nothing; none if that answer counts.
+    /// With `notfound_ok=false`, a read that found nothing is repeated with a larger quorum. Returns that quorum, or
+    /// `None` if the first answer is final.
     pub fn second_read_level(&self, r: Level, bucket: Defaults) -> Option<Level> {
         let http = bucket.settings.http;
         let level = if self.basic_quorum.or(http.basic_quorum) == Some(true) { Level::Quorum } else { Level::All };
@@ -118,7 +120,7 @@ impl Defaults {
                     "{name}={floor} cannot be met: keys of this bucket have {replicas} replicas"
                 )));
             }
-            // The coordinator refuses 0.
+            // Leave a level of 0 as it is, so that the coordinator refuses it.
             if self.count(floor) > self.count(level) && level != Level::Count(0) {
                 level = floor;
             }
@@ -152,11 +154,12 @@ fn parse_ttl(text: &str) -> Option<Ttl> {
     }
 }
 
-/// A number of seconds, or a duration with units.
+/// Parses a TTL: a number of seconds, or a duration with units.
 pub fn parse_lifetime(text: &str) -> Option<Lifetime> {
     let duration = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        // humantime panics on some sums near 2^64 seconds, which need more letters.
+        // humantime panics on some sums near 2^64 seconds. Such inputs are longer than 20 characters, so refuse long
+        // texts.
         Err(_) if text.len() > 20 => None,
         Err(_) => humantime::parse_duration(text).ok(),
     };

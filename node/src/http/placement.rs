@@ -1,4 +1,4 @@
-//! Where a key lives.
+//! The routes that show which nodes hold a key.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::http::error::HttpError;
 use crate::http::target::{Query, key_of};
 use crate::http::{Answer, Api, json};
 
-/// The nodes that a write would go to now: the primaries that are up, and a fallback for each other one.
+/// The nodes that a write would go to now: the primaries that are up, and a fallback for each primary that is down.
 pub async fn preflist(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     let (key, cluster) = (key_of(&uri, &mut Query::of(&uri))?, &api.node.cluster);
     let list = cluster.serving_ring().map_err(|not| api.error(not.into()))?.read().preference_list(&key);

@@ -1,4 +1,4 @@
-//! An object as a response: one value, the choice between siblings, or no value.
+//! Turns an object into a response: a single value, a list of siblings, or a 404.
 
 use std::time::{Duration, SystemTime};
 
@@ -29,7 +29,7 @@ use crate::http::headers::{self, DELETED, EXPIRES_AT, VCLOCK, context_value, val
 use crate::http::target::path_of;
 use crate::services::coordinator::get::Found;
 
-/// The end of the year 9999, and of HTTP's dates.
+/// The end of the year 9999, which is the latest date that HTTP can express.
 const LAST_SECOND: u64 = 253_402_300_799;
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
@@ -72,17 +72,17 @@ impl Snapshot {
         self.object().present(self.found.ring.read().rules(self.key.bucket()).mode, self.time.now)
     }
 
-    /// Whether it has no value, and no wrong clock may hide one.
+    /// Whether the key has no value, even allowing for clock skew that might make a value look expired.
     pub fn is_certainly_absent(&self) -> bool {
         self.values().is_empty() && !self.object().siblings().iter().any(|sibling| self.time.doubts(sibling))
     }
 
-    /// Covers what a reader sees. None if the key was never written.
+    /// The context that covers the values that a reader sees. `None` if the key was never written.
     pub fn context(&self) -> Option<Bytes> {
         (!self.object().is_unwritten()).then(|| self.found.context(&self.key, self.object().seen_at(&self.time)))
     }
 
-    /// Also covers the values that a wrong clock may hide, which a delete has to remove.
+    /// The context for a delete. It also covers values that may only look expired because of clock skew.
     pub fn whole_context(&self) -> Bytes {
         self.found.context(&self.key, self.object().seen())
     }
@@ -97,7 +97,7 @@ impl Snapshot {
         }
     }
 
-    /// 200 for one of the values, and 300 for several.
+    /// Responds with 200 for a single value, and with 300 for several.
     pub fn respond(&self, values: &[&Sibling], siblings_as: SiblingsAs, budget: &BodyBudget) -> Answer {
         let mut response = self.without_body(values, StatusCode::OK);
         let body = match values {
@@ -115,7 +115,7 @@ impl Snapshot {
                 body
             }
         };
-        // A stored page or script must not run with the rights of this origin, and no other site may embed a value.
+        // A stored page or script must not run with the privileges of this origin, and no other site may embed a value.
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
         response.headers_mut().insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -134,7 +134,7 @@ impl Snapshot {
         if values.len() > 1 {
             headers.insert(VARY, ACCEPT.into());
         }
-        // Otherwise a browser would guess from Last-Modified how long the value stays the same.
+        // Without `no-cache`, a browser would guess from `Last-Modified` how long it may cache the value.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         let mut response = Response::new(Body::empty());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
@@ -156,9 +156,9 @@ impl Snapshot {
         fixed.into_iter().chain(expiry).chain(deleted).chain(metadata.into_iter().flat_map(headers::of_metadata))
     }
 
-    /// The values, and the deletes that were concurrent with them.
+    /// A multipart body with the values, and with the tombstones that are concurrent with them.
     fn multipart(&self, values: &[&Sibling]) -> (HeaderValue, Bytes) {
-        // Random, so that no value can contain it.
+        // The boundary is random, so that no value contains it.
         let boundary = format!("{:032x}", rand::random::<u128>());
         let tombstones = self.object().siblings().iter().filter(|sibling| sibling.is_tombstone());
         let mut body = Vec::new();
@@ -177,13 +177,13 @@ impl Snapshot {
     }
 }
 
-/// None without a value.
+/// The entity tag and the modification time of the values. `None` if there are no values.
 pub fn validators(values: &[&Sibling]) -> Option<Validators> {
     let newest = values.iter().map(|sibling| sibling.stamp.wall()).max()?;
     Some(Validators { tag: tag_of(values), modified: date_of(newest) })
 }
 
-/// The entity tag of these values together. That of a single one is its vtag.
+/// The entity tag of a set of values. For a single value, this is also its Riak vtag.
 pub fn tag_of(values: &[&Sibling]) -> String {
     let mut hash = Xxh3Default::new();
     for Sibling { dot, .. } in values {
@@ -204,7 +204,7 @@ fn date_of(time: WallTime) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs((time.0 / 1000).min(LAST_SECOND))
 }
 
-/// Some of Riak's clients expect the headers of a part in this form: `X-Riak-Deleted`.
+/// Capitalises a header name, as in `X-Riak-Deleted`. Some Riak clients expect this form in multipart responses.
 fn title_case(name: &HeaderName) -> String {
     let mut is_first = true;
     let letter = |letter: char| {

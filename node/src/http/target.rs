@@ -11,10 +11,10 @@ use starling_core::name::{BucketName, InvalidName, ObjectKey};
 
 use crate::http::error::HttpError;
 
-/// All but the unreserved characters of RFC 3986.
+/// The characters that are percent-encoded: all except the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// The parameters of a request. Each is taken once, and those that are left are refused.
+/// The query parameters of a request. A handler takes out those that it knows, and `finish` refuses the rest.
 pub struct Query<'a>(Vec<(&'a str, &'a str)>);
 
 /// The path without `/types/default`.
@@ -45,8 +45,8 @@ pub fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
     uri.query().map_or(path.clone(), |query| format!("{path}?{query}")).parse().ok()
 }
 
-/// The bucket in the path, or in the parameter `bucket` if the path has no place for one. The caller's rights are checked for
-/// this bucket, so handlers must not find theirs in another way.
+/// The bucket in the path, or in the parameter `bucket` if the path has no place for one. Permissions are checked for
+/// this bucket, so handlers must get their bucket from this function too.
 pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
     if is_named_by_query(uri) {
         return Query::of(uri).bucket();
@@ -55,8 +55,8 @@ pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
     bucket_named(&decode(check_bucket_type(path)?.split('/').nth(2).unwrap_or_default())?)
 }
 
-/// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..` from a
-/// path, even if they are encoded, so they need that form.
+/// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..`
+/// from a path, even if they are encoded, so they need the parameter form.
 pub fn key_of(uri: &Uri, query: &mut Query<'_>) -> Result<ObjectKey, HttpError> {
     let (bucket, key) = if is_named_by_query(uri) {
         (query.bucket()?, query.required("key")?)
@@ -71,7 +71,7 @@ pub fn segment(uri: &Uri, position: usize) -> Result<Cow<'_, [u8]>, HttpError> {
     decode(uri.path().split('/').nth(position + 1).unwrap_or_default())
 }
 
-/// `/buckets/B`.
+/// The path of a bucket: `/buckets/NAME`.
 pub fn path_of(bucket: &BucketName) -> String {
     format!("/buckets/{}", percent_encode(bucket.as_str().as_bytes(), ENCODED))
 }
@@ -82,7 +82,7 @@ impl<'a> Query<'a> {
         Query(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect())
     }
 
-    /// As in a form, `+` is a space.
+    /// Takes a parameter and decodes it. As in HTML forms, `+` is a space.
     pub fn bytes(&mut self, name: &str) -> Result<Option<Cow<'a, [u8]>>, HttpError> {
         let mut values = self.0.extract_if(.., |(other, _)| *other == name);
         match (values.next(), values.next()) {
@@ -109,9 +109,9 @@ impl<'a> Query<'a> {
         parsed.map(Some).ok_or_else(|| HttpError::invalid(format!("the parameter {name} is {expected}")))
     }
 
-    /// Riak's `default` counts as a missing parameter.
+    /// Takes a boolean parameter. Riak's value `default` counts as not given.
     pub fn switch(&mut self, name: &str) -> Result<Option<bool>, HttpError> {
-        // Python prints `True`.
+        // Ignore case, because Python clients send `True`.
         let parse =
             |text: &str| if text == "default" { Some(None) } else { text.to_ascii_lowercase().parse().ok().map(Some) };
         self.parsed(name, "true or false", parse).map(Option::flatten)
@@ -126,7 +126,8 @@ impl<'a> Query<'a> {
             .ok_or_else(|| HttpError::invalid(format!("the parameter {name} is missing: add it to the URL")))
     }
 
-    /// A misspelt parameter must not be ignored: the request would do something else than was meant.
+    /// Refuses any parameter that is left. If a misspelt parameter were ignored, the request would not do what the
+    /// client meant.
     pub fn finish(self, known: &str) -> Result<(), HttpError> {
         let Some((name, _)) = self.0.first() else { return Ok(()) };
         Err(HttpError::invalid(format!("there is no parameter {name}: this resource takes {known}")))

@@ -11,11 +11,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::config::TlsMode;
 use crate::runtime::connection_limit::ConnectionLimit;
 
-/// From accepting a connection to the end of its handshake. Then it is closed.
+/// A connection is closed if its handshake has not finished this long after the accept.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Handshakes at once. Further ones wait.
+/// Maximum number of concurrent TLS handshakes. Further handshakes wait.
 const MAX_HANDSHAKES: usize = 256;
-/// A handshake that has taken this long gives way to a waiting one, so stalled ones cannot keep clients out.
+/// A handshake that has run this long can be evicted by a waiting handshake, so stalled handshakes cannot lock clients
+/// out.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(2);
 
 pub struct Transport {
@@ -34,13 +35,13 @@ pub struct Peer {
 #[derive(Debug)]
 pub enum Channel {
     Plain,
-    /// With the certificate of the client, if it has shown one.
+    /// A TLS connection, with the client's verified certificate if it presented one.
     Tls(Option<Certified>),
 }
 
 /// Why a connection is not served.
 pub enum Unopened {
-    /// The client has sent nothing, or has left.
+    /// The client has sent nothing, or has disconnected.
     Gone,
     /// The client speaks plain text, and the node requires TLS.
     PlainText(BoxedStream),
@@ -56,7 +57,7 @@ impl Transport {
         self.mode
     }
 
-    /// Returns the stream that carries HTTP. Without TLS, it reads nothing.
+    /// Returns the stream that carries HTTP. With `tls = "off"`, nothing is read from the stream.
     pub async fn open(&self, stream: BoxedStream) -> Result<(BoxedStream, Channel), Unopened> {
         if self.mode == TlsMode::Off {
             return Ok((stream, Channel::Plain));

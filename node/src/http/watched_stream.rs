@@ -1,7 +1,8 @@
 //! The stream of a connection, with its timeouts.
 //!
-//! hyper has one timeout for both an idle connection and a slow sender, and its own error responses have no text. So the stream
-//! follows the [`Phase`] of the connection, keeps hyper's error responses back, and says afterwards what is left to answer.
+//! hyper has one timeout for both an idle connection and a slow sender, and its own error responses have no text. So
+//! this stream tracks the [`Phase`] of the connection, suppresses hyper's error responses, and afterwards reports any
+//! request that still needs an answer.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -16,13 +17,14 @@ use tokio::time::{Instant, Sleep};
 
 use crate::runtime::connection_limit::ConnectionSlot;
 
-/// From the first byte of a request to the end of its headers.
+/// Timeout from the first byte of a request to the end of its headers.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is closed if no request begins or ends in this time, and its client takes no further part of a list.
+/// A connection is closed after this time without progress: no request began or ended, and the client read no more of a
+/// streamed list.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The preface of HTTP/2 begins with this, and no request of HTTP/1.1 does.
+/// The first bytes of the HTTP/2 preface. No HTTP/1.1 request begins with them.
 pub const HTTP2_START: &[u8] = b"PRI ";
-/// A handshake of TLS begins with this.
+/// The first bytes of a TLS handshake.
 const TLS_START: &[u8] = &[0x16, 0x03];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub enum Version {
 pub enum Unanswered {
     Slow,
     Truncated,
-    /// hyper has refused it with this status.
+    /// hyper refused the request with this status.
     Rejected(StatusCode),
 }
 
@@ -45,7 +47,7 @@ enum Phase {
     Idle,
     /// A part of the request line or of the headers has arrived. Only in HTTP/1.1.
     Head,
-    /// Handlers work on this many requests.
+    /// This many requests are being handled.
     Answering(usize),
     /// hyper has the whole answer, and may not have written it yet.
     Flushing,
@@ -54,20 +56,20 @@ enum Phase {
 /// What the stream shares with the requests on it.
 pub struct Activity {
     slot: ConnectionSlot,
-    /// And when it last made progress.
+    /// The current phase, and when the connection last made progress.
     phase: Mutex<(Phase, Instant)>,
 }
 
-/// A request, from its headers until it is dropped.
+/// A guard that marks a request as open, from the end of its headers until the guard is dropped.
 pub struct OpenRequest(Arc<Activity>);
 
 pub struct WatchedStream {
     stream: BoxedStream,
     version: Version,
-    /// What was read to learn the version, and not passed on yet.
+    /// The bytes that were read to detect the HTTP version, until they are passed on to hyper.
     start: Vec<u8>,
     activity: Arc<Activity>,
-    /// Set to the deadline or earlier, so that most requests leave it alone.
+    /// The timer may fire before the deadline, and is then set again. That way most requests need not reset it.
     timer: Pin<Box<Sleep>>,
     unanswered: Option<Unanswered>,
 }
@@ -115,10 +117,11 @@ impl WatchedStream {
         WatchedStream { stream, version: Version::Http1, start: Vec::new(), activity, timer, unanswered: None }
     }
 
-    /// Waits for the first bytes of the client.
+    /// Reads the client's first bytes to detect the HTTP version.
     ///
     /// # Errors
-    /// Also if they begin a TLS handshake: that client could not read an answer.
+    ///
+    /// The read fails, or the bytes begin a TLS handshake. A TLS client could not read a plain-text answer.
     pub async fn version(&mut self) -> io::Result<Version> {
         let mut start = [0; HTTP2_START.len()];
         self.read_exact(&mut start).await?;
@@ -137,12 +140,13 @@ impl WatchedStream {
         Arc::clone(&self.activity)
     }
 
-    /// The last part counts towards the limit of connections until it is dropped.
+    /// Takes the stream apart. The returned `Activity` holds the connection's slot in the connection limit until it is
+    /// dropped.
     pub fn into_parts(self) -> (BoxedStream, Option<Unanswered>, Arc<Activity>) {
         (self.stream, self.unanswered, self.activity)
     }
 
-    /// Whatever hyper writes now is its own error response.
+    /// Whether no request is being handled. Anything that hyper writes in that state is its own error response.
     fn has_no_request(&self) -> bool {
         self.version == Version::Http1 && matches!(self.activity.lock().0, Phase::Idle | Phase::Head)
     }
@@ -182,7 +186,8 @@ impl AsyncRead for WatchedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (before, start) = (buffer.filled().len(), self.start.len().min(buffer.remaining()));
         buffer.put_slice(self.start.drain(..start).as_slice());
-        // Together with what follows: hyper refuses garbage in its first read at once, but otherwise only at an empty line.
+        // Return the saved first bytes together with any that follow. hyper refuses garbage at once only in its first
+        // read; later it waits for an empty line.
         let polled = match Pin::new(&mut self.stream).poll_read(cx, buffer) {
             Poll::Pending if start > 0 => Poll::Ready(Ok(())),
             polled => polled,
@@ -227,7 +232,7 @@ impl AsyncWrite for WatchedStream {
         Poll::Ready(Ok(()))
     }
 
-    /// The connection does this itself, after its last answer.
+    /// Does nothing. `connection.rs` shuts the stream down itself, after the last response.
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -245,7 +250,7 @@ mod tests {
         (client, WatchedStream::new(Box::new(server), ConnectionLimit::new(1, Duration::ZERO).acquire().unwrap()))
     }
 
-    /// How long the stream stays open, and what is unanswered then.
+    /// Reads until the stream times out. Returns how long that took, and the request that was left unanswered.
     async fn end_of(mut stream: WatchedStream) -> (Duration, Option<Unanswered>) {
         let began = Instant::now();
         stream.read_to_end(&mut Vec::new()).await.unwrap_err();

@@ -14,12 +14,10 @@ use starling_core::wall::WallTime;
 use starling_proto::peer::{List, ListReply};
 use starling_storage::{ListedKey, Store, StoreError};
 
-/// Buckets in a listing.
+/// Maximum number of buckets in a listing.
 pub const MAX_BUCKETS: usize = 10_000;
 
-/// Records in one answer, with deleted and expired ones. Nodes of the first release send up to [`MAX_PAGE`].
-///
-/// [`MAX_PAGE`]: starling_proto::data::MAX_PAGE
+/// Maximum number of records in one answer, including deleted and expired records.
 pub const MAX_LISTED: usize = 4096;
 
 /// How long a node reads for one answer. A page of a listing may need several answers of each node within [`PAGE_TIME`].
@@ -27,27 +25,28 @@ pub const MAX_LISTED: usize = 4096;
 /// [`PAGE_TIME`]: starling_proto::data::PAGE_TIME
 pub const SCAN_TIME: Duration = Duration::from_millis(150);
 
-/// When a node ends its part of a listing.
+/// The time limits of this node's part of a listing.
 pub struct ScanLimits<Now> {
     until: Instant,
-    /// An answer that is begun later would not arrive in time.
+    /// Reading must stop by this time, or the answer would not arrive before the deadline.
     latest: Instant,
     deadline: Instant,
     now: Now,
-    /// Keys without a value at this time do not count towards the limit of the request.
+    /// Keys that are deleted or expired at this time do not count towards the request's limit.
     wall: WallTime,
 }
 
 impl<Now: Fn() -> Instant> ScanLimits<Now> {
-    /// Half of the time until the caller's deadline is left for waiting and for the answer.
+    /// Allows at most half of the remaining time for reading. The other half is for queueing and for sending the
+    /// answer.
     pub fn new(deadline: Instant, wall: WallTime, now: Now) -> ScanLimits<Now> {
         let began = now();
         let share = deadline.saturating_duration_since(began) / 2;
         ScanLimits { until: began + share.min(SCAN_TIME), latest: began + share, deadline, now, wall }
     }
 
-    /// When to stop. On a slow node, finding the first keys can take all the time, and the next request would have to repeat
-    /// it. So the node may read on for as long again.
+    /// When to stop reading. On a slow node, finding the first keys can use up all the time, and the next request would
+    /// have to repeat that work. So the node may keep reading for as long as the first keys took.
     fn stop_at(&self, began: Instant) -> Instant {
         let found = (self.now)();
         let as_long_again = found + found.saturating_duration_since(began);
@@ -55,13 +54,13 @@ impl<Now: Fn() -> Instant> ScanLimits<Now> {
     }
 }
 
-/// The first keys of some partitions together. Blocks on the disk.
+/// Lists the first keys of several partitions, merged in key order. Blocks on the disk.
 ///
 /// A few records of each partition are read at a time, and merged. So the cost of a page depends on its length, and
 /// hardly on the number of partitions.
 ///
-/// Once the time is over, nothing more is read. The keys read so far are returned up to the first gap, so every answer makes
-/// progress.
+/// Once the time is over, nothing more is read. The keys are returned up to the point where a partition needs another
+/// read, so every answer makes progress.
 pub fn list_partitions<Now: Fn() -> Instant>(
     store: &Store,
     request: &List,
@@ -79,7 +78,8 @@ pub fn list_partitions<Now: Fn() -> Instant>(
         .iter()
         .skip(left_out)
         .map(|partition| match (limits.now)() > limits.deadline {
-            // Among large values this step alone takes seconds, and other reads wait for its thread.
+            // Give up after the deadline. With large values, opening the cursors alone takes seconds, and blocks a
+            // thread that other reads need.
             true => Err(StoreError::Refused(Refusal::DeadlinePassed)),
             false => Cursor::open(store, request, *partition, read_ahead),
         })
@@ -111,10 +111,11 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     Ok(ListReply { keys, more: false })
 }
 
-/// A place in one partition's listing.
+/// A position in the listing of one partition.
 struct Cursor {
     partition: Partition,
-    /// Records of the next read. It grows, because between two keys with a value there can be any number of deleted ones.
+    /// How many records the next read fetches. The number grows, because any number of deleted keys can lie between two
+    /// live keys.
     read_ahead: usize,
     ahead: VecDeque<ListedKey>,
     exhausted: bool,
@@ -148,7 +149,7 @@ pub fn stored_buckets(store: &Store, layout: &Layout) -> Result<Vec<BucketName>,
     }
     let mut buckets = BTreeSet::new();
     for partition in layout.partitions().all() {
-        // One more than the limit, so that the caller notices.
+        // Read one more than the limit, so that the caller can tell that the limit was exceeded.
         buckets.extend(store.buckets(partition, MAX_BUCKETS + 1)?);
     }
     Ok(buckets.into_iter().take(MAX_BUCKETS + 1).collect())
@@ -175,7 +176,7 @@ mod tests {
 
     const NOON: WallTime = WallTime(1_000_000);
 
-    /// The store of the only node.
+    /// The store of a single-node cluster.
     fn store() -> Store {
         let identity = Identity { name: "n1".parse().unwrap(), node: NodeId(1), directory: DirectoryId(1) };
         let member = Member {
@@ -245,7 +246,7 @@ mod tests {
         assert_eq!((names(&rest), rest.more), ((252..300).map(name).collect(), false));
     }
 
-    /// The clock stands at the end of the time, so each answer has only what the first read has found.
+    /// The clock is frozen at the time limit, so each answer has only the keys from the first read.
     #[tokio::test]
     async fn a_node_without_time_still_gets_further_and_leaves_nothing_out() {
         let store = store();

@@ -1,4 +1,4 @@
-//! The node's own store, as async code uses it: reads and changes that block run where blocking is allowed.
+//! Async access to the node's own store. Reads and changes that block run on blocking threads.
 
 pub(crate) mod listing;
 mod read_batches;
@@ -27,10 +27,10 @@ use crate::local_store::transfer_pace::TransferPace;
 use crate::runtime::environment::Environment;
 use crate::runtime::memory::{ByteBudget, MemoryBudgets, Share};
 
-/// Reads of the disk that run at once; in production each occupies a thread.
+/// Maximum number of concurrent disk reads. In production, each occupies a thread.
 const MAX_DISK_READS: usize = 32;
 
-/// A handle; clones share the store. What does not block is called on the [`Store`] itself.
+/// A handle; clones share the store. Methods that do not block are called directly on the [`Store`].
 #[derive(Clone)]
 pub struct LocalStore {
     store: Arc<Store>,
@@ -76,18 +76,19 @@ impl LocalStore {
     /// Runs a read that may block.
     ///
     /// # Errors
-    /// Those of the read.
+    /// Returns the error of `read`.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        // The semaphore is never closed. The queue is as long as the number of requests, and ends with their deadlines.
+        // The semaphore is never closed. The wait is bounded: admission control limits the number of requests, and each
+        // has a deadline.
         let permit = Arc::clone(&self.disk_reads).acquire_owned().await;
         let permit = permit.map_err(|_| StoreError::Refused(Refusal::Stopping))?;
         let store = Arc::clone(&self.store);
         let read = move || {
             let result = read(&store);
-            // Only now: the disk stays busy with a read whose caller has gone.
+            // Release the permit only after the read, because the disk stays busy even if the caller has given up.
             drop(permit);
             result
         };
@@ -107,10 +108,12 @@ impl LocalStore {
         .await
     }
 
-    /// As [`LocalStore::read`], in this epoch only: a read by an old ring must not continue under a new one.
+    /// Like [`LocalStore::read`], but only in the given epoch: a read that began under an old ring must not succeed
+    /// under a new ring.
     ///
     /// # Errors
-    /// Those of the read; [`Refusal::OtherLayout`] if the node is in another epoch when the read ends.
+    ///
+    /// The error of `read`, or [`Refusal::OtherLayout`] if the node is in another epoch when the read ends.
     pub async fn read_in<T: Send + 'static>(
         &self,
         epoch: Epoch,
@@ -151,10 +154,12 @@ impl LocalStore {
         Ok((standing, object))
     }
 
-    /// Reads an object that is sent in the background, once there is memory for it. Keep the share until it is sent.
+    /// Reads an object for a background transfer, once the memory budget has room for it. Keep the returned share until
+    /// the object is sent.
     ///
     /// # Errors
-    /// Those of the read.
+    ///
+    /// The store cannot read the object.
     pub async fn read_to_send(&self, key: &ObjectKey) -> Result<Option<(Object, Share)>, StoreError> {
         let read = |key: ObjectKey| self.read_objects(move |store| store.get(&key));
         let Some(object) = read(key.clone()).await? else { return Ok(None) };
@@ -162,7 +167,8 @@ impl LocalStore {
         if let Some(share) = self.background_sends.try_take(bytes) {
             return Ok(Some((object, share)));
         }
-        // The object is dropped during the wait, and read again. The wait ends, because sends have deadlines.
+        // Free the object while waiting for memory, and read it again afterwards. The wait ends, because sends have
+        // deadlines.
         drop(object);
         let share = self.background_sends.take(bytes).await;
         Ok(read(key.clone()).await?.map(|object| (object, share)))
@@ -171,7 +177,7 @@ impl LocalStore {
     /// Runs a change of the node's own state that may block.
     ///
     /// # Errors
-    /// Those of the change.
+    /// Returns the error of `change`.
     pub async fn change<T: Send + 'static, E: From<StoreError> + Send + 'static>(
         &self,
         change: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
@@ -196,8 +202,8 @@ impl LocalStore {
         self.store.settings().of(key.bucket())
     }
 
-    /// How many rounds of tombstone GC have ended in the key's partition. To be read before the object that is sent
-    /// with it (R11).
+    /// How many rounds of tombstone GC have ended in the key's partition. Call this before reading the object that is
+    /// sent with the number (R11).
     ///
     /// # Errors
     /// [`Refusal::NotAMember`] without a ring.
@@ -207,7 +213,7 @@ impl LocalStore {
     }
 }
 
-/// Why this node's own store did not do its part, as a replica would say it.
+/// Converts an error of the local store to the failure that a remote replica would report.
 pub fn store_failure(error: StoreError) -> Failure {
     match error {
         StoreError::Refused(refusal) => Failure::Refused(refusal),

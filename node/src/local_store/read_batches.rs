@@ -1,11 +1,12 @@
-//! Reads of records that are not cached go to a blocking thread together.
+//! Batches reads of uncached records, so that they share one trip to a blocking thread.
 //!
 //! A round trip to a thread costs several times more than a read from the kernel's page cache, and answers that are
-//! ready together share one message. Reads of a slow disk have to run in parallel instead, so the size of a batch
-//! follows the time that reads take.
+//! ready together share one message. On a slow disk, reads must run in parallel instead, so the batch size adapts to
+//! the measured read time.
 //!
-//! A batch takes no key after its reads have begun, so each caller sees all commits from before its call. Its first
-//! caller owns its task. If that caller gives up, or the batch takes too long, the others read by themselves.
+//! A batch takes no key after its reads have begun, so each caller sees all commits from before its call. The first
+//! caller owns the batch's task. If that caller gives up, or the batch takes too long, the other callers do their own
+//! reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,14 +20,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LocalStore;
 
-/// The reads of a batch should take this long together.
+/// The target duration of a whole batch.
 const BATCH_TIME: Duration = Duration::from_micros(500);
 /// After this time a batch begins no further read.
 const MAX_BATCH_TIME: Duration = Duration::from_millis(2);
 const MAX_BATCH_KEYS: usize = 32;
 
 type Found = Result<Option<Object>, StoreError>;
-/// None once its reads have begun.
+/// The reads of a batch. `None` once they have started.
 type Batch = Mutex<Option<Vec<Read>>>;
 
 pub(super) struct ReadBatches {
@@ -54,7 +55,7 @@ impl ReadBatches {
         }
     }
 
-    /// Returns the batch if it is a new one.
+    /// Adds the read to the open batch, or starts a new batch and returns it.
     fn join_or_begin(&self, read: Read) -> Option<Arc<Batch>> {
         let (mut latest, max_keys) = (lock(&self.latest), self.max_keys.load(Ordering::Relaxed));
         if let Some(batch) = latest.upgrade()
@@ -68,7 +69,8 @@ impl ReadBatches {
         Some(batch)
     }
 
-    /// Blocks on the disk. Drops the reads for which there is no time, or no caller.
+    /// Performs the reads, and blocks on the disk. Skips reads whose caller has given up, and stops at
+    /// `MAX_BATCH_TIME`.
     fn read_some(&self, reads: Vec<Read>, get: impl Fn(&ObjectKey) -> Found) -> Vec<(oneshot::Sender<Found>, Found)> {
         let (mut done, began) = (Vec::with_capacity(reads.len()), Instant::now());
         for Read { key, reply } in reads.into_iter().filter(|read| !read.reply.is_closed()) {
@@ -81,7 +83,8 @@ impl ReadBatches {
         done
     }
 
-    /// The size at most doubles, because one fast read says little about the next ones.
+    /// Adapts the batch size to the measured time. The size at most doubles, because one fast read says little about
+    /// the next reads.
     fn resize(&self, reads: usize, took: Duration) {
         let fitting = BATCH_TIME.as_nanos() * reads as u128 / took.as_nanos().max(1);
         let limit = (2 * self.max_keys.load(Ordering::Relaxed)).min(MAX_BATCH_KEYS);
@@ -90,7 +93,7 @@ impl ReadBatches {
 }
 
 async fn answer(store: LocalStore, batch: Arc<Batch>) {
-    // Requests that have arrived with the first one join meanwhile.
+    // Yield, so that requests that arrived together with the first request can join the batch.
     tokio::task::yield_now().await;
     let batches = Arc::clone(&store.batches);
     let read = move |store: &Store| {

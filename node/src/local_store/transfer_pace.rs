@@ -1,7 +1,7 @@
-//! The pace of background transfers: a budget of bytes a second that handoff, streaming, rebuild and anti-entropy
-//! share.
+//! Throttles background transfers with one rate limit, in bytes per second, that handoff, streaming, rebuild and
+//! anti-entropy share.
 //!
-//! The budget shrinks while requests wait for this node's disk ([`starling_core::pacing`]).
+//! The rate drops while requests wait for this node's disk ([`starling_core::pacing`]).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use starling_core::pacing::{LocalWork, Pacing};
 use tokio::sync::Mutex as AsyncMutex;
 
-/// A peer that asks for a page waits for at most this long in favour of requests.
+/// The longest time by which a peer's request for a page is delayed in favour of client requests.
 const MAX_PAGE_DELAY: Duration = Duration::from_secs(1);
 
 pub struct TransferPace {
@@ -33,8 +33,8 @@ impl TransferPace {
         *next = Instant::now().max(*next) + Duration::from_secs_f64(bytes as f64 / rate);
     }
 
-    /// Waits before a page is read for a peer, if requests wait for this node's disk. The peer applies its own budget,
-    /// so the page does not count here.
+    /// Delays reading a page for a peer while client requests are waiting for this node's disk. The page does not count
+    /// against this node's rate limit, because the peer applies its own.
     pub async fn yield_to_requests(&self, bytes: usize) {
         if let Some(rate) = self.reduced_rate() {
             tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / rate).min(MAX_PAGE_DELAY)).await;
@@ -53,7 +53,7 @@ impl TransferPace {
     }
 
     fn pacing(&self) -> MutexGuard<'_, Pacing> {
-        // A panic elsewhere cannot leave it half-changed.
+        // Poisoning is harmless here, because a panic cannot leave the state half-changed.
         self.pacing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

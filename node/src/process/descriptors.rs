@@ -7,14 +7,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::config::Config;
 use crate::server::{MAX_CONTROL_CONNECTIONS, MAX_HANDSHAKES};
 
-/// The store keeps up to 512 tables open, besides its logs, locks and directories.
+/// File descriptors for the store: up to 512 SST files, plus WALs, locks and directories.
 const OF_STORE: usize = 640;
-/// Connections with the peers of a medium-sized cluster, the runtime's own descriptors, and the fewest HTTP clients.
+/// File descriptors for the peers of a medium-sized cluster, the runtime, and a minimum of HTTP clients.
 const OF_PEERS: usize = 256;
-/// A node that accepts fewer clients is not useful.
+/// The minimum number of client connections. A node that cannot accept this many refuses to start.
 const MIN_CONNECTIONS: usize = 16;
 
-/// With this part of the limit in use, the node reports a shortage.
+/// The node reports a shortage when this percentage of the limit is in use.
 const SHORTAGE_PERCENT: u64 = 90;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +52,8 @@ pub fn provide(config: &mut Config) -> Result<(), TooFew> {
     Ok(())
 }
 
-/// Says so if nearly all descriptors are in use. The limit may have been lowered since the start.
+/// Describes the shortage if nearly all descriptors are in use. Reads the limit again, because it may have been lowered
+/// since the start.
 pub fn shortage() -> Option<String> {
     let limit = getrlimit(Resource::Nofile).current?;
     let open = match std::fs::read_dir("/dev/fd") {

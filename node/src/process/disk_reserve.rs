@@ -1,15 +1,15 @@
 //! The free space that a node leaves on its disk, unless `disk_reserve` sets it.
 //!
-//! Deletes, compactions, memtables and the WAL need room after new values are refused. What they need does not grow with
-//! the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs more
-//! ([`starling_storage::DiskSpace`]); that part follows `write_buffer`.
+//! Deletes, compactions, memtables and the WAL need room after new values are refused. What they need does not grow
+//! with the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs more
+//! ([`starling_storage::DiskSpace`]); that need grows with `write_buffer`.
 
 use std::iter;
 use std::path::Path;
 
 use crate::config::{Config, MIN_RESERVE, room_for_tables};
 
-/// The reserve is this part of the disk.
+/// The default reserve is the size of the disk divided by this.
 const DIVISOR: u64 = 20;
 const MAX_RESERVE: u64 = 1 << 30;
 
@@ -32,7 +32,7 @@ fn reserve_for(disk: u64) -> u64 {
     (disk / DIVISOR).clamp(MIN_RESERVE, MAX_RESERVE)
 }
 
-/// The size of the file system on which the directory is, or will be created.
+/// The size of the file system that holds the directory, or will hold it once it is created.
 fn disk_size(directory: &Path) -> Option<u64> {
     let mut existing = directory.ancestors().chain(iter::once(Path::new(".")));
     let stat = existing.find_map(|path| rustix::fs::statvfs(path).ok())?;

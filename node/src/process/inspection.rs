@@ -1,7 +1,8 @@
-//! The problems of a node's process that only files show: whether it would start again, its open files, and its memory.
+//! Finds problems of a node's process that can only be seen by reading files: whether it would start again, its open
+//! files, and its memory.
 //!
-//! A node reads its configuration and most secrets only at its start. A mistake in them would stay hidden until the next
-//! restart, which may be a reboot at night. So this repeats the checks of a start, and changes nothing.
+//! A node reads its configuration and most secrets only at its start. A mistake in them would stay hidden until the
+//! next restart, which may be a reboot at night. So this module repeats the startup checks, without changing anything.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ use crate::runtime::memory::limit;
 use crate::services::health::kinds::{Kind, Problem};
 use crate::support::security::SecurityParts;
 
-/// Where the next start would come from.
+/// The binary and the configuration that the next start would use.
 pub struct NextStart {
     /// The binary, which a node runs again to restart itself.
     pub program: Option<PathBuf>,
@@ -25,7 +26,7 @@ pub struct NextStart {
     pub config: Box<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
 }
 
-/// Blocks on the disk.
+/// Runs all checks. Blocks on the disk.
 pub fn inspect(running: &Config, next: &NextStart) -> Vec<Problem> {
     let refusal = check_start(running, next).err().map(|error| {
         let reason = format!("{error:#}").split_whitespace().collect::<Vec<_>>().join(" ");
@@ -45,7 +46,7 @@ fn check_start(running: &Config, next: &NextStart) -> anyhow::Result<()> {
     check_directory(&config)?;
     match &config.security.files {
         None => return refuse_to_drop_tls(&config),
-        // The node reloads these files all the time, and reports what is wrong with them.
+        // Skip unchanged TLS files: the running node reloads them regularly, and reports their problems itself.
         files if *files == running.security.files && config.name == running.name => {}
         Some(files) => drop(NodeTls::load(files.clone(), &config.name).map_err(|error| anyhow::anyhow!("{error}"))?),
     }
@@ -60,13 +61,13 @@ fn check_addresses(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// On a missing directory the node would start, but without its data.
+/// A missing data directory counts as a problem, because the node would start empty.
 fn check_directory(config: &Config) -> anyhow::Result<()> {
     ensure!(config.data_dir.exists(), "its data directory {} does not exist", config.data_dir.display());
     Ok(DataDirectory::check(&config.data_dir, &config.name)?)
 }
 
-/// Whether the file can be written, or else created.
+/// Checks that the file can be written, or can be created if it does not exist.
 fn check_writable(file: &Path) -> anyhow::Result<()> {
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let path = if file.exists() { file } else { directory };

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-/// For connecting, and again for the answer.
+/// The timeout for connecting, and separately for the answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// # Errors
-/// No node answers at its address `listen`.
+/// No node answers at `listen`.
 pub fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     let address = match listen {
         SocketAddr::V4(any) if any.ip().is_unspecified() => (Ipv4Addr::LOCALHOST, any.port()).into(),
@@ -32,15 +32,16 @@ pub fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the number of bytes that came instead.
+/// Closes the writing side, and waits for the node to close too. Returns the number of bytes read, which is 0 for a
+/// close.
 fn wait_for_close(mut stream: TcpStream) -> io::Result<usize> {
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.shutdown(Shutdown::Write)?;
     stream.read(&mut [0])
 }
 
-/// The command lines of all processes of this program. A health check gets the environment of its container, but not its
-/// arguments.
+/// The command lines of all processes that run this binary. The probe needs them to find the node's flags, because a
+/// container's health check inherits the environment but not the arguments.
 pub fn command_lines(program: &str) -> Vec<Vec<OsString>> {
     let command_line = |process: std::fs::DirEntry| {
         let bytes = std::fs::read(process.path().join("cmdline")).ok()?;

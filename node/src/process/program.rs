@@ -1,4 +1,4 @@
-//! The program `starling-node`: its command line, and how it ends.
+//! The `starling-node` binary: its command line and its exit codes.
 
 use std::ffi::{OsString, c_int};
 use std::io::{ErrorKind, Write as _};
@@ -40,7 +40,7 @@ pub fn main(save_memory: fn()) -> ExitCode {
         _ => {
             let code = report(serve(&matches, save_memory));
             logging::flush();
-            // A normal exit waits for the threads of RocksDB, which may wait for a disk that does not answer.
+            // Skip the exit handlers. A normal exit waits for RocksDB's threads, which may be stuck on a hung disk.
             _exit(code.into())
         }
     })
@@ -88,7 +88,7 @@ fn print_manual() -> anyhow::Result<()> {
     print(&page)
 }
 
-/// Prints to standard output. A reader that has seen enough, such as `head`, is no failure.
+/// Prints to standard output. A closed pipe, as with `| head`, is not an error.
 fn print(text: &[u8]) -> anyhow::Result<()> {
     let mut output = std::io::stdout().lock();
     match output.write_all(text).and_then(|()| output.flush()) {
@@ -121,7 +121,8 @@ fn settings(matches: &ArgMatches) -> anyhow::Result<Settings> {
     let file = path.as_deref().zip(text.as_deref());
     let given = |key: &&str| matches.get_one::<String>(key).cloned();
     let flags = KEYS.iter().filter_map(|key| Some((key.name.to_owned(), given(&key.name)?)));
-    // A variable that is not UTF-8 is not ours. If only its value is not, the value is reported as invalid.
+    // Skip variables whose name is not UTF-8, because they cannot be Starling's. A value that is not UTF-8 is reported
+    // as invalid later.
     let text =
         |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned()));
     Ok(Settings::collect(file, std::env::vars_os().filter_map(text), flags))
@@ -159,9 +160,9 @@ fn probe_node(of_probe: &ArgMatches) -> anyhow::Result<()> {
 }
 
 fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
-    // An upgrade replaces the file. After that the system knows the running program only as a deleted one.
+    // Look up the binary's path now. After an upgrade has replaced the file, the system reports the path as deleted.
     let program = std::env::current_exe();
-    // Everything that this process creates holds data.
+    // All files that this process creates may hold user data, so only their owner gets access.
     umask(Mode::RWXG | Mode::RWXO);
     let settings = settings(matches)?;
     let config = config(&settings)?;
@@ -180,7 +181,7 @@ fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
         .context("cannot start the runtime")?;
     let next_start = next_start(matches, &config, program.as_ref().ok().cloned());
     let ended = runtime.block_on(run(config, next_start));
-    // Remaining work is not needed any more, and a hanging disk must not delay the end.
+    // Do not wait long for the remaining work: it is no longer needed, and a hung disk must not delay the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match ended? {
         Ended::Stopped => Ok(()),
@@ -189,14 +190,15 @@ fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
 }
 
 fn next_start(matches: &ArgMatches, running: &Config, program: Option<PathBuf>) -> NextStart {
-    // A pipe, such as a shell makes of `<(command)`, can be read only once.
+    // A configuration from a pipe, such as `<(command)` in a shell, cannot be read again, so keep the running
+    // configuration.
     let is_pipe = matches.get_one::<String>("config").is_some_and(|path| !Path::new(path).is_file());
     let (matches, running) = (matches.clone(), running.clone());
     let read = move || if is_pipe { Ok(running.clone()) } else { config(&settings(&matches)?) };
     NextStart { program, config: Box::new(read) }
 }
 
-/// Replaces this process with a new one of the same id. All open files are closed, and no supervisor is needed.
+/// Restarts with `exec`, which keeps the process id and closes all open files. No supervisor is needed.
 fn restart(program: &Path) -> anyhow::Result<()> {
     tracing::info!(program = %program.display(), "restarting");
     logging::flush();

@@ -45,18 +45,19 @@ pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Re
     let mut stop = pin!(Stop::listen()?.asked());
     let path = config.data_dir.clone();
     let tls = load_tls(&config)?;
-    // Before the store: each time it is opened, a new run begins, which a taken port would waste.
+    // Bind the ports before opening the store. Each opening begins a new run, which would be wasted if a port were
+    // taken.
     let listener = Tcp::listen(config.listen).with_context(|| format!("cannot listen on {} (TCP)", config.listen))?;
     let mut http = HttpListener::bind(config.http.as_ref(), tls.clone(), config.security.mode)?;
     let (parts, secured) = tokio::select! {
         started = start(config, listener, tls) => started?,
         never = http.answer_probes() => match never {},
-        // A disk or a name server that does not answer can delay the start without a limit.
+        // Allow a stop during the start, because a hung disk or name server can delay the start indefinitely.
         () = &mut stop => return Ok(Ended::Stopped),
     };
     let held = Arc::clone(&parts.store);
     let running = Running::start_with_security(parts, secured);
-    // For the reports under `/v1/`, which ask all nodes.
+    // The reports under `/v1/` use this network to query all nodes.
     starling_admin::network::install(running.node().cluster.network());
     http.serve(running.node());
     export_traces(running.node());
@@ -65,13 +66,14 @@ pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Re
         Ok(Ended::MustRestart(restart)) => prepare_restart(path, restart, stop.as_mut()).await,
         ended => ended,
     };
-    // Up to here no other process may open the directory.
+    // Closing the store releases the lock on the data directory, which had to be held until now.
     let closed = tokio::task::spawn_blocking(move || drop(held));
     if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
         tracing::warn!(timeout = ?CLOSE_TIMEOUT, "ending although the store still waits for the disk");
     }
     match ended? {
-        // A signal that arrived while the node stopped for a restart would be lost with this process.
+        // If a stop signal arrived while the node was shutting down for a restart, stop instead. The restart would lose
+        // the signal.
         Ended::MustRestart(_) if stop.as_mut().now_or_never().is_some() => Ok(Ended::Stopped),
         ended => Ok(ended),
     }
@@ -83,7 +85,7 @@ fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
     };
     forbid_core_dumps();
     let has_client_authority = files.client_authority.is_some();
-    // Its text includes its cause.
+    // Keep only the message, which already includes its cause.
     let tls = NodeTls::load(files, &config.name).map_err(|error| anyhow::anyhow!("{error}"))?;
     if !has_client_authority {
         tracing::warn!("there is no authority for clients, so no user can log in here by certificate, not even root");
@@ -91,7 +93,8 @@ fn load_tls(config: &Config) -> anyhow::Result<Option<Arc<NodeTls>>> {
     Ok(Some(tls))
 }
 
-/// For a configuration without certificates. A forgotten flag or an empty variable must not open the data to everybody.
+/// Refuses to start without certificates on a directory that was used with TLS. A forgotten flag or an empty variable
+/// must not open the data to everybody.
 pub(crate) fn refuse_to_drop_tls(config: &Config) -> anyhow::Result<()> {
     anyhow::ensure!(
         !(config.security.is_automatic && SecurityParts::exist_in(&config.data_dir)),
@@ -129,7 +132,7 @@ fn watch_health(node: &Node, next_start: NextStart) {
     node.cluster.tasks.spawn_until_stopped(Arc::clone(&node.health).watch(inspection));
 }
 
-/// Prepares the data directory for a restart. If its disk does not answer, only a signal ends this.
+/// Prepares the data directory for a restart. If the disk hangs, this waits until a stop signal arrives.
 async fn prepare_restart(path: PathBuf, restart: RestartAs, stop: impl Future<Output = ()>) -> anyhow::Result<Ended> {
     let next = restart.clone();
     let prepared = tokio::task::spawn_blocking(move || request_reset(&path, &next));
@@ -142,7 +145,7 @@ async fn prepare_restart(path: PathBuf, restart: RestartAs, stop: impl Future<Ou
     }
 }
 
-/// Asks for the new directory with which the node has to restart, if it needs one.
+/// Marks the data directory for a reset at the next start, if the restart needs a new directory.
 fn request_reset(path: &Path, restart: &RestartAs) -> Result<(), DirectoryError> {
     match restart {
         RestartAs::SameDirectory(_) => Ok(()),

@@ -1,4 +1,4 @@
-//! How a node shares the processors between requests and the writers of its store.
+//! How a node divides the CPUs between request threads and the store's writer threads.
 
 use std::thread::available_parallelism;
 
@@ -6,7 +6,7 @@ use crate::runtime::memory::MemoryBudgets;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Threads {
-    /// Unless the setting `threads` says otherwise.
+    /// The number of request threads, unless the setting `threads` overrides it.
     pub requests: usize,
     pub writers: usize,
 }
@@ -19,9 +19,10 @@ impl Threads {
 
     fn with_processors(processors: usize) -> Threads {
         Threads {
-            // Writers and compactions keep one processor busy. A further thread would add wake-ups, and make batches smaller.
+            // Leave one CPU for writers and compactions. Another request thread would only add wake-ups and make
+            // batches smaller.
             requests: (processors - 1).max(1),
-            // On a small machine, a second writer would only halve the batches.
+            // On a small machine, a second writer would only halve the batch size.
             writers: if processors > 2 { 2 } else { 1 },
         }
     }

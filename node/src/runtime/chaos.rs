@@ -1,12 +1,13 @@
 //! Fault injection for experiments: a network that is cut, slow or loses data, a disk that is full or slow, a wrong
 //! clock.
 //!
-//! It is active only in a node that was started with `--chaos`. Network, clock, gossip and the storage engine are
-//! wrapped then, and behave according to the last [`InjectedFaults`]. Faults are not stored, and end after [`LASTING`]
-//! unless they are confirmed, because the experiment may have died.
+//! Fault injection is active only in a node that was started with `--chaos`. The network, the clock, gossip and the
+//! storage engine are then wrapped, and follow the latest [`InjectedFaults`]. Faults are not stored. They expire after
+//! [`LASTING`] unless they are renewed, because the experiment may have died.
 //!
-//! The network fails where this node dials, in both directions. Each node dials the other, so a fault between two nodes
-//! has to be set on both. Connections of clients are never affected, because they observe the experiment.
+//! Network faults affect both directions of the connections that this node dials. Each node dials the other, so a fault
+//! between two nodes has to be set on both. Client connections are never affected, because the experiment observes the
+//! cluster through them.
 
 mod connections;
 
@@ -25,18 +26,18 @@ use tokio::sync::{Notify, watch};
 use crate::runtime::chaos::connections::FaultyNetwork;
 use crate::runtime::environment::{Environment, WallClock};
 
-/// TCP repeats a lost packet after this time, and after twice the time at each further loss (RFC 6298, with Linux's
+/// TCP retransmits a lost packet after this time, and doubles the time at each further loss (RFC 6298, with Linux's
 /// minimum).
 const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 const MAX_RETRANSMISSIONS: u32 = 6;
-/// Faults end after this time, unless they are confirmed.
+/// Faults expire after this time, unless they are renewed.
 pub const LASTING: Duration = Duration::from_secs(10);
 
-/// The present faults, and the wrappers that follow them.
+/// The current faults. Also creates the wrappers that apply them.
 #[derive(Default)]
 pub struct Chaos {
     faults: watch::Sender<InjectedFaults>,
-    /// The last connections that were silenced. Each connection watches this from its start.
+    /// The most recent order to silence connections. Each connection sees only orders given after it was opened.
     silenced: watch::Sender<Option<SilencedConnections>>,
     confirmed: Notify,
 }
@@ -46,7 +47,7 @@ impl Chaos {
         self.faults.borrow().clone()
     }
 
-    /// Replaces the present faults, or confirms them.
+    /// Replaces the current faults, and restarts their expiry timer.
     pub fn set(&self, faults: InjectedFaults) {
         self.confirmed.notify_one();
         self.change_to(faults);
@@ -58,7 +59,7 @@ impl Chaos {
         self.silenced.send_replace(Some(connections));
     }
 
-    /// Ends faults that nobody confirms. Never returns.
+    /// Clears the faults whenever they are not renewed in time. Never returns.
     pub async fn end_forgotten(&self) {
         loop {
             if tokio::time::timeout(LASTING, self.confirmed.notified()).await.is_err() {
@@ -97,7 +98,7 @@ impl Chaos {
         Arc::new(FaultyEngine { engine, chaos: Arc::clone(self) })
     }
 
-    /// The delay of a piece to or from that address.
+    /// The delay of a chunk to or from `address`, including simulated retransmissions.
     fn delay(&self, address: &str) -> Duration {
         let LinkFault { delay, loss } = self.faults.borrow().ways.get(address).copied().unwrap_or_default();
         let lost = (0..MAX_RETRANSMISSIONS).take_while(|_| is_lost(loss));
@@ -107,18 +108,18 @@ impl Chaos {
     /// Returns when the network to that address is not cut.
     async fn wait_until_connected(&self, address: &str) {
         let mut faults = self.faults.subscribe();
-        // The sender, which is borrowed here, cannot be dropped.
+        // The wait cannot fail, because `self` keeps the sender alive.
         drop(faults.wait_for(|faults| !faults.cut_from.contains(address)).await);
     }
 
-    /// Whether a datagram of gossip arrives. Gossip is lost, but never delayed.
+    /// Whether a gossip datagram to or from `address` gets through. Gossip can be lost, but is never delayed.
     fn passes(&self, address: SocketAddr) -> bool {
         let (faults, address) = (self.faults.borrow(), address.to_string());
         !faults.cut_from.contains(&address) && !faults.ways.get(&address).is_some_and(|way| is_lost(way.loss))
     }
 }
 
-/// `loss`: how many of a thousand are lost.
+/// Decides at random whether a packet is lost. `loss` is in thousandths.
 fn is_lost(loss: u16) -> bool {
     loss > 0 && rand::random_range(0..1000) < loss
 }
@@ -194,7 +195,7 @@ impl Engine for FaultyEngine {
         self.engine.scan(space, from, until, limit)
     }
 
-    /// Runs on a thread of the store, which may sleep.
+    /// Runs on a writer thread of the store, so sleeping here is allowed.
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
         let slow = self.chaos.faults.borrow().slow_disk;
         if !slow.is_zero() {

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-/// A client connection may be closed in favour of a new one after this time without activity, or twice the longest
-/// request if that is longer. The client connects again when it needs to.
+/// A client connection can be evicted after it has been idle for this time, or for twice the request timeout if that is
+/// longer. The client reconnects when it needs to.
 const MIN_IDLE: Duration = Duration::from_secs(10);
 const WAIT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -25,7 +25,7 @@ pub struct ConnectionLimit {
 
 #[derive(Default)]
 struct Open {
-    /// Connections since the start. Numbers the next one.
+    /// The number of connections opened so far, which is also used to number the next connection.
     opened: u64,
     by_number: BTreeMap<u64, Connection>,
 }
@@ -52,7 +52,8 @@ impl ConnectionLimit {
         ConnectionLimit::new(max, MIN_IDLE.max(request_timeout * 2))
     }
 
-    /// None if the limit is reached and no connection is idle.
+    /// Takes a slot, and evicts an idle connection if necessary. Returns `None` if the limit is reached and no
+    /// connection is idle.
     pub fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let (mut open, now) = (self.open(), Instant::now());
         if open.by_number.len() >= self.max {
@@ -85,7 +86,7 @@ impl ConnectionLimit {
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
-        // A panic elsewhere cannot leave it half-changed.
+        // Poisoning is harmless here, because a panic cannot leave the state half-changed.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -109,9 +109,9 @@ impl Counters {
             RequestError::ConditionNotMet(_) => Some(&self.refused_condition),
             RequestError::NotServing(_) => Some(&self.refused_not_serving),
             RequestError::Refused(refusal) => self.counter_of_refusal(*refusal),
-            // Counted by the node that is overloaded.
+            // The overloaded node has counted this refusal itself.
             RequestError::Overloaded { .. } => None,
-            // These are failures. Nobody refused anything.
+            // These errors are failures, not refusals.
             RequestError::ReadQuorumNotMet { .. }
             | RequestError::WriteOutcomeUnknown { .. }
             | RequestError::Incomplete(_)

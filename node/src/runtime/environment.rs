@@ -23,7 +23,7 @@ pub struct Environment {
     pub blocking: Arc<dyn Blocking>,
     /// Finds the addresses of other nodes that advertise a name.
     pub resolver: Arc<dyn Resolver>,
-    /// Injects faults, if the node was started for that.
+    /// The fault injector, if the node was started with `--chaos`.
     pub chaos: Option<Arc<Chaos>>,
 }
 
@@ -34,7 +34,7 @@ impl Environment {
         Environment { network, wall, blocking, resolver: Arc::new(SystemResolver), chaos: None }
     }
 
-    /// Runs work that blocks on a thread that may block, and returns its result.
+    /// Runs blocking work on a blocking thread, and returns its result.
     ///
     /// # Errors
     /// [`Unfinished`] if the work panicked.
@@ -46,7 +46,7 @@ impl Environment {
     }
 }
 
-/// The time of day. Timestamps use it, and nodes compare it.
+/// The wall clock. Timestamps of writes come from it, and nodes compare their readings to detect clock skew.
 pub trait WallClock: Send + Sync + 'static {
     fn now(&self) -> WallTime;
 }

@@ -12,13 +12,13 @@ use anyhow::{Context as _, ensure};
 use reqwest::{Certificate, Client, ClientBuilder, Response, Url};
 use rustls::CertificateError;
 
-/// A longer answer or file is refused.
+/// Maximum size of a response or a file.
 pub const MAX_BYTES: usize = 1 << 20;
 
 /// The CAs that may sign the certificate of a server.
 #[derive(Clone, Copy)]
 pub struct Authorities<'a> {
-    /// None stands for those of the system.
+    /// A PEM file with the CAs, or `None` for the system's CAs.
     pub file: Option<&'a Path>,
     /// The setting that names the file.
     pub setting: &'static str,
@@ -28,13 +28,14 @@ impl Authorities<'_> {
     /// Makes a client for this URL. Blocks.
     pub fn client(self, url: &Url, builder: ClientBuilder) -> anyhow::Result<Client> {
         let builder = builder.user_agent(concat!("starling/", env!("CARGO_PKG_VERSION"))).referer(false);
-        // A proxy would reach its own loopback, and would see what is sent there in plain text.
+        // Bypass the proxy for loopback URLs. The proxy would connect to its own loopback interface, and would see the
+        // plain-text request.
         let builder = if is_loopback(url) { builder.no_proxy() } else { builder };
         if self.file.is_none() && url.scheme() == "https" {
             let advice = || format!("cannot use the system's CAs: install ca-certificates, or set {}", self.setting);
             return builder.build().with_context(advice);
         }
-        // Plain HTTP also has to work on a system without CAs.
+        // Do not load the system's CAs here, because plain HTTP must also work on a system that has none.
         builder.tls_certs_only(self.read()?).build().with_context(|| format!("cannot use {}", self.setting))
     }
 
@@ -75,7 +76,7 @@ pub async fn read_body(mut response: Response) -> anyhow::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Blocks.
+/// Reads a file of at most `MAX_BYTES`. Blocks.
 pub fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
@@ -83,7 +84,8 @@ pub fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// An `io::Error` does not give the error that it wraps as its source.
+/// Whether the error is rustls's unknown issuer. Unwraps an `io::Error` by hand, because its `source` skips the wrapped
+/// error.
 fn is_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(wrapped) => is_unknown_issuer(wrapped),

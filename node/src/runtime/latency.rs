@@ -48,7 +48,7 @@ impl Latency {
         self.measured().unwrap_or(FIRST_GUESS)
     }
 
-    /// As [`Latency::slow_after`], but none before the first measurement.
+    /// Like [`Latency::slow_after`], but returns `None` before the first measurement.
     pub fn measured(&self) -> Option<Duration> {
         let Smoothed { mean, deviation } = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
         Some(Duration::from_secs_f64(mean + 4.0 * deviation).clamp(Latency::LEAST, MAX))

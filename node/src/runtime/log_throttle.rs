@@ -1,5 +1,5 @@
-//! Limits how often something is logged, so that it cannot fill the disk: one line in an interval, with the number of lines
-//! that were left out.
+//! Rate-limits a log message, so that it cannot fill the disk. Allows one line per interval, and counts the suppressed
+//! lines.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ impl LogThrottle {
         LogThrottle { interval, state: Mutex::default() }
     }
 
-    /// Whether a line may be logged now, with how many were left out before it.
+    /// If a line may be logged now, returns how many lines were suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.last.is_some_and(|last| now.saturating_duration_since(last) < self.interval) {

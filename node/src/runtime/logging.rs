@@ -1,7 +1,7 @@
-//! Logs: lines for people or JSON for machines, on standard error. Never a value; keys at debug level only.
+//! Logging to standard error, as text or JSON. Values are never logged, and keys only at debug level.
 //!
 //! A node that is cut off would repeat the same warnings several times a second, many of them in the libraries. So each
-//! is written once, and again with a count after growing pauses (`repeats.rs`).
+//! warning is written once, and then repeated with a count at growing intervals (`repeats.rs`).
 //!
 //! No request waits for the reader of the log: see `queue.rs`. For the same reason, nothing else in a running node may write
 //! to standard error.
@@ -31,7 +31,7 @@ use crate::config::Log;
 use crate::runtime::logging::queue::LineQueue;
 use crate::runtime::logging::repeats::{Kind, Repeats};
 
-/// How long a panic, or the end of the process, waits for a reader that has stalled.
+/// How long a panic, or the end of the process, waits for a stalled reader of the log.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
 /// All lines for standard error, once a logger is installed.
@@ -47,7 +47,7 @@ pub fn install(log: &Log) -> anyhow::Result<()> {
     start_writer(log.json)?;
     std::panic::set_hook(Box::new(|panic| {
         QUEUE.push_urgent(describe_panic(panic).into_bytes());
-        // The panic may end the process.
+        // Flush now, because the panic may end the process.
         flush();
     }));
     let builder = Logger::builder().with_env_filter(filter).with_writer(|| QueuedLine).log_internal_errors(false);
@@ -73,7 +73,7 @@ pub fn print_error(error: &str) {
     if HAS_WRITER.load(Ordering::Relaxed) {
         QUEUE.push_urgent(line);
     } else {
-        // Standard error may be a file on a full disk.
+        // Ignore a failed write: standard error may be a file on a full disk.
         drop(io::stderr().write_all(&line));
     }
 }
@@ -105,10 +105,10 @@ impl io::Write for QueuedLine {
     }
 }
 
-/// The line in place of those that were left out.
+/// The line that marks a gap, with the number of dropped lines.
 fn describe_gap(is_json: bool, left_out: u64) -> String {
     let mut time = String::new();
-    // The line is useful without the time.
+    // Ignore a formatting error, because the line is still useful without the time.
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));
     let message = "lines of this log are missing here, because it was not read or stored fast enough";
     if is_json {
@@ -122,7 +122,7 @@ fn describe_gap(is_json: bool, left_out: u64) -> String {
     }
 }
 
-/// As the standard library does it.
+/// Formats a panic like the standard library's hook.
 fn describe_panic(panic: &PanicHookInfo<'_>) -> String {
     let thread = std::thread::current();
     let backtrace = Backtrace::capture();
@@ -133,13 +133,13 @@ fn describe_panic(panic: &PanicHookInfo<'_>) -> String {
     format!("\nthread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>"))
 }
 
-/// Leaves out repeated warnings and errors, and counts them.
+/// A formatter that suppresses repeated warnings and errors, and counts them.
 struct WithoutRepeats<F> {
     format: F,
     repeats: Mutex<Repeats>,
-    /// What to write in place of `end` if lines were left out.
+    /// Formats the number of suppressed lines. The result replaces `end`.
     count: fn(u64) -> String,
-    /// The end of a line.
+    /// The text with which a formatted line ends.
     end: &'static str,
 }
 

@@ -42,7 +42,7 @@ impl Tasks {
         self.tracker.spawn(task.instrument(self.span.clone()));
     }
 
-    /// Runs a task that is dropped at its next await when the node stops.
+    /// Runs a task that is cancelled when the node stops.
     pub fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.stopping.clone();
         self.spawn(async move {
@@ -53,8 +53,8 @@ impl Tasks {
         });
     }
 
-    /// Runs a task that the node waits for when it stops, in the log span of the request it is for. It continues when
-    /// the caller stops waiting.
+    /// Spawns work for a request, in the request's log span. The work continues if the caller stops waiting, and the
+    /// node waits for it at shutdown.
     pub fn spawn_for_request<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -63,11 +63,11 @@ impl Tasks {
         self.tracker.spawn(task.boxed().in_current_span())
     }
 
-    /// Runs `work` on the caller's task until it has sent its answer; none if it ends without one. The rest of the work
-    /// continues in a task of its own, also if the caller stops waiting.
+    /// Runs `work` on the caller's task until it has sent its answer. Returns `None` if it ends without an answer. The
+    /// rest of the work continues in its own task, even if the caller stops waiting.
     ///
-    /// So the requests of one connection run on one task, and their calls to a peer leave together. `work` has to send
-    /// the answer itself, because the answer wakes nobody.
+    /// This way the requests of one connection run on one task, and their calls to a peer are sent together. `work`
+    /// must send the answer itself, because `answer` is polled without a waker.
     pub async fn run_until_answered<T>(
         &self,
         work: BoxFuture<'static, ()>,
@@ -75,7 +75,7 @@ impl Tasks {
     ) -> Option<T> {
         let mut running = SpawnOnDrop { work: Some(work), tracker: &self.tracker };
         let poll = |cx: &mut Context<'_>| {
-            // Taken, so that work that has panicked is not continued.
+            // Take the future out while polling it, so that it is not spawned again if it panics.
             running.work = running.work.take().and_then(|mut work| work.poll_unpin(cx).is_pending().then_some(work));
             match answer.try_recv() {
                 Err(TryRecvError::Empty) => Poll::Pending,
@@ -96,7 +96,8 @@ impl Tasks {
         &self.span
     }
 
-    /// The log span of a call that the node serves. Only debug logs have it, because it costs as much as a part of the call.
+    /// The log span of a call that the node serves. The span exists only at debug level, because creating it is a
+    /// noticeable part of a call's CPU cost.
     pub fn call_span(&self, what: &'static str, context: &CallContext) -> Span {
         tracing::debug_span!(parent: &self.span, "call", what, trace = %Trace::of_call(context))
     }
@@ -109,7 +110,7 @@ struct SpawnOnDrop<'a> {
 
 impl Drop for SpawnOnDrop<'_> {
     fn drop(&mut self) {
-        // Without a runtime, the process is ending.
+        // If there is no runtime, the process is exiting, and the work is dropped.
         if let Some(work) = self.work.take()
             && let Ok(runtime) = Handle::try_current()
         {

@@ -1,4 +1,4 @@
-//! Admission control: how many requests this node coordinates at once, and how many bytes their values have. Further
+//! Admission control: how many requests this node coordinates at once, and the total size of their values. Further
 //! requests are rejected immediately, with the time after which to retry. A queue would only make them late.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::runtime::memory::{ByteBudget, Share};
 
 /// With this many requests in flight, background work waits.
 const BUSY: usize = 16;
-/// But not for longer than this.
+/// The longest time for which background work waits for requests.
 const MAX_YIELD: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -27,7 +27,7 @@ pub struct Admission {
     counters: Arc<Counters>,
 }
 
-/// The capacity that one request uses, until its last replica has answered.
+/// The capacity that one request holds until its last replica has answered.
 #[derive(Debug)]
 pub struct Admitted {
     _request: OwnedSemaphorePermit,
@@ -61,8 +61,8 @@ impl Admission {
         })
     }
 
-    /// Counts the bytes that a read has found. An object above the limit is admitted when it is alone, or it could never
-    /// be read.
+    /// Counts the bytes that a read has found. An object larger than the limit is admitted if no other request holds
+    /// bytes; otherwise it could never be read.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] at the limit.

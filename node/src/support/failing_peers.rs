@@ -30,7 +30,7 @@ impl FailedSources {
     }
 }
 
-/// Peers that fail in round after round: the last failure of each, and when the failures began.
+/// Peers that keep failing from round to round, each with its last failure and the time of its first failure.
 #[derive(Default)]
 pub struct FailingPeers(BTreeMap<NodeId, (Failure, Instant)>);
 
@@ -40,7 +40,7 @@ impl FailingPeers {
         self.0.insert(peer, (failure, since));
     }
 
-    /// The peer has sent something.
+    /// Forgets a peer's failures, because the peer has sent data.
     pub fn clear(&mut self, peer: NodeId) {
         self.0.remove(&peer);
     }

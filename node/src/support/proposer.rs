@@ -1,4 +1,4 @@
-//! Proposes entries of the layout log, and votes on them (R15): drives [`starling_core::paxos`] against the members.
+//! Proposes entries of the layout log and votes on them (R15), by running [`starling_core::paxos`] with the members.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A round that has not ended after this long is started again.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// An overtaken proposer waits for about this long, and twice as long each further time.
+/// The backoff of a proposer whose ballot was overtaken by a higher ballot. It doubles each time.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
@@ -32,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chosen {
     pub entry: Entry,
-    /// It is the proposed one.
+    /// Whether the chosen entry is the entry that this node proposed.
     pub is_ours: bool,
 }
 
@@ -46,7 +46,7 @@ pub enum ProposalError {
         bound.join(", ")
     )]
     ForcedRemovalUnderWay { bound: Vec<String> },
-    /// Some members may have agreed to a larger forced removal before.
+    /// Some members may already have accepted a forced removal of more nodes, which this proposal cannot override.
     #[error("going on without {} may have been agreed upon before, and has to be finished first", without.join(", "))]
     OtherForcedRemoval { without: Vec<String> },
     #[error(transparent)]
@@ -186,7 +186,7 @@ impl LayoutProposer {
         entries.ok()?.into_iter().next()
     }
 
-    /// The error if too few members answer. `excluded`: the members that a forced removal leaves out.
+    /// The error for when too few members answer. `excluded` holds the members that a forced removal leaves out.
     pub fn no_majority(&self, ring: &Ring, excluded: Option<&BTreeSet<NodeId>>) -> ProposalError {
         let acceptors = acceptors_of(ring, excluded);
         let (answering, silent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
@@ -238,10 +238,11 @@ impl LayoutProposer {
         link.call(Trace::random(), CALL_TIMEOUT, call).await.map_err(unavailable)?
     }
 
-    /// This node's own vote.
+    /// Casts this node's own vote.
     ///
     /// # Errors
-    /// Why it does not vote.
+    ///
+    /// The reason why this node refuses to vote.
     pub async fn vote<T: Send + 'static>(
         &self,
         vote: impl FnOnce(&Store) -> Result<T, NoVote> + Send + 'static,

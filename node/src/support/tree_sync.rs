@@ -1,7 +1,7 @@
 //! Comparing a partition with a peer by hash trees, and fetching the objects that differ.
 //!
-//! Anti-entropy, streaming and the rebuild of a lost disk use it. Every request carries its epoch, as all requests for
-//! data do.
+//! Anti-entropy, streaming and the rebuild of a lost disk use this module. Every request carries its epoch, as all
+//! requests for data do.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +28,14 @@ use crate::runtime::counters::Counters;
 
 /// Longest wait for a page of objects or a comparison.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// About the most bytes in a page of objects.
+/// The approximate maximum size of a page of objects.
 pub const PAGE_BYTES: usize = 1 << 20;
 /// Keys in one request for objects.
 pub const KEYS_PER_FETCH: usize = 128;
 /// Branches of one partition in one request.
 const BRANCHES_PER_REQUEST: usize = 32;
-/// After a crash, reading a tree can mean a long scan of its leaves. Most threads for disk reads stay free for requests.
+/// Limits concurrent reads of hash trees, so that most disk threads stay free for requests. After a crash, reading a
+/// tree can mean a long scan of its leaves.
 const MAX_TREE_READS: usize = 4;
 
 /// Why a transfer cannot continue.
@@ -62,7 +63,7 @@ impl TreeSync {
         Arc::new(TreeSync { cluster, counters, tree_reads: Arc::new(Semaphore::new(MAX_TREE_READS)) })
     }
 
-    /// Asks a peer about branches, and sends this node's sums of them.
+    /// Sends this node's hash sums of some tree branches to a peer, and returns the peer's answer for each branch.
     pub async fn exchange(
         &self,
         link: &Link,
@@ -93,8 +94,8 @@ impl TreeSync {
     /// Answers a peer's [`TreeSync::exchange`].
     ///
     /// # Errors
-    /// [`PeerError`]; also if a branch is invalid, or this node has not adopted the epoch and may still take writes of
-    /// the old ring, which the peer would miss.
+    /// A branch is invalid, the store cannot be read, or this node has not adopted the epoch. In the last case the node
+    /// may still accept writes of the old ring, which the peer would miss.
     pub async fn answer_exchange(&self, request: Compare) -> Result<Vec<Answer>, PeerError> {
         let epoch = request.epoch;
         self.check_adopted(epoch)?;
@@ -117,17 +118,20 @@ impl TreeSync {
     ) -> Result<T, StoreError> {
         let permit = Arc::clone(&self.tree_reads).acquire_owned().await;
         let read = move |store: &Store| {
-            // The read continues when its caller has gone.
+            // Keep the permit inside the read, which continues even if its caller gives up.
             let _permit = permit;
             read(store)
         };
         self.cluster.store.read_in(epoch, read).await
     }
 
-    /// Fetches a peer's copies of the first of these keys. Returns the copies, and how many keys they answer for.
+    /// Fetches a peer's copies of as many of `keys` as fit into one page. Returns the copies, and how many of the keys
+    /// the peer has looked up.
     ///
     /// # Errors
-    /// Also if the peer cannot send its copy of the very first key. The other keys can still be asked for.
+    ///
+    /// The call fails, or the peer cannot send its copy of the first key. In the second case, the other keys can still
+    /// be fetched.
     pub async fn fetch(
         &self,
         link: &Link,
@@ -148,11 +152,12 @@ impl TreeSync {
         Ok((objects, fetched.looked_at.min(asked)))
     }
 
-    /// Merges a fetched object into this node's copy. `over`: the GC rounds that had ended before it was fetched (R11).
-    /// False if this object cannot be merged; others can.
+    /// Merges a fetched object into this node's copy. `gc_fence` counts the GC rounds that had ended before the fetch
+    /// (R11). Returns false if only this object cannot be merged.
     ///
     /// # Errors
-    /// Failures that concern more than this object.
+    ///
+    /// A failure that affects other objects too.
     pub async fn merge_fetched(
         &self,
         epoch: Epoch,
@@ -188,10 +193,11 @@ impl TreeSync {
         Ok(Fetched { checksum: xxh3_64(&objects), objects: objects.into(), looked_at })
     }
 
-    /// Whether copies of this node's data are complete for a peer that asks in that epoch (R16).
+    /// Checks that a peer in `epoch` would get a complete copy of this node's data (R16).
     ///
     /// # Errors
-    /// Why not.
+    ///
+    /// This node does not serve, has not adopted the epoch, or its ring does not allow copying in that epoch.
     pub fn check_adopted(&self, epoch: Epoch) -> Result<(), PeerError> {
         let ring = self.cluster.serving_ring()?;
         let adopted = self.cluster.store.progress().map_err(|_| PeerError::Refused(Refusal::NotAMember))?.adopted;
@@ -250,7 +256,7 @@ impl<'a> PartitionSync<'a> {
     }
 }
 
-/// Copies of the first keys, up to about `bytes`, and for how many keys they answer.
+/// Reads copies of the first keys, up to about `bytes` in total. Also returns how many keys were looked up.
 fn first_copies(
     store: &Store,
     keys: Vec<ObjectKey>,
@@ -264,7 +270,7 @@ fn first_copies(
             held => held,
         };
         match held {
-            // An error is returned only for the first key, so that the peer knows which one it means.
+            // Return an error only for the first key, so that the peer knows which key failed.
             Err(_) if looked_at > 0 => break,
             Ok(Some(object)) if looked_at > 0 && size(&key, &object) > left => break,
             held => {

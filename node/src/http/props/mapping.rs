@@ -1,6 +1,7 @@
 //! Translates between Riak's properties and the rules and settings of a bucket.
 //!
-//! A property that is sent with the value that it has changes nothing. So a client can send back all that it has read.
+//! Sending a property with its current value changes nothing, so a client can send back all properties that it has
+//! read.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +15,16 @@ use starling_core::settings::{BucketSettings, Changes, Setting};
 
 use crate::http::parameters::parse_lifetime;
 
-/// Why properties were rejected, by their names.
+/// The reason for each rejected property, by property name.
 pub type Reasons = BTreeMap<String, String>;
 
-/// What a bucket has now.
+/// The current properties of a bucket.
 pub struct Properties {
-    /// None for the default type.
+    /// `None` for the properties of the default bucket type.
     pub bucket: Option<BucketName>,
     pub rules: BucketRules,
     pub settings: BucketSettings,
-    /// The replicas of the cluster.
+    /// The cluster's replication factor, which is the maximum for `n_val`.
     pub most_replicas: ReplicaCount,
     /// The limits of this node.
     pub limits: ObjectLimits,
@@ -31,7 +32,7 @@ pub struct Properties {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Update {
-    /// None if they stay.
+    /// The new rules, or `None` if they do not change.
     pub rules: Option<BucketRules>,
     pub settings: Changes,
 }
@@ -50,8 +51,11 @@ impl Properties {
         name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// Computes the update that `props` asks for.
+    ///
     /// # Errors
-    /// All properties that are wrong.
+    ///
+    /// Every invalid property, with its reason.
     pub fn update(&self, props: &Map<String, Value>) -> Result<Update, Reasons> {
         let (shown, mut reasons) = (self.shown(), Reasons::new());
         let mut note = |name: &str, reason| drop(reasons.insert(name.to_owned(), reason));
@@ -69,7 +73,8 @@ impl Properties {
                     Err(reason) => note(name, reason),
                 },
                 ("n_val" | "allow_mult" | "last_write_wins", _) => {}
-                // Without siblings, it makes no difference. Riak demands it there.
+                // Accept `dvv_enabled=false` for last-write-wins buckets. Riak requires it there, and without siblings
+                // it has no effect.
                 ("dvv_enabled", _) if *value == json!(false) && rules.mode == SiblingMode::LastWriteWins => {}
                 ("dvv_enabled", _) => note(name, "is always true".to_owned()),
                 ("name", _) => note(name, "a bucket cannot be renamed: leave this out".to_owned()),
@@ -90,7 +95,7 @@ impl Properties {
         }
     }
 
-    /// Back to the defaults.
+    /// The update that restores the defaults.
     pub fn reset(&self) -> Update {
         let settings = all_settings().map(|setting| (setting.name().to_owned(), None)).collect();
         Update { rules: Some(BucketRules::default()).filter(|rules| *rules != self.rules), settings }
@@ -100,7 +105,8 @@ impl Properties {
         rules.replicas.map_or(self.most_replicas, |replicas| replicas.min(self.most_replicas))
     }
 
-    /// A bucket with as many replicas as the cluster follows it when that number changes.
+    /// Parses `n_val`. The cluster's own replication factor gives `None`, so that the bucket follows later changes of
+    /// that factor.
     fn n_val(&self, value: &Value) -> Result<Option<ReplicaCount>, String> {
         let count = value.as_u64().and_then(|count| ReplicaCount::try_from(u8::try_from(count).ok()?).ok());
         let most = self.most_replicas;
@@ -142,7 +148,7 @@ fn all_settings() -> impl Iterator<Item = Setting> {
     Setting::ALL.into_iter().chain(Setting::OF_RIAK)
 }
 
-/// Riak has two switches for it. None if neither is given.
+/// The sibling mode from Riak's `allow_mult` and `last_write_wins`. `None` if neither is given.
 fn sibling_mode(props: &Map<String, Value>) -> Result<Option<SiblingMode>, (&'static str, &'static str)> {
     let switch = |name| props.get(name).map(|value| value.as_bool().ok_or((name, "is true or false"))).transpose();
     match (switch("allow_mult")?, switch("last_write_wins")?) {
@@ -155,8 +161,8 @@ fn sibling_mode(props: &Map<String, Value>) -> Result<Option<SiblingMode>, (&'st
     }
 }
 
-/// Whether a property that only Riak has can be ignored with this value, because no application can rely on it. None if
-/// Riak does not have the property either.
+/// Whether a Riak-only property can safely be ignored when it has this value. Returns `None` if Riak does not have the
+/// property either.
 fn can_ignore(name: &str, value: &Value) -> Option<bool> {
     match name {
         "small_vclock" | "big_vclock" | "young_vclock" | "old_vclock" | "chash_keyfun" | "linkfun" | "backend"
@@ -167,7 +173,7 @@ fn can_ignore(name: &str, value: &Value) -> Option<bool> {
     }
 }
 
-/// The text of a setting; none clears it.
+/// Converts a JSON value to the stored text of a setting. `None` clears the setting.
 fn stored_form(setting: Setting, value: &Value, replicas: ReplicaCount) -> Result<Option<String>, String> {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let text = match (setting, text.as_str()) {

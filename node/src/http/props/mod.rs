@@ -1,4 +1,4 @@
-//! Riak's properties of a bucket. They stand for its rules, which are part of the layout (R1), and for its settings.
+//! Riak's bucket properties. They map to the bucket's rules, which are part of the layout (R1), and to its settings.
 
 mod mapping;
 
@@ -42,7 +42,7 @@ pub async fn of_bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     Ok(json(&json!({ "props": properties(&api, Some(bucket_of(&uri)?))?.shown() })))
 }
 
-/// Those of a bucket that has none of its own.
+/// The properties of the default bucket type, which apply to every bucket that sets none.
 pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     check_bucket_type(uri.path())?;
     Ok(json(&json!({ "props": properties(&api, None)?.shown() })))
@@ -108,7 +108,7 @@ fn rejection(reasons: &Reasons) -> Response {
     response
 }
 
-/// The rules come first, because they need a majority and can fail.
+/// Applies an update. The rules are changed before the settings, because they need a majority vote, which can fail.
 async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
     let version = match rules {
         Some(rules) => Some(commit(api, who, bucket.clone(), rules).await?),
@@ -137,7 +137,7 @@ async fn commit(
     bucket: BucketName,
     rules: BucketRules,
 ) -> Result<LayoutVersion, HttpError> {
-    // They are part of the ring, and can move data.
+    // Changing the rules needs `operate`, because they are part of the layout, and a change can move data.
     api.authorize(who, &Need::Operate)?;
     let busy =
         || HttpError::unavailable("the ring is changing, and n_val, allow_mult and last_write_wins are part of it");
@@ -150,7 +150,8 @@ async fn commit(
     audited(api, who, act, vote).await
 }
 
-/// In a task of its own: when the client leaves, a vote must not stop half-way, and no change may miss the audit log.
+/// Runs a change and audits it, in a separate task. If the client disconnects, the vote still finishes, and the change
+/// still reaches the audit log.
 async fn audited<T: Send + 'static>(
     api: &Api,
     who: &Authorized,

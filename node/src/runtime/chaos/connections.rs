@@ -17,8 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Chaos;
 
-/// Longest piece that a connection carries in each direction, and how many pieces may be delayed at once: enough for 64
-/// MiB a second with a delay of 100 ms.
+/// The largest chunk that a connection carries, and how many chunks may be delayed at once in each direction. Together
+/// they allow 64 MiB/s at a delay of 100 ms.
 const BUFFER_BYTES: usize = 64 << 10;
 const MAX_DELAYED: usize = 100;
 
@@ -42,7 +42,7 @@ impl Network for FaultyNetwork {
     }
 }
 
-/// The near end of a connection. Pieces that are still delayed when it is dropped are lost, as when a process dies.
+/// This node's end of a faulty connection. Dropping it loses the chunks that are still delayed, as when a process dies.
 struct FaultyStream {
     near: DuplexStream,
     _pump: AbortOnDropHandle<()>,
@@ -65,7 +65,7 @@ async fn pump(far: impl ByteStream, near: DuplexStream, chaos: Arc<Chaos>, addre
     }
 }
 
-/// Carries one direction until it is silenced. Then it stays open and carries nothing.
+/// Runs `carry` until the direction is silenced. After that, the connection stays open but carries nothing.
 async fn carry_until<T>(silenced: impl Future<Output = ()>, carry: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
@@ -89,7 +89,7 @@ async fn is_silenced(mut silenced: Silenced, address: &str, is_answer: bool) {
     std::future::pending().await
 }
 
-/// Copies one direction. Pieces keep their order, and their delays overlap.
+/// Copies one direction. Chunks keep their order, and their delays overlap.
 async fn carry(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -100,7 +100,7 @@ async fn carry(
     let send = async move {
         let mut buffer = BytesMut::new();
         loop {
-            // Small pieces share a buffer.
+            // Small chunks share a buffer. Allocate a new buffer only when this one is nearly full.
             if buffer.capacity() < BUFFER_BYTES / 16 {
                 buffer.reserve(BUFFER_BYTES);
             }
@@ -113,7 +113,7 @@ async fn carry(
     };
     let receive = async {
         while let Some((due, sent)) = delayed.recv().await {
-            // A timer would wait for the next millisecond, also without a delay.
+            // Skip the timer if there is no delay, because tokio would round the sleep up to the next millisecond.
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
             }

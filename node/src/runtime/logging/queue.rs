@@ -1,15 +1,15 @@
 //! Carries log lines to standard error. A write to a full pipe waits for its reader, so a separate thread writes, and no
 //! request waits for the log.
 //!
-//! The queue is bounded. Once it is full, lines are left out until all queued ones are written, and a line says how many
-//! are missing. So gaps are rare, and each is marked in its place.
+//! The queue is bounded. Once it is full, new lines are dropped until the queue has drained, and then one line says how
+//! many are missing. So gaps are rare, and each gap is marked where it occurred.
 
 use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Further lines are left out.
+/// The capacity of the queue. Further lines are dropped.
 const MAX_BYTES: usize = 1 << 20;
 /// Room for panics and for the error that ends the process, even when the queue is full.
 const MAX_URGENT_BYTES: usize = MAX_BYTES + (64 << 10);
@@ -28,7 +28,7 @@ struct Pending {
     items: VecDeque<Item>,
     /// Size of the queued lines.
     bytes: usize,
-    /// Lines left out after the last item.
+    /// The number of lines dropped since the last queued item.
     left_out: u64,
     is_writing: bool,
 }
@@ -36,7 +36,7 @@ struct Pending {
 #[derive(Debug, PartialEq, Eq)]
 enum Item {
     Line(Vec<u8>),
-    /// The number of lines left out here.
+    /// The number of lines dropped at this position.
     Gap(u64),
 }
 
@@ -46,13 +46,13 @@ impl LineQueue {
         LineQueue { pending: Mutex::new(pending), filled: Condvar::new(), written: Condvar::new() }
     }
 
-    /// Queues a line, or leaves it out. Never waits for the output.
+    /// Queues a line, or drops it if the queue is full. Never waits for the output.
     pub fn push(&self, line: Vec<u8>) {
         self.pending().push(line);
         self.filled.notify_one();
     }
 
-    /// Queues a line although others may be left out.
+    /// Queues a line even while ordinary lines are being dropped.
     pub fn push_urgent(&self, line: Vec<u8>) {
         self.pending().push_urgent(line);
         self.filled.notify_one();
@@ -64,14 +64,15 @@ impl LineQueue {
         drop(waited);
     }
 
-    /// Writes all lines, forever. `gap` makes the line that says how many were left out.
+    /// Writes all lines, forever. `gap` makes the line that says how many were dropped.
     pub fn write_to(&self, mut output: impl Write, gap: impl Fn(u64) -> String) {
         loop {
             let line = match self.next() {
                 Item::Line(line) => line,
                 Item::Gap(left_out) => gap(left_out).into_bytes(),
             };
-            // The reader may be dead, or the log on a full disk. The node goes on without this line.
+            // Ignore a failed write: the reader may have exited, or the disk may be full. The node keeps running
+            // without this line.
             drop(output.write_all(&line));
         }
     }

@@ -11,12 +11,12 @@ use tracing::field::{Field, Visit};
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const GROWTH: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
-/// The kinds that are remembered. Beyond that, the one that was written first is forgotten.
+/// Maximum number of remembered kinds of warnings. At the limit, the kind that was written longest ago is forgotten.
 const MAX_KINDS: usize = 500;
-/// Longest part of a field by which kinds are told apart, in bytes.
+/// How many bytes of a field are used to tell kinds of warnings apart.
 const MAX_TEXT: usize = 300;
-/// The fields that say what a warning is about. Digits count in these only, because in others they often differ from one
-/// repetition to the next.
+/// The fields that name the subject of a warning. Digits are compared only in these fields, because in other fields
+/// they often differ between repetitions.
 const SUBJECTS: [&str; 10] =
     ["peer", "node", "name", "id", "address", "to", "node_address", "seed_host", "partition", "bucket"];
 
@@ -36,7 +36,7 @@ struct Written {
 
 impl Kind {
     pub fn of(event: &Event<'_>) -> Kind {
-        // The name contains the file and the line.
+        // The event's name contains its source file and line.
         let mut kind = Kind(event.metadata().name().to_owned());
         event.record(&mut kind);
         kind
@@ -48,14 +48,14 @@ impl Visit for Kind {
         let is_subject = SUBJECTS.contains(&field.name());
         let max_length = self.0.len() + MAX_TEXT;
         let mut words = Words { text: &mut self.0, max_length, with_numbers: is_subject };
-        // Fails only if the value cannot be formatted. The text so far tells kinds apart then.
+        // This fails only if the value cannot be formatted. The text written so far then has to identify the kind.
         let _ = write!(words, "\0{value:?}");
     }
 }
 
 struct Words<'a> {
     text: &'a mut String,
-    /// Further text is ignored.
+    /// Text beyond this length is ignored.
     max_length: usize,
     with_numbers: bool,
 }
@@ -70,7 +70,7 @@ impl fmt::Write for Words<'_> {
 }
 
 impl Repeats {
-    /// Whether a warning is written now, and how many of its kind were left out before it.
+    /// If the warning should be written now, returns how many of its kind were suppressed since the last one.
     pub fn admit(&mut self, kind: Kind, now: Instant) -> Option<u64> {
         if let Some(written) = self.0.get_mut(&kind) {
             if now.saturating_duration_since(written.last) < written.pause {

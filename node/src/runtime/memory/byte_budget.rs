@@ -1,17 +1,18 @@
-//! A number of bytes that tasks share.
+//! A memory budget in bytes, which tasks share.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A share that is larger than the budget takes all of it. Otherwise its object could never be read or copied.
+/// A semaphore over bytes. A request for more than the whole budget takes the whole budget; otherwise a large object
+/// could never be read or copied.
 #[derive(Debug, Clone)]
 pub struct ByteBudget {
     kibibytes: Arc<Semaphore>,
     total: u32,
 }
 
-/// A part of a [`ByteBudget`], until it is dropped.
+/// A reserved part of a [`ByteBudget`]. Dropping it releases the bytes.
 #[derive(Debug)]
 pub struct Share(OwnedSemaphorePermit);
 
@@ -37,7 +38,7 @@ impl ByteBudget {
         Share(permit.expect("the semaphore is never closed"))
     }
 
-    /// Makes a share at least this large. False if that does not fit now.
+    /// Grows a share to at least `bytes`. Returns false if the budget has no room now.
     pub fn try_grow(&self, Share(permit): &mut Share, bytes: usize) -> bool {
         let held = u32::try_from(permit.num_permits()).unwrap_or(u32::MAX);
         let missing = self.needed_for(bytes).saturating_sub(held);

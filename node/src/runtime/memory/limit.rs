@@ -1,4 +1,4 @@
-//! How much memory this process may use, unless `memory_limit` says so.
+//! Detects how much memory this process may use, for when `memory_limit` is not set.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::path::Path;
 const VERSION_1: (&str, &[&str]) = ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]);
 const VERSION_2: (&str, &[&str]) = ("/sys/fs/cgroup", &["memory.max", "memory.high"]);
 
-/// In bytes. None if the system does not tell.
+/// The memory limit in bytes, or `None` if the system does not report one.
 pub fn of_this_process() -> Option<u64> {
     of_machine(|path| fs::read_to_string(path).ok())
 }
@@ -25,7 +25,7 @@ fn installed(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 }
 
 /// The lowest limit of this process's cgroup and of the groups above it. In a container, the root of the mount is the
-/// container's own group, and the groups on the way to it do not exist.
+/// container's own group, and the directories in the reported path do not exist.
 fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;

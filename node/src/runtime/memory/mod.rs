@@ -17,9 +17,10 @@ const GIB: u64 = 1 << 30;
 
 /// With less memory, the largest values and a password hash (19 MiB) do not fit beside the budgets.
 pub const MIN_LIMIT: u64 = 256 * MIB;
-/// Below this limit, a node gives up some speed to stay within it.
+/// Below this limit, a node trades some speed for lower memory use.
 const TIGHT_BELOW: u64 = GIB;
-/// Assumed if the system reports no limit. Above it, only the cache and the number of threads grow.
+/// The limit that is assumed if the system reports none. With more memory, only the cache and the number of threads
+/// grow.
 pub const AMPLE_LIMIT: u64 = 16 * GIB;
 
 /// Sizes are in bytes.
@@ -36,23 +37,25 @@ pub struct MemoryBudgets {
     pub connections: usize,
     /// The default of `max_http_connections`.
     pub http_connections: usize,
-    /// For HTTP bodies that are being received, and as much for those that are being sent.
+    /// The budget for HTTP request bodies. Response bodies get a separate budget of the same size.
     pub http_bodies: usize,
-    /// For messages that are being received from clients, and as much for answers that they have not taken yet.
+    /// The budget for incoming messages from clients. Unread replies get a separate budget of the same size.
     pub client_messages: usize,
-    /// The same for peers.
+    /// Like `client_messages`, for messages from and to peers.
     pub peer_messages: usize,
-    /// Copies from other nodes that wait for the store.
+    /// The budget for replica writes from other nodes that wait for the store.
     pub replica_writes: usize,
-    /// Objects that hinted handoff and anti-entropy are sending.
+    /// The budget for objects that hinted handoff and anti-entropy are sending.
     pub background_sends: usize,
-    /// Partitions that a ring change or a rebuild copies at once.
+    /// How many partitions a ring change or a rebuild copies at once.
     pub parallel_partitions: usize,
-    /// Objects that are read from the disk at once. The size of an object is known only after it was read.
+    /// How many objects are read from the disk at once. This limits a count, because an object's size is known only
+    /// after the read.
     pub object_reads: usize,
-    /// The most threads for requests that the node chooses. Each has a heap of its own.
+    /// Upper limit for the default number of request threads, because each thread has its own heap.
     pub threads: usize,
-    /// The allocator returns free memory at once, and the store holds few records at a time.
+    /// Whether memory is scarce. The allocator then returns free memory at once, and the store holds few records at a
+    /// time.
     pub is_tight: bool,
 }
 
@@ -87,7 +90,7 @@ impl MemoryBudgets {
         if available < MIN_LIMIT {
             return Some(format!("it may use {has} of memory, and needs at least {minimum}"));
         }
-        // A machine reports a little less memory than it has.
+        // Allow 10 % of slack, because a machine reports a little less memory than it has.
         (available < self.limit / 10 * 9)
             .then(|| format!("it may use {has} of memory, but its budgets are for {planned}"))
     }

@@ -97,14 +97,14 @@ pub struct Problem {
 }
 
 impl Kind {
-    /// The cause is a sentence with the numbers, in which "it" is the node.
+    /// A problem of this kind. `cause` is a sentence with the relevant numbers, which calls the node "it".
     pub fn because(self, cause: impl Into<String>) -> Problem {
         Problem { kind: self, cause: cause.into() }
     }
 }
 
 impl Area {
-    /// The check of `starling doctor`.
+    /// The name of the `starling doctor` check that shows problems of this area.
     fn check(self) -> &'static str {
         match self {
             Area::Store => "disks",

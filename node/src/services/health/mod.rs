@@ -1,8 +1,8 @@
 //! Finds the problems of this node: why it cannot serve, will soon stop serving, or would not start again.
 //!
-//! `kinds.rs` declares each problem once, with its impact and its advice. [`Health::problems`] lists the present ones for
-//! `/readyz`, `/metrics`, `starling doctor` and the log. It reads memory only, so it answers while the disk hangs. What needs
-//! the disk is looked at in the background (`watch.rs`).
+//! `kinds.rs` declares each problem once, with its impact and its advice. [`Health::problems`] lists the current
+//! problems for `/readyz`, `/metrics`, `starling doctor` and the log. It reads memory only, so it answers while the
+//! disk hangs. Checks that need the disk run in the background (`watch.rs`).
 
 pub mod kinds;
 mod peers;
@@ -27,7 +27,7 @@ use crate::runtime::environment::Environment;
 use crate::services::coordinator::Coordinator;
 use crate::support::security::Security;
 
-/// A disk may take this long to tell its free space, or to finish a commit.
+/// The disk counts as hung if it takes longer than this to report its free space or to finish a commit.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
 
 pub struct Health {
@@ -35,7 +35,8 @@ pub struct Health {
     coordinator: Arc<Coordinator>,
     security: Arc<Security>,
     environment: Environment,
-    /// When the node first served as a member. A new node may have run for long before it joined.
+    /// When the node first served as a member. This is not the start time, because a new node may run for a long time
+    /// before it joined.
     serving_since: OnceLock<Instant>,
     peers: Mutex<PeerContact>,
     disk: Mutex<DiskState>,
@@ -77,7 +78,8 @@ impl Health {
         problems
     }
 
-    /// A member has made its first call over a new connection, so its requests reach this node.
+    /// Records that a member has made its first call over a new connection, which proves that its requests reach this
+    /// node.
     pub fn note_call(&self, from: NodeId) {
         lock(&self.peers).note_call(from);
     }

@@ -11,10 +11,10 @@ use starling_core::ids::NodeId;
 
 use crate::services::health::kinds::{Kind, Problem};
 
-/// Once the node has served for this long, a member that has not connected is a fault. A node looks a name up every 5 s,
-/// and dials every 2 s.
+/// Once the node has served for this long, a member that has not connected is a fault. That leaves ample time, because
+/// nodes resolve names every 5 s and redial every 2 s.
 const START_PATIENCE: Duration = Duration::from_secs(30);
-/// A shorter loss of the peers does not take a node out of a load balancer.
+/// A node must be cut off from its peers for this long before it reports unready and leaves the load balancer.
 const CUT_OFF_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Another member, as this node sees it now.
@@ -22,9 +22,9 @@ const CUT_OFF_PATIENCE: Duration = Duration::from_secs(5);
 pub struct Member {
     pub node: NodeId,
     pub name: String,
-    /// Requests of this node reach it.
+    /// Whether this node's requests reach the member.
     pub is_reached: bool,
-    /// It runs, or this node has not yet tried to connect to it.
+    /// Whether the member is running, or may be because this node has not tried to connect to it yet.
     pub may_run: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct Member {
 pub struct PeerContact {
     /// The members that have called this node since its start.
     callers: BTreeSet<NodeId>,
-    /// All running members have called at some time. Members that start or join later do not undo this.
+    /// Whether all running members have called this node at some point. It stays true when members start or join later.
     has_arrived: bool,
     /// How long the node had served when it last reached a quorum.
     had_quorum: Duration,
@@ -47,7 +47,8 @@ impl PeerContact {
     pub fn judge(&mut self, others: &[Member], quorum: usize, served: Duration) -> Option<Problem> {
         let unreached: Vec<&Member> = others.iter().filter(|member| !member.is_reached).collect();
         let reached = others.len() - unreached.len();
-        // If the rest cannot form a quorum either, a load balancer has no better node to choose.
+        // Report this only if the unreachable members could form a quorum. Otherwise a load balancer has no better node
+        // to choose.
         if reached + 1 < quorum && unreached.len() >= quorum {
             let cause = format!("it does not reach {}, so requests miss their quorum of {quorum}", names(&unreached));
             return self.without_quorum(served).map(|kind| kind.because(cause));

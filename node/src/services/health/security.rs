@@ -52,13 +52,14 @@ fn expiry(CertificateInUse { role, file, name, validity }: &CertificateInUse, no
     Some(kind.because(format!("the certificate{name} in {} {when}", file.display())))
 }
 
-/// The two largest units.
+/// Formats a duration with only its two largest units.
 fn roughly(time: Duration) -> String {
     let exact = humantime::format_duration(Duration::from_secs(time.as_secs())).to_string();
     exact.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
-/// Older keys that are still accepted are no problem: an operator chooses whether to retire them.
+/// Reports a key that was added but is not in use yet. Older keys that are still accepted are not a problem, because
+/// retiring them is the operator's choice.
 fn unfinished_rotation(purpose: KeyPurpose, KeyringSummary { in_use, keys }: &KeyringSummary) -> Option<Problem> {
     let (newest, added) = keys.last_key_value().filter(|(newest, _)| *newest > in_use)?;
     let cause = format!("{purpose} {newest} was added at {}, but {purpose} {in_use} is still in use", rfc3339(*added));

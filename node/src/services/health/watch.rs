@@ -1,4 +1,4 @@
-//! The background work of [`Health`]: it asks the disk, inspects the process, and logs problems.
+//! The background work of [`Health`]: it polls the disk, inspects the process, and logs problems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(15);
 /// `starling doctor` gets the findings of the previous inspection if a new one takes longer.
 const INSPECTION_PATIENCE: Duration = Duration::from_secs(5);
-/// How often a lasting problem is logged.
+/// How often a persistent problem is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Finds the problems that only files show. It may block.
+/// Finds the problems that can only be seen by reading files. It may block.
 pub type Inspection = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
 
-/// The last answer of the disk.
+/// The result of the last poll of the disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskState {
-    /// When it was asked again, if it has not answered that yet.
+    /// When the current poll began, if the disk has not answered it yet.
     pub asked: Option<Instant>,
     pub free: Option<u64>,
     /// The reserve in effect, which can exceed the setting.
@@ -36,7 +36,7 @@ pub struct DiskState {
 }
 
 impl Health {
-    /// Never returns.
+    /// Runs the background checks. Never returns.
     pub async fn watch(self: Arc<Self>, inspection: Inspection) {
         self.inspection.get_or_init(|| inspection);
         let inspect_regularly = async {
@@ -55,7 +55,8 @@ impl Health {
     }
 
     async fn inspect(self: &Arc<Self>) {
-        // The thread keeps the lock, so a file that hangs occupies one thread, however many callers give up.
+        // The blocking thread holds the lock until it finishes. So a hung file ties up only one thread, however many
+        // callers give up.
         let (turn, health) = (Arc::clone(&self.inspecting).lock_owned().await, Arc::clone(self));
         let inspect = move || {
             let found = health.inspection.get().map(|inspection| inspection());
@@ -82,7 +83,7 @@ impl Health {
         }
     }
 
-    /// Logs the start and the end of each fault. An exclusion has its own line in the log.
+    /// Logs the start and the end of each fault. A node's exclusion from the cluster is logged elsewhere.
     async fn log_problems(&self) {
         let mut lasting: BTreeMap<Kind, LogThrottle> = BTreeMap::new();
         loop {

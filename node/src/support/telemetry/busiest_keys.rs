@@ -1,7 +1,8 @@
 //! The keys with the most requests, in constant memory: the algorithm of Misra and Gries ("Finding repeated elements", 1982).
 //!
-//! Each of [`COUNTERS`] keys has a weight. A request of one of them raises it. A request of any other key lowers all weights,
-//! and keys without weight make room. So every key with more than one in [`COUNTERS`] requests is found.
+//! Up to [`COUNTERS`] keys are tracked, each with a weight. A request for a tracked key raises its weight. A request
+//! for any other key lowers all weights, and keys whose weight reaches zero are evicted. This finds every key that gets
+//! more than one in [`COUNTERS`] requests.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use starling_core::token::Token;
 use starling_proto::control::{BusiestKeys, BusyKey};
 
 const COUNTERS: usize = 64;
-/// The present window and the previous one are reported.
+/// The length of a counting window. Reports cover the current and the previous window.
 const WINDOW: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
@@ -31,12 +32,12 @@ struct Window {
 struct Counted {
     token: Token,
     weight: u64,
-    /// The requests since the key got its counter.
+    /// The requests counted since the key began to be tracked.
     busy: BusyKey,
 }
 
 impl KeyCounts {
-    /// Leaves the request out if another thread is counting.
+    /// Counts a request. Skips it if another thread holds the lock, so that requests never wait here.
     pub fn note(&self, key: &ObjectKey, is_write: bool, now: Instant) {
         if let Ok(mut windows) = self.0.try_lock() {
             windows.advance(now).note(key, is_write);
@@ -48,7 +49,7 @@ impl KeyCounts {
         windows.advance(now);
         let both = || windows.previous.iter().chain(&windows.present);
         let window = both().map(|window| now.saturating_duration_since(window.began)).max().unwrap_or_default();
-        // A key with one request has only happened to find a free counter.
+        // Omit keys with a single request: they are not busy, and only happened to find a free counter.
         let keys = both().flat_map(|window| &window.counted).map(|counted| &counted.busy);
         BusiestKeys { window, keys: keys.filter(|busy| busy.reads + busy.writes > 1).cloned().collect() }
     }

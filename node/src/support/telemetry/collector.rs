@@ -14,18 +14,19 @@ use starling_security::{read_secret, read_secret_bytes};
 use crate::config::{PAIRS, Tracing, parse_pairs};
 use crate::runtime::http_client::{Authorities, MAX_BYTES, read_body, read_file};
 
-/// The log gets this many characters of a collector's message.
+/// A collector's message is cut to this many characters in the log.
 const MAX_MESSAGE: usize = 200;
 
 pub struct CollectorClient {
     url: String,
     config: Arc<Tracing>,
-    /// Keeps the connection. It is dropped after a failure, so that renewed certificates are read.
+    /// The HTTP client, which keeps the connection open. It is rebuilt after a failure, so that renewed certificates
+    /// are read.
     client: Option<Client>,
 }
 
 pub enum Answer {
-    /// The collector has taken the batch, except for some spans. They must not be sent again.
+    /// The collector accepted the batch. It may have rejected some spans, which must not be sent again.
     Accepted(Rejected),
     /// The same batch may be accepted later.
     NotNow {
@@ -39,7 +40,7 @@ pub enum Answer {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rejected {
     pub spans: u64,
-    /// Without rejected spans it is a warning.
+    /// The collector's explanation. If no spans were rejected, it is a warning.
     pub message: String,
 }
 
@@ -63,12 +64,13 @@ impl CollectorClient {
             Err(error) => {
                 self.client = None;
                 let (is_silent, error) = (error.is_timeout(), authorities(&self.config).explain(error));
-                // A slow collector may still store the batch, and a repetition would add to its load.
+                // Do not retry after a timeout: a slow collector may still store the batch, and a retry would add to
+                // its load.
                 return if is_silent { Answer::Failed(error) } else { Answer::NotNow { error, retry_after: None } };
             }
         };
         let (status, retry_after) = (response.status(), retry_after(response.headers(), SystemTime::now()));
-        // Only a connection whose answer was read to its end is used again.
+        // Always read the body, because a connection is reused only if its response was read to the end.
         let body = read_body(response).await.unwrap_or_default();
         let error = || anyhow!("it answers {status}");
         match status.as_u16() {
@@ -101,9 +103,9 @@ impl Rejected {
     }
 }
 
-/// Blocks.
+/// Builds the HTTP client. Blocks while it reads the certificate files.
 fn client(config: &Tracing, url: &Url) -> anyhow::Result<Client> {
-    // A redirect would carry the secrets in the headers to another server.
+    // Follow no redirects, because a redirect would carry the secrets in the headers to another server.
     let mut builder = Client::builder().redirect(Policy::none()).timeout(config.options.timeout);
     if let Some((certificate, key)) = &config.options.identity {
         let unusable = || format!("cannot use the client certificate {}", certificate.display());
@@ -114,7 +116,8 @@ fn client(config: &Tracing, url: &Url) -> anyhow::Result<Client> {
     authorities(config).client(url, builder)
 }
 
-/// Blocks. The file is read for each request, so that a renewed token needs no restart.
+/// The headers of a request. Blocks, because the headers file is read for each request, so that a renewed token needs
+/// no restart.
 fn headers(config: &Tracing) -> anyhow::Result<HeaderMap> {
     let of_variable = config.options.headers.iter().map(|(name, value)| (name.clone(), value.expose().to_owned()));
     let mut pairs: Vec<(String, String)> = of_variable.collect();

@@ -42,7 +42,7 @@ label! {
         /// Nothing was done, and another node may serve the request.
         Unavailable => "unavailable",
         QuorumNotMet => "quorum_not_met",
-        /// A write may survive or not.
+        /// The write may or may not have taken effect.
         Unknown => "outcome_unknown",
         Internal => "internal",
         /// The client gave up before the answer.
@@ -97,7 +97,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the cluster is to blame.
+    /// Whether the outcome is a failure of the cluster, and not caused by the client.
     pub fn is_failure(self) -> bool {
         match self {
             Outcome::Ok | Outcome::NotFound | Outcome::ConditionNotMet | Outcome::Invalid => false,

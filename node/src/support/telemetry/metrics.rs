@@ -9,7 +9,7 @@ use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterV
 
 use crate::support::telemetry::labels::{Consistency, LegCall, LegOutcome, Outcome, Protocol, RequestLabels, Verb};
 
-/// From a read in memory to the default `request_timeout`, in seconds.
+/// Histogram buckets in seconds, from an in-memory read up to the default `request_timeout`.
 const DURATIONS: [f64; 15] = [1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0];
 const SIBLINGS: [f64; 8] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0];
 
@@ -20,7 +20,7 @@ pub struct RequestMetrics {
     siblings: Histogram,
 }
 
-/// A family, and those of its series that were used.
+/// A metric family, and a cache of the series that have been used so far.
 struct Series<F, S> {
     family: F,
     used: Box<[OnceLock<S>]>,

@@ -1,7 +1,8 @@
 //! What a node records about the requests of clients: metrics, spans, the busiest keys, and a log of slow requests.
 //!
-//! Both interfaces wrap each request in an [`Observation`], and the coordinator each call to a replica in a [`Leg`]. A request
-//! that is neither sampled nor slow only adds to atomic counters, and waits for no lock.
+//! The native and the HTTP interface wrap each request in an [`Observation`]. The coordinator wraps each call to a
+//! replica in a [`Leg`]. A request that is neither sampled nor slow only adds to atomic counters, and waits for no
+//! lock.
 
 mod busiest_keys;
 #[cfg(feature = "http")]

@@ -1,7 +1,7 @@
 //! Sends spans to an OpenTelemetry collector: OTLP over HTTP, in its JSON encoding.
 //!
-//! One batch is under way at a time. It is repeated a few times while the collector is down or asks for a pause. Spans that
-//! the collector does not take are dropped and counted. Requests never wait for it.
+//! One batch is under way at a time. The batch is retried a few times while the collector is down or asks for a pause.
+//! Spans that the collector does not take are dropped and counted. Requests never wait for the export.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::support::telemetry::collector::{Answer, CollectorClient, Rejected};
 use crate::support::telemetry::tracer::Unexported;
 
 const MAX_BATCH: usize = 2048;
-/// Spans gather for this long, unless a batch was full.
+/// How long spans are collected before they are sent. There is no wait after a full batch.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// For one batch. Then it is dropped.
+/// A batch is dropped after this many attempts.
 const MAX_ATTEMPTS: u32 = 5;
 /// The pause after the first attempt. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -30,11 +30,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 struct Exporter {
     client: CollectorClient,
-    /// Nothing is sent earlier. A pause that the collector asks for also holds for the next batch.
+    /// The earliest time of the next attempt. A pause that the collector asks for also applies to the next batch.
     not_before: Instant,
 }
 
-/// Exports the spans of this node until it is dropped.
+/// Exports this node's spans until the future is dropped.
 pub async fn export(telemetry: Arc<Telemetry>, Collector { address, url }: Collector) {
     let (tracer, config) = (&telemetry.tracer, &telemetry.cluster.config);
     let (mut spans, mut batch) = (tracer.subscribe(), Vec::new());
@@ -85,7 +85,7 @@ impl Exporter {
     }
 }
 
-/// The time to wait after an attempt. The jitter keeps the nodes of a cluster from returning at once.
+/// The time to wait after an attempt. The jitter keeps the nodes of a cluster from all retrying at the same moment.
 fn pause(attempt: u32, retry_after: Option<Duration>, jitter: f64) -> Duration {
     let backoff = (FIRST_PAUSE * 2_u32.pow(attempt - 1)).mul_f64(jitter);
     backoff.max(retry_after.unwrap_or_default()).min(MAX_PAUSE)

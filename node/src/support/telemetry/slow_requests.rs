@@ -9,11 +9,11 @@ use crate::cluster::Cluster;
 use crate::runtime::log_throttle::LogThrottle;
 use crate::support::telemetry::labels::{Outcome, RequestLabels};
 
-/// When all requests are slow, the log gets one line in this time.
+/// At most one slow request is logged in this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct SlowRequests {
-    /// None if nothing is logged.
+    /// Requests that take longer are logged. `None` turns the log off.
     threshold: Option<Duration>,
     throttle: LogThrottle,
 }
@@ -42,7 +42,7 @@ impl SlowRequests {
     }
 }
 
-/// `n1 stored it (1.2ms); n3 did not answer (2.0s)`.
+/// Describes what each replica did, as in `n1 stored it (1.2ms); n3 did not answer (2.0s)`.
 pub fn describe_legs(cluster: &Cluster, replicas: &[ReplicaReport]) -> String {
     let leg = |&ReplicaReport { node, role, outcome, took, .. }: &ReplicaReport| {
         let role = match role {

@@ -9,18 +9,18 @@ use tokio::sync::mpsc;
 
 use crate::runtime::counters::Counter;
 
-/// Spans that are kept for `--trace`. The oldest are forgotten first.
+/// How many spans are kept for `--trace`. The oldest are dropped first.
 const MAX_RECENT: usize = 4096;
-/// Spans that wait for their export. Further ones are dropped and counted.
+/// How many spans may wait for export. Further spans are dropped and counted.
 const MAX_UNEXPORTED: usize = 8192;
-/// Traces whose `tracestate` is kept. The oldest are forgotten first.
+/// For how many traces the `tracestate` is kept. The oldest are dropped first.
 const MAX_STATES: usize = 1024;
 
 pub struct Tracer {
-    /// The part of the requests that is sampled although their clients have not asked for it.
+    /// The fraction of requests that are sampled even though their clients did not ask for it.
     share: f64,
     recent: Mutex<VecDeque<Span>>,
-    /// The `tracestate` of recent traces, by their ids. Calls have no room for it, so other nodes do not learn it.
+    /// The `tracestate` of recent traces, by their ids. RPCs do not carry `tracestate`, so other nodes do not learn it.
     states: Mutex<VecDeque<(u128, Arc<str>)>>,
     exporter: OnceLock<mpsc::Sender<Unexported>>,
     /// Spans that a collector has accepted.
@@ -36,7 +36,7 @@ pub struct Unexported {
 
 /// A step that has begun. It is recorded when it is dropped.
 pub struct OpenSpan<'a> {
-    /// For the steps within this one.
+    /// The trace context for child spans.
     trace: Trace,
     sampled: Option<Box<Recording<'a>>>,
 }
@@ -53,7 +53,8 @@ impl Tracer {
         Tracer { share, recent, states, exporter: OnceLock::new(), exported, dropped }
     }
 
-    /// Decides on a trace that begins with this request. The id decides, so all attempts of a request are sampled alike.
+    /// Decides whether to sample a trace that begins with this request. The decision depends only on the trace id, so
+    /// it is the same for all attempts of a request.
     pub fn sample(&self, trace: Trace) -> Trace {
         let is_chosen = trace.parent == 0 && f64::from(trace.id as u32) < self.share * (f64::from(u32::MAX) + 1.0);
         Trace { is_sampled: trace.is_sampled || is_chosen, ..trace }
@@ -95,7 +96,7 @@ impl Tracer {
         self.recent().iter().filter(|span| span.trace == trace).cloned().collect()
     }
 
-    /// The spans that end from now on. Only the first call gets any.
+    /// Subscribes to the spans that end from now on. Only the first subscriber receives spans.
     pub fn subscribe(&self) -> mpsc::Receiver<Unexported> {
         let (sender, spans) = mpsc::channel(MAX_UNEXPORTED);
         self.exporter.get_or_init(|| sender);
@@ -138,7 +139,7 @@ impl OpenSpan<'_> {
         self
     }
 
-    /// Without this call, the outcome is `abandoned`.
+    /// Sets the outcome of the span. A span that is dropped without this call has the outcome `abandoned`.
     pub fn end(&mut self, outcome: &str, has_failed: bool) {
         if let Some(Recording { span, .. }) = self.sampled.as_deref_mut() {
             (span.outcome, span.has_failed) = (outcome.to_owned(), has_failed);
