@@ -47,14 +47,15 @@ containers: build ## Nodes in containers: killed, cut off, hardened, and overloa
 	scripts/hardened-containers
 
 at-rest: build   ## The runbook for encryption at rest, on disk images with a real node (the images need root)
-	@scripts/setup --at-rest
-	scripts/encryption-at-rest
+	scripts/with-tools --at-rest scripts/encryption-at-rest
 
 check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick tests of the crates that they touch
 	@scripts/check
 
 test: setup-test ## Everything that CI checks, and how long each step takes
+	@rm -f target/skipped.txt
 	@DEMO=--small scripts/steps lint-scripts lint deny unit+doc+simulation interop demo containers at-rest
+	@[ ! -e target/skipped.txt ] || { printf '\nSkipped on this machine:\n'; sort -u target/skipped.txt | sed 's/^/  /'; }
 
 lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
@@ -64,8 +65,7 @@ lint: setup      ## Format and clippy, warnings are errors
 	cargo clippy --locked --manifest-path tests/mutants/Cargo.toml --target-dir target --all-targets -- -D warnings
 
 lint-scripts:    ## JavaScript and shell scripts: eslint, tsc --checkJs, shellcheck
-	@scripts/setup --lint
-	scripts/lint-scripts
+	scripts/with-tools --lint scripts/lint-scripts
 
 deny: setup-test ## Licences, bans and sources of all dependencies
 	cargo deny check bans licenses sources
@@ -73,15 +73,15 @@ deny: setup-test ## Licences, bans and sources of all dependencies
 # Cargo builds the programs along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
+	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
 	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
 
 interop: setup   ## The clients for Python and JavaScript, the page in a browser, OpenAPI, Prometheus [ONLY=page]
-	@scripts/setup --interop && scripts/setup --lint
 	cargo build $(PROGRAMS) --example siblings
-	scripts/interop $(if $(ONLY),-k $(ONLY))
+	scripts/with-tools --interop scripts/interop $(if $(ONLY),-k $(ONLY))
 
 simulation: setup ## What CI simulates: the same seeds twice, broken builds, many seeds
 	cargo build --workspace --bin starling-simulate
