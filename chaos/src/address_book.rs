@@ -10,14 +10,14 @@ use futures::future::BoxFuture;
 use starling_proto::hello::{Hello, HelloError, ServerHello};
 use starling_proto::network::{BoxedStream, Network, Tcp};
 
-/// Containers advertise names that only resolve inside their own network. For each, this holds all addresses at which it was
-/// ever reached, the current one last.
+/// Containers advertise names that only resolve inside their own network. For each advertised name, this holds every
+/// address at which the node was ever reached, with the current address last.
 pub struct AddressBook {
     addresses: RwLock<BTreeMap<String, Vec<String>>>,
     network: Arc<dyn Network>,
 }
 
-/// For existing nodes, which are reached with the login of this process.
+/// An address book for existing nodes, which are reached with this process's credentials.
 impl Default for AddressBook {
     fn default() -> AddressBook {
         AddressBook { addresses: RwLock::default(), network: starling_admin::network::current() }
@@ -25,7 +25,8 @@ impl Default for AddressBook {
 }
 
 impl AddressBook {
-    /// For the nodes that an experiment starts. They are open, whatever login this process has.
+    /// An address book for the nodes that an experiment starts. These nodes have no security, so this process's
+    /// credentials are not used.
     pub fn of_open_nodes() -> AddressBook {
         AddressBook { addresses: RwLock::default(), network: Arc::new(Tcp) }
     }

@@ -17,7 +17,7 @@ use crate::plan::NodeNumber;
 pub struct Backend {
     /// `None` after nodes that were started for the experiment have been removed.
     nodes: Option<Nodes>,
-    /// After this, no node may be stopped any more.
+    /// Set once the nodes are released. From then on, no node may be stopped.
     is_released: bool,
     /// Nodes that we killed, or tried to.
     killed: BTreeSet<NodeNumber>,
@@ -127,7 +127,7 @@ impl Backend {
     /// Sends SIGKILL.
     pub fn kill(&mut self, node: NodeNumber) -> Result<(), ChaosError> {
         self.check_can_be_stopped(node)?;
-        // Noted first, because the node may be dead although the command reports an error.
+        // Record the kill first, because the node may be dead even if the command reports an error.
         self.paused.remove(&node);
         self.killed.insert(node);
         match self.nodes_mut()? {

@@ -84,7 +84,7 @@ fn faults_over_time(outcome: &Outcome) -> impl Iterator<Item = (f64, f64, &Actio
     })
 }
 
-/// The longest label that fits.
+/// The longest label of the action that fits into `width`.
 fn label(action: &Action, width: f64) -> Option<String> {
     let nodes: Vec<String> = action.nodes().iter().map(ToString::to_string).collect();
     let name = action.fault().name();

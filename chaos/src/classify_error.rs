@@ -47,7 +47,8 @@ fn count_results(replicas: &[&ReplicaReport], counted: usize) -> String {
             Outcome::Pending => "did not answer in time".to_owned(),
             Outcome::Stored | Outcome::Found { .. } | Outcome::NotFound => {
                 answers += 1;
-                // Replicas that are being rebuilt or are new in the ring do not count, nor do fallbacks without a copy.
+                // An answer does not count if the replica is rebuilding, is new in the ring, or is a fallback without a
+                // copy.
                 if answers > counted { "answered without counting" } else { "counted" }.to_owned()
             }
         };

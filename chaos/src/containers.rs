@@ -10,12 +10,13 @@ use crate::plan::NodeNumber;
 
 pub struct Containers {
     names: Vec<String>,
-    /// Each container's process when we last started it, or found it.
+    /// The process of each container, as of when we last started or first found the container.
     processes: Vec<ContainerProcess>,
     pub addresses: Arc<AddressBook>,
 }
 
-/// The engine may restart a container that has exited, and then reports it as running. The start time shows the restart.
+/// Identifies the process of a container. The start time is needed because Docker may restart a container that has
+/// exited, and then reports it as running.
 #[derive(PartialEq, Eq)]
 struct ContainerProcess {
     is_running: bool,
@@ -68,7 +69,7 @@ impl Containers {
         docker(&["unpause", self.name(node)]).map(drop)
     }
 
-    /// Whether the process still runs that we last started or found.
+    /// Whether the process that we last started or found is still running.
     pub fn is_alive(&self, node: NodeNumber) -> Result<bool, ChaosError> {
         let process = inspect_process(self.name(node))?;
         Ok(process.is_running && process == self.processes[node.0 - 1])
@@ -83,7 +84,8 @@ fn inspect_process(container: &str) -> Result<ContainerProcess, ChaosError> {
 
 fn docker(arguments: &[&str]) -> Result<String, ChaosError> {
     let failed = |reason: String| ChaosError::Containers(format!("`docker {}`: {reason}", arguments.join(" ")));
-    // In its own process group, so that ctrl-C reaches only the experiment, which still needs docker to heal the nodes.
+    // Run `docker` in its own process group, so that ctrl-C reaches only the experiment. The experiment still needs
+    // `docker` afterwards, to heal the nodes.
     let output =
         Command::new("docker").args(arguments).process_group(0).output().map_err(|error| failed(error.to_string()))?;
     if output.status.success() {

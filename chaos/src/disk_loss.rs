@@ -1,4 +1,4 @@
-//! Allows one disk to be lost at a time: the next one only after all data is on all its replicas again.
+//! Allows only one disk to be lost at a time. The next disk may be lost once all data is fully replicated again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::ChaosError;
 use crate::plan::NodeNumber;
 use crate::test_cluster::TestCluster;
 
-/// The checks load the nodes, so they run in intervals.
+/// The pause between recovery checks, which put load on the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Holds the recovery check of the last lost disk until it succeeds.
@@ -21,7 +21,7 @@ pub struct DiskLossGate(Arc<Mutex<Option<RecoveryCheck>>>);
 /// Permission for a node to lose its disk.
 pub struct DiskLossPermit {
     recovery: OwnedMutexGuard<Option<RecoveryCheck>>,
-    /// Read before the loss, because the node may leave the layout with its disk.
+    /// The node's id. It is read before the loss, because the node may leave the layout together with its disk.
     pub node_id: NodeId,
 }
 

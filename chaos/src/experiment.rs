@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 
 use crate::fault::Fault;
-use crate::plan::Plan;
+use crate::plan::FaultSchedule;
 
-/// Each recorded request takes about a kilobyte of memory during the check.
+/// Maximum number of requests in an experiment. Each takes about a kilobyte of memory during the check.
 pub const MAX_REQUESTS: u64 = 2_000_000;
-/// Leaves time for a fault, and for some seconds without faults.
+/// The shortest experiment. It leaves time for one fault and a few seconds without faults.
 const MIN_DURATION: Duration = Duration::from_secs(5);
 
-/// The same options give the same faults. The requests of the clients differ, because their number depends on the speed of the
-/// machine.
+/// The options of an experiment. The same options give the same faults, but not the same requests, whose number depends
+/// on the speed of the machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Experiment {
     pub seed: u64,
@@ -35,10 +35,11 @@ pub struct Experiment {
     pub pw: String,
     /// Uses a last-write-wins bucket instead of one that keeps siblings.
     pub last_write_wins: bool,
-    /// A partition also separates clients: each is in the same location as a node. Otherwise clients reach both sides.
+    /// Whether network partitions also affect clients. If so, each client is placed with one node; otherwise clients
+    /// reach both sides.
     #[serde(default)]
     pub split_clients: bool,
-    /// Requests per second of all clients, if they are answered in time.
+    /// The target throughput of all clients together, in ops/s.
     pub rate: u32,
 }
 
@@ -49,7 +50,7 @@ pub enum Target {
     /// Started for the experiment and removed after it.
     #[default]
     Own,
-    /// A cluster of `starling local` in this folder.
+    /// A cluster of `starling local` in this directory.
     Local(PathBuf),
     /// Containers with these names on this machine.
     Containers(Vec<String>),
@@ -66,7 +67,8 @@ impl Target {
         Fault::ALL.into_iter().filter(is_default).collect()
     }
 
-    /// The ring of an existing cluster is not changed, and volumes of containers are not wiped.
+    /// Whether this target allows the fault. An experiment never changes the ring of an existing cluster, and never
+    /// wipes the volume of a container.
     fn allows(&self, fault: Fault) -> bool {
         match (self, fault) {
             (Target::Own, _) => true,
@@ -152,7 +154,7 @@ impl Experiment {
             () if requests > MAX_REQUESTS => Err(InvalidExperiment::TooManyRequests(requests)),
             () if self.plan().steps.is_empty() => Err(InvalidExperiment::NoFaults),
             () if self.target == Target::Own => self.levels()?.check(ReplicaCount::DEFAULT),
-            // The number of replicas of an existing cluster is checked once it is connected.
+            // The levels are checked against the replica count later, after connecting to the cluster.
             () => self.levels().map(drop),
         }
     }
@@ -195,8 +197,8 @@ impl Experiment {
         )
     }
 
-    pub fn plan(&self) -> Plan {
-        Plan::new(self.seed, self.nodes, self.duration(), &self.faults)
+    pub fn plan(&self) -> FaultSchedule {
+        FaultSchedule::new(self.seed, self.nodes, self.duration(), &self.faults)
     }
 
     /// # Errors
@@ -218,7 +220,7 @@ pub struct Levels {
 
 impl Levels {
     /// # Errors
-    /// [`InvalidExperiment::Level`] if they are impossible with this number of replicas.
+    /// [`InvalidExperiment::Level`] if the levels are impossible with this number of replicas.
     pub fn check(self, copies: ReplicaCount) -> Result<(), InvalidExperiment> {
         let quorums = [Quorum::of_read(self.r, self.pr, copies), Quorum::of_write(self.w, self.pw, copies)];
         quorums

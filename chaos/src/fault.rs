@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A fault, or a change of the ring while other faults are active.
+/// A kind of disturbance: a failure, or a ring change that runs while other faults are active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -94,7 +94,8 @@ impl Fault {
     }
 }
 
-/// Only one fault of each kind is active at a time. Do not reorder: the position is part of the seed of a plan.
+/// Only one fault of each kind is active at a time. Do not reorder: the position of a variant is mixed into the seed of
+/// a fault schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
     Process,

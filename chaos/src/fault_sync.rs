@@ -1,6 +1,7 @@
 //! Keeps the faults of a node up to date.
 //!
-//! A node loses its faults when it restarts, and it cannot receive any while it is paused. So a task sends them again and again.
+//! A node loses its faults when it restarts, and it cannot receive any while it is paused. So a task resends the faults
+//! periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::address_book::AddressBook;
 use crate::test_cluster::REQUEST_TIMEOUT;
 
-/// A node ends its faults after ten seconds without a repetition.
+/// How often the faults are resent. A node drops its faults after ten seconds without a renewal.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The faults of one node.
@@ -67,7 +68,7 @@ async fn send_repeatedly(
                 let faults = wanted.borrow_and_update().clone();
                 match control.inject_faults(Some(faults.clone()), REQUEST_TIMEOUT).await {
                     Ok(_) => drop(applied.send_replace(faults)),
-                    // The node runs without `--chaos`.
+                    // The node runs without `--chaos`, so it will never accept faults.
                     Err(ClientError::Invalid(_)) => return,
                     Err(_) => break,
                 }

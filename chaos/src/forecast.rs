@@ -14,7 +14,7 @@ use starling_core::ring::Ring;
 
 use crate::experiment::Levels;
 
-/// How many of a thousand requests can succeed at least.
+/// The predicted minimum share of requests that succeed, in thousandths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
     pub reads: u16,
@@ -25,14 +25,15 @@ pub struct Forecast {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LiveNode {
     pub cut_from: BTreeSet<NodeId>,
-    /// It is still copying data, so it counts in no read.
+    /// The node is still copying data, so it counts in no read quorum.
     pub lacks_data: bool,
-    /// Its disk is full, so it accepts no writes.
+    /// The node's disk is full, so it accepts no writes.
     pub is_full: bool,
 }
 
 impl Forecast {
-    /// `unreachable` holds the nodes that each client cannot reach. If it is empty, every client reaches all nodes.
+    /// Makes a forecast. `unreachable` has one set for each client: the nodes that the client cannot reach. If it is
+    /// empty, every client reaches all nodes.
     pub fn new(
         ring: &Ring,
         live_nodes: &BTreeMap<NodeId, LiveNode>,
@@ -179,7 +180,8 @@ mod tests {
         };
         let layout = ring().newest().successor(next).unwrap();
         let coming = ring().after(&ring().entry(Decree::Begin { layout, dead: BTreeSet::new() })).unwrap();
-        // All members of the new layout are up, but only three of the five that are read.
+        // All members of the new layout are up, but only three of the five members of the old layout, which reads still
+        // use.
         let up = up(&[3, 4, 5, 6, 7]);
         let forecast = |ring: &Ring| Forecast::new(ring, &up, &keys(), Levels::default(), &[]);
         let before = forecast(&coming);

@@ -13,11 +13,11 @@ use crate::ChaosError;
 use crate::plan::NodeNumber;
 use crate::test_cluster::{ProcessState, REQUEST_TIMEOUT, TestCluster, lock};
 
-/// Limit for everything that the cluster does on its own once all nodes run.
+/// Timeout for each step of the cluster's own recovery, once all nodes are running.
 pub const HEALING_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The data that a node must still copy before it counts in all reads. Ordered: less is better.
+/// The data that a node must still copy before it counts in all reads. A smaller backlog compares as less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Backlog {
     Partitions(u64),
@@ -78,7 +78,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Removes members that are gone for good. Their replacement may have failed.
+    /// Removes members that are gone for good but are still in the layout, because their replacement failed.
     async fn remove_lost_members(&self) -> Result<(), ChaosError> {
         let layout = self.wait_for_layout().await?;
         let is_lost = |number: &NodeNumber| {
@@ -114,8 +114,8 @@ impl TestCluster {
         futures::future::try_join_all(members.map(|member| self.status(member))).await
     }
 
-    /// Restores the replicas of other data in an existing cluster. Returns whether all of them are complete. The recorder checks
-    /// only the keys of the experiment.
+    /// Repairs an existing cluster's own data, which the recorder does not check because it knows only the experiment's
+    /// keys. Returns whether the repair was complete.
     pub async fn restore_other_data(&self) -> Result<bool, ChaosError> {
         if lock(&self.backend).is_own() {
             return Ok(true);
@@ -127,7 +127,7 @@ impl TestCluster {
         if !statuses.iter().all(is_complete) {
             return Ok(false);
         }
-        // If a disk was lost with hints on it, no node knows that a write is missing. Only a comparison finds it.
+        // If a lost disk held hints, no node knows that a write is missing. Only a full repair finds such a write.
         let members = self.numbers().filter(|number| self.process(*number) != ProcessState::Absent);
         let repairs = futures::future::try_join_all(members.map(|member| self.repair(member))).await?;
         Ok(repairs.iter().all(|repair| repair.failed.is_empty()))
@@ -181,7 +181,8 @@ impl TestCluster {
         result.await.map_err(|reason| ChaosError::TimedOut(format!("{what} ({reason})")))
     }
 
-    /// Waits until nothing is left to copy. The limit starts again with each progress, because there may be much data.
+    /// Waits until nothing is left to copy. The timeout restarts whenever the backlog shrinks, because there may be
+    /// much data.
     async fn wait_for_backlog<F>(&self, what: &str, backlog: impl Fn() -> F) -> Result<(), ChaosError>
     where
         F: Future<Output = Result<Backlog, ClientError>>,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Plan;
+use crate::plan::FaultSchedule;
 
 /// Reported for steps that did not start in time.
 pub const TOO_LATE: &str = "earlier faults took too long";
@@ -14,7 +14,7 @@ pub const TOO_LATE: &str = "earlier faults took too long";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "InjectionRecord", into = "InjectionRecord")]
 pub struct Injection {
-    /// Index in [`Plan::steps`].
+    /// Index in [`FaultSchedule::steps`].
     pub step: usize,
     pub state: InjectionState,
     /// Why the step was not carried out as planned.
@@ -87,7 +87,7 @@ pub struct InjectionLog {
 
 impl InjectionLog {
     /// `started` is time 0 of the experiment.
-    pub fn new(plan: &Plan, started: Instant) -> InjectionLog {
+    pub fn new(plan: &FaultSchedule, started: Instant) -> InjectionLog {
         let not_started = |step| Injection { step, state: InjectionState::NotStarted, problem: None };
         InjectionLog { started, entries: Arc::new(Mutex::new((0..plan.steps.len()).map(not_started).collect())) }
     }
@@ -120,7 +120,7 @@ impl InjectionLog {
         *state = InjectionState::Ended { from_ms: state.from_ms().unwrap_or(until_ms), until_ms };
     }
 
-    /// The fault never reached a node, so it did not start.
+    /// Marks a step as not started after all, because its fault never reached a node.
     pub fn withdraw_start(&self, step: usize) {
         self.lock()[step].state = InjectionState::NotStarted;
     }
@@ -129,7 +129,7 @@ impl InjectionLog {
         self.lock()[step].problem = Some(problem);
     }
 
-    /// Call this at the end: steps that have not started are late.
+    /// Marks all steps that have not started as too late. Call this at the end of the experiment.
     pub fn note_missed_steps(&self) {
         for injection in self.lock().iter_mut().filter(|injection| !injection.has_started()) {
             injection.problem.get_or_insert_with(|| TOO_LATE.to_owned());
@@ -141,7 +141,7 @@ impl InjectionLog {
     }
 
     /// Descriptions of the faults that are active now.
-    pub fn active_faults(&self, plan: &Plan) -> Vec<String> {
+    pub fn active_faults(&self, plan: &FaultSchedule) -> Vec<String> {
         let entries = self.lock();
         let active = entries.iter().filter(|injection| matches!(injection.state, InjectionState::Active { .. }));
         active.map(|injection| plan.steps[injection.step].action.to_string()).collect()

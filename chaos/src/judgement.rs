@@ -1,4 +1,4 @@
-//! The verdict of the checker in the form of `report.json`, with failures that the checker cannot see.
+//! The verdict of the checker in the form of `report.json`, plus the failures that the checker cannot see.
 
 use serde::{Deserialize, Serialize};
 use starling_checker::{Assertion, AssertionStats, Line, Verdict, Violation};
@@ -23,7 +23,7 @@ pub struct AssertionResult {
     pub promise: String,
     pub tested: u64,
     pub violated: u64,
-    /// Cases that no promise covers, for example because as many disks were lost as the write had asked for.
+    /// Cases that no promise covers, for example a write that lost `w` of its disks.
     pub excused: u64,
 }
 
@@ -49,7 +49,7 @@ pub enum ViolationKind {
     NotRecovered,
     /// A node exited on its own.
     NodeExited,
-    /// A name from another build.
+    /// A kind that this build does not know, read from a report of another build.
     Other(String),
 }
 
@@ -92,7 +92,7 @@ pub struct TimelineOperation {
 }
 
 impl Judgement {
-    /// For a cluster whose data could not be read.
+    /// A failed judgement for a cluster whose data could not be read.
     pub fn without_data() -> Judgement {
         Judgement {
             passed: false,
@@ -137,7 +137,7 @@ impl Judgement {
         others + self.assertions.iter().map(|result| result.violated).sum::<u64>()
     }
 
-    /// Acknowledged writes that were lost together with as many disks as they had asked for.
+    /// The number of acknowledged writes that were lost because at least `w` of their disks were lost.
     pub fn lost_with_disks(&self) -> u64 {
         let lost = ViolationKind::Assertion(Assertion::AcknowledgedWriteLost);
         self.assertions.iter().filter(|result| result.assertion == lost).map(|result| result.excused).sum()
@@ -159,7 +159,7 @@ impl From<&Verdict> for Judgement {
     }
 }
 
-/// Several violations on one key may have the same text.
+/// Removes duplicates, because several violations on one key may have the same text.
 fn without_duplicates(violations: impl Iterator<Item = ViolationReport>) -> Vec<ViolationReport> {
     let mut unique: Vec<ViolationReport> = Vec::new();
     for violation in violations {

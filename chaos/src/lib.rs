@@ -1,8 +1,9 @@
 //! Chaos experiments: faults on real nodes under load, followed by a verdict of the checker.
 //!
-//! An [`Experiment`] holds the options of the user. From its seed follows a [`Plan`]: which fault hits which node, and when.
-//! [`run()`] starts the nodes, lets clients read and write, injects the planned faults, heals everything, and asks the checker
-//! for broken promises. It returns an [`Outcome`], and [`page()`] renders this as an HTML report.
+//! An [`Experiment`] holds the options of the user. Its seed determines a [`FaultSchedule`]: which fault hits which
+//! node, and when. [`run()`] starts the nodes, lets clients read and write, injects the planned faults, heals
+//! everything, and asks the checker for broken promises. It returns an [`Outcome`], and [`page()`] renders this as an
+//! HTML report.
 //!
 //! Nodes are killed, paused and wiped from outside. Faults of the network, disk and clock are injected by the nodes themselves:
 //! they run with `--chaos` and receive their faults over the control service.
@@ -46,7 +47,7 @@ pub use fault::Fault;
 pub use metrics::{SecondStats, StrictRequests, Unanswered};
 pub use outcome::{Finding, Outcome};
 pub use page::page;
-pub use plan::Plan;
+pub use plan::FaultSchedule;
 pub use run::{Progress, Stage, check, run};
 
 /// Why an experiment has no outcome. This says nothing about the promises of the database.

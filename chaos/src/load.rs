@@ -25,18 +25,19 @@ const RATE_PER_WORKER: u32 = 8;
 const MAX_WORKERS: u32 = 256;
 /// Few keys, so that concurrent writes to one key are frequent.
 const KEYS: u32 = 200;
-/// Every ninth key uses strict quorums, unless the experiment sets `pr` or `pw` for all. Nine has no common factor with the
-/// number of workloads, so each workload has such keys.
+/// Every ninth key uses strict quorums, unless the experiment sets `pr` or `pw` for all keys. Nine has no common factor
+/// with the number of workloads, so each workload has such keys.
 const STRICT_KEY_INTERVAL: u32 = 9;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct LoadOptions {
-    /// Must not contain other keys.
+    /// The bucket must hold no keys from other sources.
     pub bucket: String,
     pub workload: Workload,
     pub levels: Levels,
     pub rate: u32,
-    /// Nodes whose partitions also cut off the client beside them. If this is empty, every client reaches all nodes.
+    /// The nodes at which clients are placed. A partition that cuts off such a node also cuts off its client. If this
+    /// is empty, every client reaches all nodes.
     pub colocated_with: Vec<NodeNumber>,
     pub metrics: Arc<Metrics>,
 }
@@ -68,7 +69,7 @@ impl Load {
                 options: Arc::clone(&options),
                 written: Arc::clone(&written),
             };
-            // A round has two requests.
+            // Each round of a worker makes two requests.
             let interval = Duration::from_secs(2) * count / options.rate;
             workers.spawn(worker.run(interval, stopped.clone()));
         }
@@ -94,7 +95,7 @@ fn key(workload: Workload, number: u32) -> String {
 struct Worker {
     bucket: Bucket,
     options: Arc<LoadOptions>,
-    /// Counts values, because the checker requires that no value is written twice.
+    /// A counter that makes every value unique, as the checker requires.
     written: Arc<AtomicU64>,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Longer than the timeout of any request.
 const MAX_LATENCY_US: u64 = 120_000_000;
-/// Number of different reasons for failed requests. Further ones are counted as [`OTHER_REASONS`].
+/// Maximum number of distinct failure reasons. Further reasons are counted as [`OTHER_REASONS`].
 const MAX_REASONS: usize = 100;
 const OTHER_REASONS: &str = "other reasons";
 
@@ -59,8 +59,8 @@ impl SecondStats {
     }
 }
 
-/// Requests with strict quorums in an experiment whose other requests use none. They fail more often, so they are counted
-/// separately.
+/// Counts the requests with strict quorums, if the experiment's other requests use sloppy quorums. Strict requests fail
+/// more often, so they are counted separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StrictRequests {
     pub answered: u64,

@@ -20,7 +20,7 @@ pub struct Monitor<'a> {
     /// See [`LoadOptions::colocated_with`](crate::load::LoadOptions::colocated_with).
     colocated_with: Vec<NodeNumber>,
     pub timelines: Vec<NodeTimeline>,
-    /// One for each second.
+    /// One forecast for each second.
     pub forecasts: Vec<Forecast>,
 }
 
@@ -36,8 +36,8 @@ impl<'a> Monitor<'a> {
         Monitor { cluster, ring, keys, levels, colocated_with, timelines, forecasts: Vec::new() }
     }
 
-    /// Samples every node. A silent node may delay this, so the sample also fills the seconds since the last one. Returns the
-    /// samples with their [`NodeTimeline::label`].
+    /// Samples every node. A silent node can delay the sampling, so the new sample is also used for all seconds since
+    /// the previous sample. Returns the samples with their [`NodeTimeline::label`].
     pub async fn sample(&mut self, current_second: impl Fn() -> usize) -> Vec<(String, Sample)> {
         let (observations, ring) = tokio::join!(observe_all(self.cluster), self.cluster.ring());
         // A node that is cut off may return an earlier ring.
@@ -83,7 +83,7 @@ fn empty_timeline(number: NodeNumber, name: &NodeName) -> NodeTimeline {
 #[derive(Clone, Copy)]
 struct Observation {
     sample: Sample,
-    /// Kept separately, because `sample` shows only one state.
+    /// Whether the node is still copying data. `sample` cannot tell, because it shows only one state at a time.
     lacks_data: bool,
 }
 
@@ -116,7 +116,7 @@ fn state_of_live_node(
     present_nodes: usize,
 ) -> NodeState {
     let faults = cluster.applied_faults(number);
-    // A node with one degraded link is healthy: the node at the other end has the fault.
+    // A node with only one degraded link counts as healthy, because the fault belongs to the node at the other end.
     let has_bad_links = cluster.degraded_links(number).len() > 1;
     match () {
         // In a partition, only the smaller part is shown as cut off.

@@ -1,4 +1,4 @@
-//! Injects the planned faults. Faults of one [`FaultKind`] follow each other, those of different kinds overlap.
+//! Injects the planned faults. Faults of one [`FaultKind`] follow each other, while faults of different kinds overlap.
 //!
 //! A fault that cannot be injected is logged and not repeated.
 
@@ -19,7 +19,7 @@ use crate::disk_loss::{DiskLossGate, DiskLossPermit};
 use crate::fault::FaultKind;
 use crate::healing::HEALING_LIMIT;
 use crate::injection::{InjectionLog, TOO_LATE};
-use crate::plan::{Action, NodeNumber, Plan, Step};
+use crate::plan::{Action, FaultSchedule, NodeNumber, Step};
 use crate::test_cluster::{ProcessState, TestCluster};
 
 /// The running fault tasks, one for each [`FaultKind`].
@@ -29,7 +29,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    pub fn start(plan: &Plan, cluster: &Arc<TestCluster>, recorder: &Recorder, log: &InjectionLog) -> Nemesis {
+    pub fn start(plan: &FaultSchedule, cluster: &Arc<TestCluster>, recorder: &Recorder, log: &InjectionLog) -> Nemesis {
         let (stop, stopped) = watch::channel(false);
         let disk_loss = DiskLossGate::default();
         let mut tasks = JoinSet::new();
@@ -113,10 +113,10 @@ impl Injector {
         }
     }
 
-    /// Checks that the nodes have joined, and waits for permission if the action costs a disk.
+    /// Checks that the nodes have joined, and waits for permission if the action destroys a disk.
     ///
     /// # Errors
-    /// [`ChaosError::NotJoined`]; [`ChaosError::PreviousDiskNotRecovered`] if there is no permission until then.
+    /// [`ChaosError::NotJoined`]; [`ChaosError::PreviousDiskNotRecovered`] if no permission is granted by `until`.
     async fn prepare(&mut self, action: &Action, until: Duration) -> Result<Option<DiskLossPermit>, ChaosError> {
         let has_joined = |node: &NodeNumber| self.cluster.process(*node) != ProcessState::Absent;
         if !matches!(action, Action::Join { .. } | Action::Partition { .. }) && !action.nodes().iter().all(has_joined) {
@@ -124,7 +124,7 @@ impl Injector {
         }
         let (node, until) = match action {
             Action::Wipe { node } => (*node, until),
-            // Waits longer, because later steps of the plan need the new node.
+            // A replacement waits longer for permission, because later steps need the new node.
             Action::Replace { node, .. } => (*node, until + HEALING_LIMIT),
             _ => return Ok(None),
         };
@@ -190,7 +190,7 @@ impl Injector {
             Action::Silence { node, one_way } => {
                 let lost = if *one_way { LostTraffic::Answers } else { LostTraffic::All };
                 cluster.silence_connections(*node, lost).await?;
-                // Adds no delay. It only marks the links in the report.
+                // An empty link fault adds no delay. It only marks the links as faulty in the report.
                 self.degrade_links(*node, until, LinkFault::default()).await
             }
             Action::DiskFull { node } => {
@@ -250,7 +250,7 @@ impl Injector {
     /// Sets the fault, waits until its planned end, and removes it.
     ///
     /// # Errors
-    /// If the nodes have not applied the fault until then: [`ChaosError::NotInjected`] for a single node, and
+    /// If the nodes have not applied the fault by its planned end: [`ChaosError::NotInjected`] for a single node, and
     /// [`ChaosError::TimedOut`] for several, of which some may have applied it.
     async fn inject_into_nodes(
         &mut self,
@@ -282,7 +282,7 @@ impl Injector {
         let permit = permit.expect("`prepare` waits for a permit if the action costs a disk");
         self.cluster.kill(node).await?;
         let result = self.cluster.wipe(node).await;
-        // Recorded also after an error, because some data may be gone.
+        // Record the loss even after an error, because some data may already be gone.
         record(&self.recorder, permit.node_id);
         permit.disk_was_lost(&self.recorder);
         result

@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeTimeline {
-    /// Its number, such as `n2`.
+    /// The node's number, such as `n2`.
     pub node: String,
-    /// Its name in the cluster, if that differs.
+    /// The node's name in the cluster, if that differs from its number.
     #[serde(default)]
     pub name: Option<String>,
     /// One sample for each second.
@@ -14,7 +14,7 @@ pub struct NodeTimeline {
 }
 
 impl NodeTimeline {
-    /// `n2`, or `n2: berlin`.
+    /// The number, followed by the name if that differs: `n2`, or `n2: berlin`.
     pub fn label(&self) -> String {
         self.name.as_ref().map_or_else(|| self.node.clone(), |name| format!("{}: {name}", self.node))
     }

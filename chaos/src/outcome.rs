@@ -12,7 +12,7 @@ pub use crate::injection::{Injection, InjectionState};
 pub use crate::judgement::{AssertionResult, Judgement, TimelineOperation, ViolationKind, ViolationReport};
 use crate::metrics::{SecondStats, StrictRequests, Unanswered};
 pub use crate::node_timeline::{NodeState, NodeTimeline, Sample};
-use crate::plan::Plan;
+use crate::plan::FaultSchedule;
 
 /// The format of `report.json`.
 pub const FORMAT: u32 = 1;
@@ -24,20 +24,20 @@ pub struct Outcome {
     /// Seconds since 1970.
     pub began_at: u64,
     pub experiment: Experiment,
-    pub plan: Plan,
+    pub plan: FaultSchedule,
     /// One entry for each step of the plan.
     #[serde(rename = "deeds")]
     pub injections: Vec<Injection>,
     /// The user ended the experiment early.
     pub interrupted: bool,
-    /// Excludes [`Outcome::strict`].
+    /// The requests of each second, without those counted in [`Outcome::strict`].
     pub seconds: Vec<SecondStats>,
     #[serde(default)]
     pub strict: StrictRequests,
     /// Failed requests by reason, the most frequent first.
     #[serde(default)]
     pub unanswered: Vec<Unanswered>,
-    /// One for each second.
+    /// One forecast for each second.
     pub forecasts: Vec<Forecast>,
     #[serde(rename = "lanes")]
     pub node_timelines: Vec<NodeTimeline>,
@@ -54,7 +54,7 @@ pub struct Outcome {
 pub enum Finding {
     /// Every promise was kept, and no acknowledged write was lost.
     Kept,
-    /// No promise was broken, but acknowledged writes were lost with as many disks as they had asked for.
+    /// No promise was broken, but acknowledged writes were lost because at least `w` of their disks were lost.
     Lost,
     /// A promise was broken.
     Broken,
@@ -102,7 +102,7 @@ impl Outcome {
         by_fault.into_values().collect()
     }
 
-    /// The faults that were active at any time in this second, or `None` as the only element.
+    /// The faults that were active at any time in this second. A second without faults gives the set `{None}`.
     fn faults_in_second(&self, second: u64) -> BTreeSet<Option<Fault>> {
         let (begin, end) = (second * 1000, (second + 1) * 1000);
         let is_active = |injection: &&Injection| match injection.state {

@@ -235,12 +235,12 @@ fn repeat(outcome: &Outcome) -> Markup {
     }
 }
 
-/// `1 fault`, `1,234 faults`.
+/// A number with its noun, as in `1 fault` or `1,234 faults`.
 fn plural(number: u64, what: &str) -> String {
     format!("{} {what}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
-/// `1,234`.
+/// A number with thousands separators, as in `1,234`.
 fn count(number: u64) -> String {
     let digits = number.to_string();
     let groups: Vec<&str> =

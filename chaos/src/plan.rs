@@ -1,7 +1,8 @@
-//! The plan of an experiment: which fault hits which node, and when. It follows from the seed.
+//! The fault schedule of an experiment: which fault hits which node, and when. The seed determines it.
 //!
-//! Faults of one [`FaultKind`] follow each other, those of different kinds overlap. About two thirds of the time, a fault of each
-//! kind is active. If an action takes longer than planned, such as a change of the ring, the next step of its kind waits.
+//! Faults of one [`FaultKind`] follow each other, while faults of different kinds overlap. About two thirds of the
+//! time, a fault of each kind is active. If an action takes longer than planned, such as a change of the ring, the next
+//! step of its kind waits.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,10 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, FaultKind};
 
-/// Time without faults at the start, for comparison. In short experiments, a tenth of the duration.
+/// The fault-free time at the start, which serves as a baseline. It is at most a tenth of the experiment.
 const CALM_START: Duration = Duration::from_secs(5);
 const MIN_FAULT: Duration = Duration::from_secs(2);
-/// In short experiments, a fifth of the duration.
+/// The longest fault. In a short experiment, the limit is a fifth of its duration.
 const MAX_FAULT: Duration = Duration::from_secs(20);
 /// Time between two faults of one kind.
 const MIN_GAP: Duration = Duration::from_millis(500);
@@ -60,7 +61,7 @@ pub enum Action {
         node: NodeNumber,
         of_thousand: u16,
     },
-    /// `one_way`: only the answers are lost.
+    /// Open connections die without a reset. With `one_way`, only the answers are lost.
     Silence {
         node: NodeNumber,
         one_way: bool,
@@ -176,7 +177,7 @@ pub struct Step {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct FaultSchedule {
     /// In order of their start.
     pub steps: Vec<Step>,
     /// Members at the start.
@@ -193,9 +194,9 @@ struct Membership {
     until: Duration,
 }
 
-impl Plan {
+impl FaultSchedule {
     /// Plans an experiment with `nodes` initial members and these faults.
-    pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> Plan {
+    pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> FaultSchedule {
         let always = |number| Membership { node: NodeNumber(number), from: Duration::ZERO, until: Duration::MAX };
         let mut planner = Planner {
             seed,
@@ -205,13 +206,13 @@ impl Plan {
             joined: 0,
             steps: Vec::new(),
         };
-        // Ring changes first, because the other faults may only hit members.
+        // Schedule ring changes first, because the other faults may only hit nodes that are members at the time.
         for kind in [FaultKind::Ring, FaultKind::Process, FaultKind::Network, FaultKind::Machine] {
             planner.plan(kind);
         }
         let Planner { mut steps, joined, .. } = planner;
         steps.sort_by_key(|step| step.from_ms);
-        Plan { steps, nodes, all_nodes: nodes + joined }
+        FaultSchedule { steps, nodes, all_nodes: nodes + joined }
     }
 }
 
@@ -328,17 +329,17 @@ mod tests {
 
     #[test]
     fn a_seed_always_gives_the_same_plan() {
-        let plan = Plan::new(7, 5, Duration::from_secs(30), &all());
+        let plan = FaultSchedule::new(7, 5, Duration::from_secs(30), &all());
         let lines: Vec<String> =
             plan.steps.iter().map(|step| format!("{}-{} {}", step.from_ms, step.until_ms, step.action)).collect();
-        assert_eq!(plan, Plan::new(7, 5, Duration::from_secs(30), &all()));
+        assert_eq!(plan, FaultSchedule::new(7, 5, Duration::from_secs(30), &all()));
         assert_eq!(lines.join("\n"), include_str!("plan.golden").trim_end());
     }
 
     #[test]
     fn faults_of_one_kind_do_not_overlap_and_end_in_time() {
         for seed in 0..200 {
-            let plan = Plan::new(seed, 5, TWO_MINUTES, &all());
+            let plan = FaultSchedule::new(seed, 5, TWO_MINUTES, &all());
             for kind in [FaultKind::Process, FaultKind::Network, FaultKind::Machine, FaultKind::Ring] {
                 let of_kind = plan.steps.iter().filter(|step| step.action.fault().kind() == kind);
                 let spans: Vec<(u64, u64)> = of_kind.map(|step| (step.from_ms, step.until_ms)).collect();
@@ -358,7 +359,7 @@ mod tests {
             (kind, of_kind)
         });
         for (seed, (kind, faults)) in (0..200).flat_map(|seed| kinds.iter().map(move |kind| (seed, kind))) {
-            let steps = Plan::new(seed, 5, TWO_MINUTES, &all()).steps;
+            let steps = FaultSchedule::new(seed, 5, TWO_MINUTES, &all()).steps;
             let used: Vec<Fault> = steps.iter().map(|step| step.action.fault()).filter(|f| f.kind() == *kind).collect();
             for round in used.chunks_exact(faults.len()) {
                 assert_eq!(&round.iter().copied().collect::<BTreeSet<Fault>>(), faults, "seed {seed}: {used:?}");
@@ -369,7 +370,7 @@ mod tests {
     #[test]
     fn only_members_are_affected() {
         for seed in 0..200 {
-            let plan = Plan::new(seed, 5, TWO_MINUTES, &all());
+            let plan = FaultSchedule::new(seed, 5, TWO_MINUTES, &all());
             let mut gone: BTreeSet<NodeNumber> = BTreeSet::new();
             for step in &plan.steps {
                 assert!(
@@ -387,7 +388,7 @@ mod tests {
     #[test]
     fn a_partition_cuts_off_at_most_half_of_the_nodes() {
         let only = BTreeSet::from([Fault::Partition]);
-        for step in (0..100).flat_map(|seed| Plan::new(seed, 5, TWO_MINUTES, &only).steps) {
+        for step in (0..100).flat_map(|seed| FaultSchedule::new(seed, 5, TWO_MINUTES, &only).steps) {
             assert!((1..=2).contains(&step.action.nodes().len()), "{step:?}");
         }
     }

@@ -9,7 +9,7 @@ use starling_proto::control::NodeStanding;
 use crate::backend::Backend;
 use crate::experiment::{InvalidExperiment, Target};
 use crate::fault::FaultKind;
-use crate::plan::Plan;
+use crate::plan::FaultSchedule;
 use crate::test_cluster::{REQUEST_TIMEOUT, run_blocking};
 use crate::{ChaosError, Experiment};
 
@@ -17,7 +17,7 @@ use crate::{ChaosError, Experiment};
 ///
 /// # Errors
 /// [`ChaosError::InvalidExperiment`] if they are not suitable.
-pub async fn check(experiment: &Experiment, plan: &Plan) -> Result<(), ChaosError> {
+pub async fn check(experiment: &Experiment, plan: &FaultSchedule) -> Result<(), ChaosError> {
     match find_nodes(&experiment.target).await? {
         Some(backend) => check_nodes(&backend, experiment, plan).await.map(drop),
         None => Ok(()),
@@ -35,7 +35,8 @@ pub async fn find_nodes(target: &Target) -> Result<Option<Backend>, ChaosError> 
     })
 }
 
-/// Before the experiment starts, this is a mistake in the arguments.
+/// Converts a failure to find the nodes into a usage error, because before the start it means that the arguments are
+/// wrong.
 fn nodes_not_found(error: ChaosError) -> ChaosError {
     match error {
         error @ (ChaosError::Containers(_) | ChaosError::Local(_)) => {
@@ -50,7 +51,7 @@ fn nodes_not_found(error: ChaosError) -> ChaosError {
 pub async fn check_nodes(
     backend: &Backend,
     experiment: &Experiment,
-    plan: &Plan,
+    plan: &FaultSchedule,
 ) -> Result<Vec<(NodeName, String)>, ChaosError> {
     let network = backend.network();
     let is_injected_by_node = |kind| matches!(kind, FaultKind::Network | FaultKind::Machine);

@@ -33,7 +33,7 @@ impl TestCluster {
             replicas: ReplicaCount::DEFAULT,
             buckets: [(bucket, BucketRules { mode, ..BucketRules::default() })].into(),
         };
-        // Fails until the nodes have found each other.
+        // Retry, because `init` fails until the nodes have found each other.
         let created = retry_until(Instant::now() + HEALING_LIMIT, || async {
             self.control(members[0]).await?.init(init.clone(), COMMIT_TIMEOUT).await
         });
@@ -60,7 +60,7 @@ impl TestCluster {
         self.wait_until_settled(version).await
     }
 
-    /// Waits until the cluster uses this layout, or a later one, and no other.
+    /// Waits until the ring has settled on this layout version or a later one.
     pub(crate) async fn wait_until_settled(&self, version: LayoutVersion) -> Result<(), ChaosError> {
         let deadline = Instant::now() + HEALING_LIMIT;
         let settled = ring_change::wait_settled(|| self.connect_to_any(), version, deadline, |_| {}).await;

@@ -18,7 +18,7 @@ use crate::metrics::{Metrics, SecondStats};
 use crate::monitor::Monitor;
 use crate::nemesis::Nemesis;
 use crate::outcome::{FORMAT, Judgement, Outcome, Sample};
-use crate::plan::{NodeNumber, Plan};
+use crate::plan::{FaultSchedule, NodeNumber};
 use crate::test_cluster::{BUCKET, TestCluster};
 use crate::{ChaosError, preflight};
 
@@ -94,7 +94,7 @@ pub async fn run(
     let run = Run::new(experiment, &plan, &cluster)?;
     let load = run.start_load().await?;
     let mut monitor = run.monitor().await?;
-    // Reported before the first fault, because ctrl-C during `Starting` ends the experiment without a verdict.
+    // Report `Running` before the first fault, because ctrl-C during `Starting` ends the experiment without a verdict.
     show(run.progress(Stage::Running));
     let nemesis = Nemesis::start(&plan, &cluster, &run.recorder, &run.injection_log);
     let interrupted = tokio::select! {
@@ -105,7 +105,7 @@ pub async fn run(
     nemesis.request_stop();
     show(run.progress(Stage::Healing));
     load.stop().await;
-    // Read before the nodes heal, so that the report ends with the load.
+    // Read the metrics before healing, so that the report ends when the load ends.
     let (seconds, strict, unanswered) = (run.metrics.seconds(), run.metrics.strict(), run.metrics.unanswered());
     nemesis.join().await?;
     if !interrupted {
@@ -136,7 +136,7 @@ pub async fn run(
 /// A running experiment.
 struct Run<'a> {
     experiment: &'a Experiment,
-    plan: &'a Plan,
+    plan: &'a FaultSchedule,
     cluster: &'a TestCluster,
     levels: Levels,
     recorder: Recorder,
@@ -149,12 +149,16 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(experiment: &'a Experiment, plan: &'a Plan, cluster: &'a TestCluster) -> Result<Run<'a>, ChaosError> {
+    fn new(
+        experiment: &'a Experiment,
+        plan: &'a FaultSchedule,
+        cluster: &'a TestCluster,
+    ) -> Result<Run<'a>, ChaosError> {
         let (recorder, started) = (Recorder::default(), Instant::now());
         let started_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let is_own = experiment.target == Target::Own;
         if !is_own {
-            // Existing nodes may have a short `reap_after`.
+            // Existing nodes may have a short `reap_after`, so tombstone GC may run during the experiment.
             recorder.allow_tombstone_gc();
         }
         Ok(Run {
@@ -165,7 +169,8 @@ impl<'a> Run<'a> {
             recorder,
             metrics: Arc::new(Metrics::new(started)),
             injection_log: InjectionLog::new(plan, started),
-            // A new name each time: the checker would report values of an earlier experiment as written by nobody.
+            // In an existing cluster, use a new bucket each time. Otherwise the checker would report the values of an
+            // earlier experiment as written by nobody.
             bucket: if is_own { BUCKET.to_owned() } else { format!("{BUCKET}-{started_at}") },
             started,
             started_at,
@@ -274,7 +279,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Adds nodes that exited on their own, and a cluster that did not recover: without faults, both break a promise.
+/// Adds two failures to the judgement that the checker cannot see: nodes that exited on their own, and a cluster that
+/// did not recover after the faults ended.
 fn add_failures(judgement: Result<Judgement, ChaosError>, exited: &[NodeNumber]) -> Result<Judgement, ChaosError> {
     let mut judgement = match judgement {
         Err(_) if !exited.is_empty() => Judgement::without_data(),

@@ -18,7 +18,7 @@ use crate::backend::Backend;
 use crate::colocated_network::ColocatedNetwork;
 use crate::fault_sync::FaultSync;
 use crate::forecast::LiveNode;
-use crate::plan::{NodeNumber, Plan};
+use crate::plan::{FaultSchedule, NodeNumber};
 use crate::{ChaosError, Experiment, preflight};
 
 /// Timeout of one request to one node.
@@ -68,7 +68,7 @@ impl TestCluster {
     ///
     /// # Errors
     /// [`ChaosError`] if nodes cannot be started, do not become ready, or do not accept the planned faults.
-    pub async fn prepare(experiment: &Experiment, plan: &Plan) -> Result<TestCluster, ChaosError> {
+    pub async fn prepare(experiment: &Experiment, plan: &FaultSchedule) -> Result<TestCluster, ChaosError> {
         let Some(backend) = preflight::find_nodes(&experiment.target).await? else {
             return TestCluster::start_own(experiment, plan).await;
         };
@@ -78,7 +78,7 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// `nodes` are names and advertised addresses.
+    /// `nodes` holds the name and the advertised address of each node.
     fn new(backend: Backend, nodes: Vec<(NodeName, String)>, process: ProcessState) -> TestCluster {
         let (network, mut fault_tasks) = (backend.network(), JoinSet::new());
         let node = |(index, (name, address)): (usize, (NodeName, String))| {
@@ -92,13 +92,13 @@ impl TestCluster {
     }
 
     /// Starts the initial members of the plan and makes them a cluster.
-    async fn start_own(experiment: &Experiment, plan: &Plan) -> Result<TestCluster, ChaosError> {
-        // Clocks may be off by an hour. With a shorter limit, tombstones could be removed during the experiment, and deleted
-        // values would seem to come back.
+    async fn start_own(experiment: &Experiment, plan: &FaultSchedule) -> Result<TestCluster, ChaosError> {
+        // Injected clock skew reaches an hour. With a shorter `reap_after`, tombstone GC could run during the
+        // experiment, and deleted values would seem to come back.
         let args = ["--chaos", "--reap-after", "1day"].map(str::to_owned).into();
         let launch = Launch { args, ..Launch::default() };
         let shape = Shape { nodes: plan.all_nodes, zones: ZONES.min(plan.all_nodes), ports: Ports::Free, launch };
-        // Called directly and not in `spawn_blocking`: if the caller gave up meanwhile, the folder would stay.
+        // Do not use `spawn_blocking` here: if the caller gave up meanwhile, the directory would be left behind.
         let backend = Backend::create(shape)?;
         let name = |index: usize| NodeNumber(index + 1).to_string().parse().expect("a letter and digits are a name");
         let nodes =
@@ -117,7 +117,7 @@ impl TestCluster {
         lock(&self.backend).keep_data()
     }
 
-    /// Returns a guard for callers that may be dropped while tasks still use the cluster.
+    /// Returns a guard that releases the nodes when it is dropped, even if tasks still hold the cluster.
     pub fn release_on_drop(&self) -> ReleaseOnDrop {
         ReleaseOnDrop(Arc::clone(&self.backend))
     }
@@ -127,7 +127,7 @@ impl TestCluster {
         self.client_over(Arc::clone(&self.network) as Arc<_>).await
     }
 
-    /// A client that is cut off from the same nodes as the node beside it.
+    /// A client that is cut off from the same nodes as the node `number`.
     pub async fn colocated_client(&self, number: NodeNumber) -> Result<Client, ClientError> {
         let (network, faults) = (Arc::clone(&self.network), self.nodes[&number].faults.subscribe());
         self.client_over(Arc::new(ColocatedNetwork { network, faults })).await
@@ -168,7 +168,7 @@ impl TestCluster {
     }
 }
 
-/// Processes.
+/// Control of the node processes.
 impl TestCluster {
     pub async fn start(&self, number: NodeNumber) -> Result<(), ChaosError> {
         self.control_process(number, ProcessState::Running, Backend::start).await?;
@@ -285,10 +285,11 @@ impl TestCluster {
         }
     }
 
-    /// Has the open connections between a node and all others die without a reset.
+    /// Makes the open connections between a node and all others die without a reset.
     ///
     /// # Errors
-    /// [`ChaosError::NotInjected`] if the node does not run; [`ChaosError::Client`] if one does not answer or refuses.
+    /// [`ChaosError::NotInjected`] if the node does not run; [`ChaosError::Client`] if a node does not answer or
+    /// refuses.
     pub async fn silence_connections(&self, one: NodeNumber, lost: LostTraffic) -> Result<(), ChaosError> {
         if self.process(one) != ProcessState::Running {
             return Err(ChaosError::NotInjected);
@@ -308,7 +309,8 @@ impl TestCluster {
         self.find_by_address(|address| faults.cut_from.contains(address))
     }
 
-    /// The nodes that a client beside this one cannot reach. This also holds while the node itself is down.
+    /// The nodes that a client placed at this node cannot reach. The answer is valid even while the node itself is
+    /// down.
     pub fn colocated_client_cut_off_from(&self, number: NodeNumber) -> BTreeSet<NodeNumber> {
         let faults = self.nodes[&number].faults.wanted();
         self.find_by_address(|address| faults.cut_from.contains(address))
@@ -326,7 +328,8 @@ impl TestCluster {
         self.numbers().filter(has_match).collect()
     }
 
-    /// The members that answer, with the links that are cut between them. `observe` returns a node if it answers.
+    /// The members that answer, each with the nodes from which it is cut off. `observe` returns `None` for a node that
+    /// does not answer.
     pub fn live_nodes(
         &self,
         ring: &Ring,

@@ -1,10 +1,10 @@
-//! Figures and the page of an outcome.
+//! The figures and the HTML report of an outcome.
 
 use starling_chaos::experiment::Target;
 use starling_chaos::forecast::Forecast;
 use starling_chaos::outcome::{FORMAT, Injection, InjectionState, Judgement, TimelineOperation, ViolationReport};
 use starling_chaos::plan::{Action, NodeNumber, Step};
-use starling_chaos::{Experiment, Fault, Finding, Outcome, Plan, SecondStats, StrictRequests, Workload, page};
+use starling_chaos::{Experiment, Fault, FaultSchedule, Finding, Outcome, SecondStats, StrictRequests, Workload, page};
 
 fn experiment() -> Experiment {
     let default = || "default".to_owned();
@@ -25,7 +25,7 @@ fn experiment() -> Experiment {
     }
 }
 
-/// Five seconds, with one node down in the second and third.
+/// An outcome of five seconds, with one node down in the second and third second.
 fn outcome() -> Outcome {
     let step = Step { from_ms: 1_000, until_ms: 3_000, action: Action::Kill { node: NodeNumber(2) } };
     let state = InjectionState::Ended { from_ms: 1_040, until_ms: 2_990 };
@@ -37,7 +37,7 @@ fn outcome() -> Outcome {
         build: "0.1.0".to_owned(),
         began_at: 0,
         experiment: experiment(),
-        plan: Plan { nodes: 5, all_nodes: 5, steps: vec![step] },
+        plan: FaultSchedule { nodes: 5, all_nodes: 5, steps: vec![step] },
         injections: vec![Injection { step: 0, state, problem: None }],
         interrupted: false,
         seconds: vec![calm.clone(), degraded.clone(), degraded, calm.clone(), calm],

@@ -17,7 +17,7 @@ use starling_core::ids::{Birth, DirectoryId, NodeId};
 use starling_core::name::ObjectKey;
 
 const QUORUM: RequestedQuorum = RequestedQuorum { replicas: 2, primaries: 2, copies: 3 };
-/// Writers use one of this many latest contexts.
+/// Writers pick their context from this many of the most recent contexts.
 const RECENT_CONTEXTS: usize = 4;
 
 struct Key {
@@ -108,7 +108,8 @@ impl Key {
         acknowledged(Change::Put { value, context: None }, None)
     }
 
-    /// With stubborn values, writers use only contexts of writes, because those of reads cover the stubborn values.
+    /// With stubborn values, writers use only contexts of writes, because the context of a read would cover the
+    /// stubborn values.
     fn write(&mut self, key: usize, value: ValueId, age: usize, is_unknown: bool) -> OperationKind {
         let used = self.contexts.get(age).or(self.contexts.back()).copied();
         self.counter += 1;

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 
 use crate::key_index::{ContextSource, KeyIndex, WriteIndex};
 
-/// [`Ancestry`] keeps the answers about this many writes. Most writes are needed for a short time only.
+/// How many writes [`Ancestry`] caches answers for. A small cache is enough, because most writes are queried only for a
+/// short time.
 const CACHED_WRITES: usize = 512;
 
-/// The writes covered by some others, each with the first of those that was found to cover it.
+/// A set of covered writes. For each, it stores the first write that was found to cover it.
 pub(crate) struct Covered {
     covered_by: Vec<Option<u32>>,
     visited_contexts: Vec<bool>,
@@ -35,7 +36,7 @@ impl Covered {
         self.visit_pending(index, write);
     }
 
-    /// Adds everything that the write covers, without the write.
+    /// Adds everything that the write covers, but not the write itself.
     pub fn add_ancestors(&mut self, index: &KeyIndex<'_>, write: WriteIndex) {
         self.visit_context(index, write, write);
         self.visit_pending(index, write);
@@ -70,7 +71,7 @@ impl Covered {
     }
 }
 
-/// Caches for recently queried writes which others cover them.
+/// Answers whether one write covers another, and caches the answers for recently queried writes.
 #[derive(Default)]
 pub(crate) struct Ancestry {
     cache: BTreeMap<WriteIndex, Answers>,
@@ -81,7 +82,7 @@ pub(crate) struct Ancestry {
 #[derive(Default)]
 struct Answers {
     last_query: u64,
-    /// Indexed by the later write, counted from the first that can cover the earlier one.
+    /// One answer for each later write, starting at the first write that can cover the earlier write.
     known: Vec<Answer>,
 }
 
@@ -125,8 +126,8 @@ impl Answers {
             Answer::DoesNot => return false,
             Answer::Unknown => self.set(later - first, Answer::DoesNot),
         }
-        // All visited writes are marked `DoesNot`. That is right if the search fails. If it succeeds, some of them may cover
-        // `earlier`, so their marks are removed.
+        // Mark every visited write `DoesNot` for now, which is correct if the search fails. If the search succeeds,
+        // some of them may cover `earlier`, so the marks are removed again.
         let mut visited = vec![later];
         let mut next = 0;
         let mut found = false;
@@ -167,7 +168,8 @@ impl Answers {
     }
 }
 
-/// A write that covers another was invoked after it or at the same time, because its client had read the other.
+/// The first write that can cover `write`. A covering write cannot have been invoked earlier, because its client had to
+/// read `write` first.
 fn first_that_can_cover(index: &KeyIndex<'_>, write: WriteIndex) -> WriteIndex {
     let invoked = index.writes[write].entry.invoked;
     let mut first = write;

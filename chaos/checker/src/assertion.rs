@@ -61,7 +61,7 @@ impl Assertion {
     }
 }
 
-/// `acknowledged write lost`
+/// Prints the name in words, such as `acknowledged write lost`.
 impl fmt::Display for Assertion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {

@@ -1,4 +1,4 @@
-//! Clocks in little memory: each history gets a number of 4 bytes, valid for the whole check.
+//! A compact form of clocks. Each history is replaced by a 4-byte number that is valid for the whole check.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +29,8 @@ impl HistoryNumbers {
         CompactClock(counters.into())
     }
 
-    /// Uses the same names as [`HistoryNumbers::describe_compact`]. A history without a number is named by its birth.
+    /// Formats a full clock with the same names as [`HistoryNumbers::describe_compact`]. A history that has no number
+    /// is named by its birth.
     pub fn describe(&self, clock: &Clock) -> String {
         let described = |(history, counter): (&History, u64)| match self.numbers.get(history) {
             Some(number) => (*number, format!("{}:{counter}", self.name(*number))),
@@ -48,8 +49,8 @@ impl HistoryNumbers {
         &self.names[number as usize]
     }
 
-    /// The name of the directory, if it has one, and the first four digits of the birth, which differ between the few histories of
-    /// a key. The full identifiers have 33 digits and are hard to compare.
+    /// A short name for a history, because the full ids have 33 digits and are hard to compare. It consists of the
+    /// directory's name, if known, and the first four digits of the birth, which tell a key's few histories apart.
     fn new_name(&self, history: &History, otherwise: &dyn fmt::Display) -> String {
         match self.directories.get(&history.directory) {
             Some(directory) => format!("{directory}/{:04x}", history.birth.0 >> 48),
@@ -58,7 +59,7 @@ impl HistoryNumbers {
     }
 
     fn number(&mut self, history: &History) -> u32 {
-        // Recording four billion histories would take a terabyte.
+        // This cannot overflow: recording four billion histories would take a terabyte.
         let next = u32::try_from(self.numbers.len()).expect("four billion histories do not fit in memory");
         let number = *self.numbers.entry(*history).or_insert(next);
         if number == next {

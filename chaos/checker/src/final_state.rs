@@ -47,7 +47,7 @@ pub struct HeldHints {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LostDisk {
     pub node: NodeId,
-    /// When it was lost. Writes that were invoked later are on its replacement.
+    /// When the disk was lost. Writes that were invoked later went to its replacement.
     pub at: u64,
     pub fate: DiskFate,
 }
@@ -64,8 +64,8 @@ pub enum DiskFate {
     RolledBack(u64),
 }
 
-/// A moment at which all replicas were equal. A disk that is lost later takes nothing with it that was written before, so lost
-/// disks are counted from zero again.
+/// A moment at which all replicas were equal. Earlier writes are fully replicated again, so the count of lost disks
+/// restarts at zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovery {
     /// All operations that had ended by this time were on all their replicas.
@@ -81,7 +81,7 @@ pub(crate) struct Span {
 }
 
 impl LostDisk {
-    /// Whether an operation in this span may have been on the disk and is gone now.
+    /// Whether losing this disk may have lost an operation that ran in `span`.
     fn may_have_lost(&self, span: Span) -> bool {
         let is_still_there = matches!(self.fate, DiskFate::RolledBack(to) if span.ended <= to);
         span.invoked < self.at && !is_still_there
@@ -93,7 +93,7 @@ impl FinalState {
         self.replicas.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the node need not hold anything.
+    /// Whether the node is gone for good, and so need not hold any data.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
         self.lost_disks.iter().any(|lost| lost.node == node && lost.fate == DiskFate::NodeGone)
     }
@@ -109,8 +109,8 @@ impl FinalState {
         periods.into_values().collect()
     }
 
-    /// How many primaries of the key stored an operation, were rolled back to a time before it, and still answer. An empty
-    /// `stored_by` means that the nodes that stored it are not known.
+    /// Counts the key's primaries that stored an operation, were then rolled back to before it, and still answer reads.
+    /// An empty `stored_by` means that it is unknown which nodes stored the operation.
     pub(crate) fn rolled_back(&self, span: Span, stored_by: &[NodeId], replicas: &[Replica]) -> u8 {
         let is_rolled_back =
             |lost: &&LostDisk| matches!(lost.fate, DiskFate::RolledBack(_)) && lost.may_have_lost(span);
@@ -121,8 +121,9 @@ impl FinalState {
         u8::try_from(count).unwrap_or(u8::MAX)
     }
 
-    /// Whether so many disks were lost that the write is no longer promised to survive: `enough` of those that had stored it
-    /// when it was acknowledged, or all primaries of the key, to which fallbacks have handed it over since.
+    /// Whether so many disks were lost that the write is no longer promised to survive. That is the case after losing
+    /// `enough` of the disks that acknowledged the write. It is also the case after losing all primaries of the key,
+    /// because fallbacks hand their copies over to the primaries.
     pub(crate) fn lost_with_disks(
         &self,
         acknowledgement: &Acknowledgement,

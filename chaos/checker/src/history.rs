@@ -67,7 +67,8 @@ impl Entry {
         Span { invoked: self.invoked, ended: self.ended }
     }
 
-    /// Whether this operation had ended when the other was invoked. With equal times, only operations of one session have an order.
+    /// Whether this operation had ended when `other` was invoked. If the times are equal, only operations of the same
+    /// session are ordered.
     pub fn ended_before(&self, other: &Entry) -> bool {
         let in_session_order = self.ended == other.invoked && self.session == other.session;
         self.ended < other.invoked || (in_session_order && self.number < other.number)
@@ -85,7 +86,8 @@ pub struct Expiry {
 
 /// All operations on a database, with the settings of its buckets and the names of its nodes.
 ///
-/// Operations can be recorded in any order, except that those of one session must keep theirs.
+/// Operations can be recorded in any order, except that the operations of one session must be recorded in their real
+/// order.
 #[derive(Debug, Default)]
 pub struct History {
     keys: BTreeMap<ObjectKey, Vec<Entry>>,
@@ -99,7 +101,7 @@ pub struct History {
 }
 
 impl History {
-    /// Tombstones may be removed while the history lasts. The key then starts a new clock.
+    /// Declares that tombstone GC may run during the history. A key whose tombstone is removed starts a new clock.
     pub fn allow_tombstone_gc(&mut self) {
         self.has_tombstone_gc = true;
     }

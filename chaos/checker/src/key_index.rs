@@ -48,7 +48,7 @@ pub(crate) struct KeyIndex<'a> {
     pub reads: Vec<IndexedRead<'a>>,
     pub end: &'a FinalState,
     pub replicas: &'a [Replica],
-    /// The writes shown by all reads; each read has a range of it.
+    /// The writes shown by all reads, concatenated. Each read stores its range in this list.
     shown: Vec<WriteIndex>,
     by_value: Vec<(ValueId, WriteIndex)>,
     /// In ascending order.
@@ -62,15 +62,15 @@ pub(crate) struct KeyIndex<'a> {
 }
 
 impl IndexedWrite<'_> {
-    /// The time from which this write may have removed what it covers. A put that expires also removes itself. `None` if it
-    /// removes nothing for good.
+    /// The time from which this write may have removed what it covers. A put that expires also removes itself. `None`
+    /// for a failed write, and for a put that does not expire.
     pub fn removes_from(&self) -> Option<u64> {
         let may_be_applied = !self.write.is_failed();
         let by_delete = self.write.change.is_delete().then_some(self.entry.invoked);
         by_delete.or(self.expiry.map(|expiry| expiry.earliest)).filter(|_| may_be_applied)
     }
 
-    /// Whether it may have removed something before the final state was read.
+    /// Whether this write may have removed something before the final state was read.
     pub fn may_have_removed(&self, end: &FinalState) -> bool {
         let from = self.removes_from().filter(|from| self.expiry.is_none() || *from <= end.at);
         from.is_some()
@@ -84,7 +84,7 @@ impl IndexedRead<'_> {
 }
 
 impl<'a> KeyIndex<'a> {
-    /// `expiry` returns when a value expires, if it does.
+    /// Builds the index. `expiry` gives the expiry time of a value, if it has one.
     pub fn new(
         key: &'a ObjectKey,
         entries: &'a [Entry],
@@ -156,8 +156,9 @@ impl<'a> KeyIndex<'a> {
         }
     }
 
-    /// Whether the write may come back after it was superseded. A late attempt is recognised until [`RING_SIZE`] other attempts
-    /// on the key were superseded. Clients cannot see which ones were, so fewer attempts must exist in total.
+    /// Whether a retried write may reappear after it was superseded. A key recognises a late attempt only until
+    /// [`RING_SIZE`] other attempts were superseded. Clients cannot see which attempts were superseded, so this counts
+    /// all other attempts on the key.
     pub fn may_come_back(&self, write: WriteIndex) -> bool {
         let attempts = u64::from(self.writes[write].write.attempts);
         attempts > 1 && self.attempts - attempts >= RING_SIZE as u64
@@ -170,13 +171,14 @@ impl<'a> KeyIndex<'a> {
         write.acknowledgement().is_some_and(lost)
     }
 
-    /// Acknowledged, and fewer than `w` of its disks were lost.
+    /// Whether the write was acknowledged, and fewer than `w` of its disks were lost.
     pub fn is_durable(&self, write: WriteIndex) -> bool {
         let written = self.writes[write].write;
         written.is_acknowledged() && !self.is_lost_with_disks(write, written.quorum.replicas)
     }
 
-    /// Acknowledged by enough primaries that every read of this strictness meets one of them, and not lost with their disks.
+    /// Whether the write was acknowledged by enough primaries to overlap every read of this strictness, and was not
+    /// lost with their disks.
     pub fn is_strictly_durable(&self, write: WriteIndex, strictness: Strictness) -> bool {
         let IndexedWrite { entry, write: written, .. } = &self.writes[write];
         let Some(acknowledgement) = written.acknowledgement() else { return false };
@@ -184,7 +186,7 @@ impl<'a> KeyIndex<'a> {
         strictness.is_met_by(surviving) && !self.is_lost_with_disks(write, written.quorum.primaries)
     }
 
-    /// Acknowledged by enough primaries, but lost with their disks.
+    /// Whether the write was acknowledged by enough primaries, but their disks were lost.
     pub fn lost_strict_durability(&self, write: WriteIndex, strictness: Strictness) -> bool {
         let written = self.writes[write].write;
         let was_strict = written.is_acknowledged() && strictness.is_met_by(written.quorum);
@@ -288,8 +290,8 @@ impl<'a> KeyIndex<'a> {
     }
 }
 
-/// How many primaries must have a write so that every read with this `pr` meets one of them. Operations with different replica
-/// counts are not compared.
+/// How many primaries must have a write so that every read with a given `pr` reaches one of them. Operations with
+/// different replica counts are never compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Strictness {
     copies: u8,
@@ -297,7 +299,7 @@ pub(crate) struct Strictness {
 }
 
 impl Strictness {
-    /// `None` if the read asks for no primaries, and so need not meet any write.
+    /// `None` if the read asks for no primaries, because such a read need not overlap any write.
     pub fn of_read(quorum: RequestedQuorum) -> Option<Strictness> {
         let RequestedQuorum { primaries, copies, .. } = quorum;
         (primaries > 0).then(|| Strictness { copies, needed: copies.saturating_sub(primaries) + 1 })

@@ -34,21 +34,26 @@
 //! | [`ReplicasDiffer`](Assertion::ReplicasDiffer) | At the end all primaries hold the same clock and values, and no other node holds a copy. |
 //! | [`HintsLeft`](Assertion::HintsLeft) | At the end no node holds hints. |
 //! | [`ExpiredShown`](Assertion::ExpiredShown) | A value that has expired by every node's clock is not visible. |
-//! | [`ContextWentBackwards`](Assertion::ContextWentBackwards) | The clock of a strict read covers every clock that an overlapping quorum held before. Such a clock is known from a read that waited for its repair, and from the context of an acknowledged write. A read that did not wait proves nothing: it may have met the only replica with a write. |
+//! | [`ContextWentBackwards`](Assertion::ContextWentBackwards) | The clock of a strict read covers every clock that an
+//! overlapping quorum held before. Such a clock is known from a read that waited for its repair, and from the context
+//! of an acknowledged write. A read that did not wait proves nothing: it may have reached the only replica with a
+//! write. |
 //!
 //! For buckets that keep siblings:
 //!
 //! | assertion | what must hold |
 //! | --- | --- |
-//! | [`AcknowledgedWriteLost`](Assertion::AcknowledgedWriteLost) | At the end an acknowledged write is present, or something present covers it, or a delete that may have been applied does. If the covering write was acknowledged and is itself lost, only that one is reported. |
+//! | [`AcknowledgedWriteLost`](Assertion::AcknowledgedWriteLost) | At the end an acknowledged write is present, or is
+//! covered by a present write or by a delete that may have been applied. If the covering write was acknowledged and is
+//! itself lost, only the covering write is reported. |
 //! | [`NotSuperseded`](Assertion::NotSuperseded) | No read and no final replica shows a write together with one that covers it. So a client that reuses the contexts of its own writes creates no siblings. |
 //! | [`Resurrected`](Assertion::Resurrected), [`DeleteUndone`](Assertion::DeleteUndone) | At the end nothing is present that an acknowledged put or delete covers. A strict read shows nothing that a strict delete covers. |
 //! | [`StaleRead`](Assertion::StaleRead) | A strict read shows every write that was acknowledged before it, or something that covers this write. A delete that had begun is an excuse. `r` and `w` also count fallbacks, so they do not promise this under faults. |
 //!
-//! For last-write-wins buckets, a write covers everything that its coordinator held, so contexts do not tell which values may
-//! be gone. A key has at most one value ([`SeveralWinners`](Assertion::SeveralWinners)). It has a value if it was written and
-//! not deleted, at the end and in strict reads. The checker does not assert which write wins, not even of two consecutive
-//! ones: with different coordinators and skewed clocks, this is not promised.
+//! For last-write-wins buckets, a write covers everything that its coordinator held, so contexts do not tell which
+//! values may be gone. A key has at most one value ([`SeveralWinners`](Assertion::SeveralWinners)). It has a value if
+//! it was written and not deleted, at the end and in strict reads. The checker does not assert which write wins, not
+//! even of two consecutive writes: with different coordinators and skewed clocks, this is not promised.
 //!
 //! # Excuses
 //!
@@ -62,9 +67,9 @@
 //! - **Late attempts** ([`Write::attempts`]). A key recognises a repeated request only for a while. So a write that was
 //!   attempted several times may come back after it was superseded, if others may have written the key
 //!   [`RING_SIZE`](starling_core::request::RING_SIZE) times.
-//! - **Deletes without a context** remove what the node reads. They may have removed any write that was invoked before they
-//!   ended. An unknown one, or one of several attempts, may have removed any write, unless [`Write::settled_by`] is known. The
-//!   checker does not assert that such a delete removes anything.
+//! - **Deletes without a context** remove what the node reads. They may have removed any write that was invoked before
+//!   they ended. A delete with an unknown outcome, or with several attempts, may have removed any write, unless
+//!   [`Write::settled_by`] is known. The checker does not assert that such a delete removes anything.
 //! - **Tombstone GC** ([`History::allow_tombstone_gc`]). A key whose tombstone was removed starts a new clock, so contexts may
 //!   go backwards after a delete.
 //! - **Expiry** ([`History::expires`]). From its earliest expiry time on, a value counts as if a delete had covered it.

@@ -55,8 +55,8 @@ pub struct RequestedQuorum {
 pub struct Write {
     pub change: Change,
     pub quorum: RequestedQuorum,
-    /// How often the write may have been applied at most: 1, unless the client retried or a node forwarded it twice. A key
-    /// recognises a repeated request only for a while, so on a busy key a write of several attempts may come back.
+    /// The maximum number of times that the write may have been applied: 1, unless the client retried or a node
+    /// forwarded it twice. A key recognises a retry only for a while, so on a busy key a retried write may reappear.
     pub attempts: u32,
     /// No attempt was applied after this time. `None` if this is not known: an attempt may then still be under way.
     pub settled_by: Option<u64>,
@@ -78,7 +78,7 @@ pub enum Change {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOutcome {
     Acknowledged(Acknowledgement),
-    /// The write may have been applied, or may be applied later. A timeout is unknown.
+    /// The write may have been applied, or may be applied later. Every timeout has this outcome.
     Unknown,
     /// The answer said that nothing was done.
     Failed,
@@ -95,7 +95,7 @@ pub struct Acknowledgement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read {
     pub quorum: RequestedQuorum,
-    /// The answer came only after the quorum held what the read returned.
+    /// Whether the read was answered only after read repair had brought the result to its quorum.
     pub waits_for_repair: bool,
     pub outcome: ReadOutcome,
 }
@@ -127,7 +127,7 @@ impl ContextId {
     }
 }
 
-/// SipHash with fixed keys. Two of a million values collide in one of 40 million histories.
+/// SipHash with fixed keys. With a million values, the chance of any collision is about 1 in 40 million.
 fn hash(bytes: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     bytes.hash(&mut hasher);

@@ -38,7 +38,7 @@ impl<'a> Report<'a> {
         self.missed += reads;
     }
 
-    /// `what` is called only for violations that are kept.
+    /// Records a violation. `what` is called only if the violation is kept and not merely counted.
     pub fn violated(
         &mut self,
         index: &KeyIndex<'_>,

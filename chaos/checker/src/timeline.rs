@@ -6,9 +6,9 @@ use crate::history::{Entry, EntryKind, FoundEntry, History, ReadEntry};
 use crate::key_index::{ContextSource, KeyIndex};
 use crate::operation::{Change, ContextId, OperationNumber, RequestedQuorum, Session, ValueId, Write, WriteOutcome};
 
-/// Operations shown before and after each culprit.
+/// How many operations are shown before and after each culprit (an operation that is part of the violation).
 const AROUND: usize = 3;
-/// Maximum number of operations; culprits have priority.
+/// Maximum number of operations in a timeline. Culprits are chosen first.
 const MAX_SHOWN: usize = 40;
 /// Maximum number of values shown for one answer.
 const MAX_VALUES: usize = 10;
@@ -131,7 +131,7 @@ impl Describer<'_> {
         format!("{what}, clock {}", self.history.describe_compact_clock(&found.clock))
     }
 
-    /// `v1 of #0, v2 of #3`
+    /// Lists values with the operations that wrote them, as in `v1 of #0, v2 of #3`.
     fn values(&self, values: &[ValueId]) -> String {
         let named = |value: &ValueId| match self.index.writer_of(*value) {
             Some(write) => format!("{} of {}", self.history.value_name(*value), self.index.writes[write].entry.number),

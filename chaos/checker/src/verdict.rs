@@ -11,7 +11,7 @@ use crate::timeline::Timeline;
 /// The verdict keeps this many violations of each assertion with their timelines, and counts the others.
 pub const MAX_VIOLATIONS_PER_ASSERTION: usize = 5;
 
-/// The size of the history. It shows whether a pass had anything to check.
+/// The size of the history. It shows whether a passing verdict had anything to check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     pub operations: u64,

@@ -1,4 +1,5 @@
-//! A value may be missing once it has expired by the first clock, and must be once it has by the last.
+//! Expiry: a value may be missing once the fastest clock has passed its expiry time, and must be missing once the
+//! slowest clock has.
 
 use crate::support::{Scenario, put, read};
 use starling_checker::Assertion::{AcknowledgedWriteLost, ExpiredShown, StaleRead};

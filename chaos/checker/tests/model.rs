@@ -251,7 +251,7 @@ fn each_deliberate_bug_violates_the_expected_assertions() {
     assert!(replaces.contains(&AcknowledgedWriteLost) && replaces.contains(&StaleRead), "{replaces:?}");
 }
 
-/// The properties above prove nothing about an assertion that the runs never test.
+/// The properties above would prove nothing about an assertion that the generated runs never exercise.
 #[test]
 fn the_generated_runs_test_every_assertion() {
     let mut times = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The operations of [`starling_client::Bucket`], recorded.
+//! Wraps [`starling_client::Bucket`], and records its operations.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Write {
 
     fn request_future(&self) -> (RequestId, BoxFuture<'static, Result<Stored, ClientError>>) {
         let (bucket, key, Levels { all, primaries }) = (&self.bucket.bucket, self.key.clone(), self.levels);
-        // A put and a delete have the same options but different types.
+        // A macro, because a put and a delete have the same options but different types.
         macro_rules! with_options {
             ($write:expr) => {{
                 let write = $write.r(self.r).w(all).pw(primaries);

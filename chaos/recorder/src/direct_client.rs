@@ -1,4 +1,4 @@
-//! Sends requests to one node, without retries at others.
+//! Sends requests to one node, and never retries at another node.
 
 use std::time::Duration;
 
@@ -24,7 +24,10 @@ pub struct DirectClient {
 }
 
 impl DirectClient {
+    /// Connects to the node at `address`.
+    ///
     /// # Errors
+    ///
     /// [`HelloError`] if the node cannot be reached or refuses the connection.
     pub async fn dial(address: &str) -> Result<DirectClient, HelloError> {
         DirectClient::dial_over(&Tcp, address).await

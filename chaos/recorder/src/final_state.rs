@@ -29,13 +29,13 @@ pub(crate) struct FinalStateReader<'a> {
     /// Nodes that are lost for good with their disks.
     pub gone: BTreeSet<NodeId>,
     pub convergence: Convergence,
-    /// After this, replicas that still differ are returned as they are.
+    /// After this time, the replicas are returned even if they still differ.
     pub deadline: Instant,
 }
 
 impl FinalStateReader<'_> {
     pub async fn read(&self) -> Result<FinalState, VerdictError> {
-        // Handoff changes replicas, so wait for it before they are read.
+        // Wait for hinted handoff to finish before reading the replicas, because handoff changes them.
         self.hints().await?;
         Ok(FinalState {
             replicas: self.replicas_of_all_keys().await?,
@@ -94,7 +94,7 @@ impl FinalStateReader<'_> {
         for (node, address) in self.nodes {
             let (node, is_primary) = (*node, list.is_primary(*node));
             let holds = self.own_copy(address, key).await?;
-            // A fallback must keep its copy for a primary that is gone, so this copy is no violation.
+            // A fallback must keep its copy for a primary that is gone, so this copy is not a violation.
             if is_primary || !has_gone_primary {
                 replicas.push(Replica { node, is_primary, holds });
             }
@@ -109,7 +109,8 @@ impl FinalStateReader<'_> {
         Ok(stored_copy(&own.await?))
     }
 
-    /// The number of hints from each node to each other one, also if it is 0. Waits until none are left for remaining nodes.
+    /// Waits until no hints are left for the remaining nodes. Returns the number of hints for each pair of nodes,
+    /// including zeros.
     async fn hints(&self) -> Result<Vec<HeldHints>, VerdictError> {
         loop {
             let mut held = Vec::new();

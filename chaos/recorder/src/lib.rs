@@ -1,12 +1,13 @@
-//! Records what clients do to a cluster, and has the checker judge it.
+//! Records what clients do to a cluster, and passes that history to the checker.
 //!
 //! A [`Recorder`] records one history. [`Recorder::session`] wraps a client: its buckets have the same operations and results as
 //! the client's, and record each of them. After all faults have healed and all writers have stopped, [`Recorder::verdict`] waits
 //! until the replicas have converged, reads every replica, and passes the history to [`starling_checker`]. The process tests and
 //! `starling chaos` use this crate. The simulator has its own recorder, because it sees more than clients do.
 //!
-//! Where to read next: `session.rs` for what is recorded about a request, `attempts.rs` for how retries become one operation,
-//! `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, without retries at others.
+//! Where to read next: `session.rs` for what is recorded about a request, `attempts.rs` for how retries become one
+//! operation, `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, and
+//! never retries at another node.
 //!
 //! Left out on purpose: injecting faults, and deciding what a history must have tested.
 

@@ -34,9 +34,9 @@ impl Recorder {
 }
 
 impl RecoveryCheck {
-    /// Checks each open key once. Returns true when every key was seen complete, each at some time since the start. A disk that
-    /// is lost later then takes nothing with it that was written before the start. `nodes` are all members with their
-    /// addresses.
+    /// Checks each remaining key once. Returns true once every key has been seen fully replicated at some time since
+    /// the check began. After that, losing a disk loses nothing that was written before the check began. `nodes` are
+    /// all members with their addresses.
     pub async fn run_once(&mut self, client: &Client, nodes: &BTreeMap<NodeId, String>) -> bool {
         let (version, silent) = (client.layout().version(), Mutex::default());
         let round = Round { client, nodes, silent };
@@ -64,7 +64,8 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Every node must answer: a silent one may have the only copy of a write, which it keeps for the node that lost its disk.
+    /// Whether the key is fully replicated. Every node must answer, because a silent node may hold the only copy of a
+    /// write, as a hint for the node that lost its disk.
     async fn is_complete(&self, key: &ObjectKey) -> bool {
         let list = self.client.layout().preference_list(key);
         let mut replicas = Vec::new();

@@ -20,7 +20,7 @@ use crate::bucket::Bucket;
 use crate::direct_client::DirectClient;
 use crate::recorder::{Attempt, Recorder};
 
-/// The write may have been applied any number of times.
+/// The number of attempts for a write that may have been applied any number of times.
 const ANY_NUMBER: u32 = u32::MAX;
 
 /// A client whose operations are recorded. Clones are the same session.
@@ -141,7 +141,7 @@ impl Session {
     }
 }
 
-/// A write under way. It is recorded when it is dropped: as unknown, unless it has ended before.
+/// A write in progress. Dropping it records the write, with an unknown outcome unless an outcome was set.
 pub(crate) struct PendingWrite {
     session: Session,
     /// The layout when the write was invoked.
@@ -200,9 +200,10 @@ impl PendingWrite {
         });
     }
 
-    /// Sets `attempts` to 1 only if the write was certainly applied once: the client made one attempt, and the node that it asked
-    /// was the coordinator itself. Any other node forwards the write, and may try several primaries if they are silent. So does
-    /// a primary that is being rebuilt, and one that is not the first primary if the write has a condition.
+    /// Sets `attempts` to 1 only if the write was certainly applied once: the client made one attempt, and the node
+    /// that it asked was the coordinator itself. Any other node forwards the write, and may try several primaries if
+    /// they are silent. A primary also forwards the write if it is rebuilding, or if the write is conditional and it is
+    /// not the first primary.
     ///
     /// The answer says whether the coordinator was a primary; the client's layout may be outdated.
     fn set_attempts(&mut self, attempts: u32, via: &str, replicas: &[ReplicaReport]) {
@@ -233,7 +234,7 @@ fn is_nothing_done(error: &ClientError) -> bool {
         | ClientError::Unavailable { .. }
         | ClientError::Overloaded { .. }
         | ClientError::RetriesSpent { .. }
-        // From the read at the start of a blind delete.
+        // This error comes from the read that precedes a blind delete, so nothing was written.
         | ClientError::ReadQuorumNotMet { .. } => true,
         ClientError::WriteQuorumNotMet { .. }
         | ClientError::DeadlinePassed { .. }

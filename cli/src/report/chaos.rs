@@ -9,7 +9,7 @@ use starling_admin::list;
 use starling_admin::units::{age, count, millis, plural};
 use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, ViolationReport};
 use starling_chaos::plan::Step;
-use starling_chaos::{Fault, Finding, Outcome, Plan, SecondStats, Unanswered, Workload};
+use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Unanswered, Workload};
 
 use crate::output::{Cell, Page, Table, Tone};
 use crate::report::Report;
@@ -268,7 +268,7 @@ impl PlanReport {
             fault: action.fault().name(),
             what: action.to_string(),
         };
-        let steps = Plan::new(seed, nodes, duration, faults).steps.into_iter().map(planned).collect();
+        let steps = FaultSchedule::new(seed, nodes, duration, faults).steps.into_iter().map(planned).collect();
         PlanReport { seed, nodes, duration_ms: millis(duration), steps }
     }
 }

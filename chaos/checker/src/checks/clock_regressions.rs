@@ -6,8 +6,8 @@
 //! - an acknowledged write: its replicas hold a clock that covers the write's context, and so the clock of the read that
 //!   returned this context.
 //!
-//! A read that did not wait proves nothing. It may have met the only replica with a write, and the next strict read need not
-//! meet this replica again.
+//! A read that did not wait proves nothing. It may have reached the only replica that has a write, and the next strict
+//! read may skip that replica.
 //!
 //! With tombstone GC, a key may lose its clock after a delete or an expiry.
 
@@ -38,7 +38,7 @@ pub fn check(index: &KeyIndex<'_>, has_tombstone_gc: bool, report: &mut Report<'
     }
 }
 
-/// For each history the highest counter that a quorum held, with the operation that proves it.
+/// For each history, the highest counter that a quorum held, and the operation that proves it.
 #[derive(Default)]
 struct HeldClock<'a>(BTreeMap<u32, (u64, Option<&'a Entry>)>);
 
@@ -97,8 +97,8 @@ fn clocks_held_by_quorums<'a>(
     by_reads.map(|view| (view.entry, &view.found.clock)).chain(by_writes).collect()
 }
 
-/// For each write, a clock that its context covers: the clock of the read that returned the context. If a write returned it,
-/// this is the clock for the context of that write.
+/// For each write, a clock that its context covers. If a read returned the context, this is the read's clock. If an
+/// earlier write returned the context, it is that write's entry in this list.
 fn clocks_of_contexts<'a>(index: &KeyIndex<'a>) -> Vec<Option<&'a CompactClock>> {
     let mut clocks: Vec<Option<&CompactClock>> = Vec::with_capacity(index.writes.len());
     for at in 0..index.writes.len() {

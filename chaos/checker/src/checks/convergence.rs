@@ -30,7 +30,7 @@ pub fn check(index: &KeyIndex<'_>, report: &mut Report<'_>) -> bool {
 }
 
 pub fn check_hints(history: &History, end: &FinalState, report: &mut Report<'_>) {
-    // Counts as one test even if no node reported hints.
+    // Count one test even if no node reported hints.
     report.tested(HintsLeft, 1);
     for hints in &end.hints {
         report.tested(HintsLeft, 1);

@@ -7,7 +7,7 @@ use crate::key_index::{IndexedWrite, KeyIndex, Strictness, WriteIndex};
 use crate::operation::Write;
 use crate::report::Report;
 
-/// A strict read shows nothing that an earlier strict delete covers.
+/// Checks that a strict read shows nothing that an earlier strict delete covers.
 pub fn check_reads(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     if !index.writes.iter().any(|view| view.write.change.is_delete()) {
         return;
@@ -36,7 +36,8 @@ pub fn check_reads(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     }
 }
 
-/// The writes covered by deletes that every read of this strictness meets, each with the first such delete that ended.
+/// The writes that are covered by a delete whose quorum overlaps every read of this strictness. Each is stored with the
+/// earliest-ending such delete.
 fn strictly_deleted(index: &KeyIndex<'_>, strictness: Strictness) -> Covered {
     let is_delete = |at: &WriteIndex| index.writes[*at].write.change.is_delete();
     let mut deletes: Vec<WriteIndex> = (0..index.writes.len()).filter(is_delete).collect();
@@ -57,7 +58,7 @@ impl PossiblyDeleted {
         let mut blindly_deleted = 0;
         let removing = |at: WriteIndex| Some((index.writes[at].removes_from()?, at));
         let mut removing: Vec<(u64, WriteIndex)> = (0..index.writes.len()).filter_map(removing).collect();
-        // In order of time, so that each write is stored with the first that may have removed it.
+        // Go in time order, so that each write is stored with the first operation that may have removed it.
         removing.sort_unstable();
         for (_, at) in removing {
             let view = &index.writes[at];
@@ -67,7 +68,7 @@ impl PossiblyDeleted {
                 covered.add_ancestors(index, at);
             }
             let Some(until) = may_read_until(view.entry, view.write) else { continue };
-            // The writes that these cover were invoked earlier, so the loop adds them too.
+            // Ancestors need no separate walk: they were invoked earlier, so this loop adds them too.
             while index.writes.get(blindly_deleted).is_some_and(|write| write.entry.invoked <= until) {
                 covered.add_alone(blindly_deleted, at);
                 blindly_deleted += 1;
@@ -76,7 +77,7 @@ impl PossiblyDeleted {
         PossiblyDeleted(covered)
     }
 
-    /// The first write that may have removed this one.
+    /// The first write that may have removed `write`.
     pub fn by(&self, write: WriteIndex) -> Option<WriteIndex> {
         self.0.by(write)
     }
@@ -87,8 +88,8 @@ impl PossiblyDeleted {
     }
 }
 
-/// The time until which a blind delete may have read what it removes; `None` for any other write. If an attempt may still be
-/// under way and its end is unknown, this is `u64::MAX`.
+/// The latest time at which a blind delete (a delete without a context) may have read the values that it removes.
+/// `u64::MAX` if an attempt may still be running, and `None` for any other kind of write.
 pub fn may_read_until(entry: &Entry, write: &Write) -> Option<u64> {
     let has_ended = write.is_acknowledged() && write.attempts <= 1;
     let until = if has_ended { entry.ended } else { write.settled_by.unwrap_or(u64::MAX) };

@@ -1,7 +1,7 @@
 //! Last-write-wins buckets: `SeveralWinners`, and weaker forms of `AcknowledgedWriteLost` and `StaleRead`.
 //!
-//! A write covers everything that its coordinator held, so contexts do not tell which writes may be gone. Two promises remain:
-//! a key has one value, and it has a value if it was written and nothing was deleted or has expired.
+//! A write covers everything that its coordinator held, so contexts do not tell which writes may be gone. Two promises
+//! remain: a key has at most one value, and it has a value if it was written and nothing was deleted or has expired.
 //!
 //! The check does not assert that a later write wins. Timestamps come from wall clocks, and a coordinator that does not hold
 //! the earlier write may have a clock that is behind.
@@ -33,7 +33,7 @@ fn check_single_value(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     }
 }
 
-/// A strict read after a put shows a value, unless something may have been deleted or have expired.
+/// Checks that a strict read after a put shows a value, unless the value may have been deleted or have expired.
 fn check_reads(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     let first_removal = index.writes.iter().filter_map(IndexedWrite::removes_from).min();
     for strictness in index.strictnesses() {
@@ -66,7 +66,7 @@ fn check_final_state(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     if holds_any || index.writes.iter().any(|view| view.may_have_removed(index.end)) {
         return;
     }
-    // A write that was lost with its disks may have been the winner over all others.
+    // Excuse the key if any write was lost with its disks, because that write may have been the winner.
     let is_lost_with_disks = |at: WriteIndex| index.is_lost_with_disks(at, index.writes[at].write.quorum.replicas);
     if (0..index.writes.len()).any(is_lost_with_disks) {
         return report.excused(AcknowledgedWriteLost);

@@ -1,9 +1,10 @@
-//! `AcknowledgedWriteLost`: at the end an acknowledged write is present, or something that covers it.
+//! `AcknowledgedWriteLost`: at the end, each acknowledged write is either present or covered by a later write.
 //!
-//! The check starts from the values that the final replicas hold, from every delete that may have been applied, and from every
-//! value that has expired, and marks everything that these cover. A marked write was read by a later one, so it was applied
-//! whatever its outcome was, and the writes that it covers may be gone. Reads do not show tombstones, so every delete counts
-//! as applied. If one was not, the check misses a violation, but it never reports a false one.
+//! The check starts from the values that the final replicas hold, from every delete that may have been applied, and
+//! from every value that has expired, and marks everything that these cover. A marked write was read by a later one, so
+//! it was applied whatever its outcome was, and the writes that it covers may be gone. Reads do not show tombstones, so
+//! every delete counts as applied. If a delete was not applied, the check may miss a violation, but it never reports a
+//! false one.
 
 use crate::ancestry::Covered;
 use crate::assertion::Assertion::AcknowledgedWriteLost;
@@ -13,7 +14,7 @@ use crate::report::Report;
 
 pub fn check(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     let mut explained = explained_writes(index);
-    // Newest first: a lost write explains why the older writes that it covers are missing.
+    // Go from newest to oldest, because one lost write also explains why the older writes that it covers are missing.
     for write in (0..index.writes.len()).rev() {
         let view = &index.writes[write];
         if view.write.change.is_delete() || !view.write.is_acknowledged() {

@@ -1,8 +1,8 @@
 //! `StaleRead`: a strict read shows every strict write that was acknowledged before it, or something that covers this write.
 //!
-//! The quorums of the two overlap in a primary, so the read merges a copy whose clock contains the write. In this copy the
-//! write is live or superseded, possibly through several steps. The last step is a value that the read shows, or a tombstone,
-//! which it does not show.
+//! The quorums of the read and the write overlap in a primary, so the read merges a copy whose clock contains the
+//! write. In this copy the write is live or superseded, possibly through several steps. The newest superseding write is
+//! either a value, which the read shows, or a tombstone, which the read hides.
 
 use crate::ancestry::Ancestry;
 use crate::assertion::Assertion::StaleRead;
@@ -24,8 +24,8 @@ struct Pass<'a> {
     index: &'a KeyIndex<'a>,
     ancestry: &'a mut Ancestry,
     deleted: &'a PossiblyDeleted,
-    /// Acknowledged writes that the next read must show, or something that covers them. None of them covers another: a read
-    /// that satisfies the covering write also satisfies the covered one.
+    /// The acknowledged writes that the next read must show, directly or through a write that covers them. Covered
+    /// writes are left out of the list, because a read that satisfies the covering write satisfies them too.
     required: Vec<WriteIndex>,
 }
 
@@ -101,7 +101,8 @@ impl Pass<'_> {
             || shown.iter().any(|shown| ancestry.covers(index, *shown, write))
     }
 
-    /// Reports each write once. If it is lost, every later read would miss it too.
+    /// Reports a missed write, and stops requiring it. Otherwise a lost write would be reported again for every later
+    /// read.
     fn report_violation(&mut self, read: &IndexedRead<'_>, write: WriteIndex, report: &mut Report<'_>) {
         self.required.retain(|known| *known != write);
         let view = &self.index.writes[write];

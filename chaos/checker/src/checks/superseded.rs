@@ -8,8 +8,8 @@ use crate::history::Entry;
 use crate::key_index::{KeyIndex, WriteIndex};
 use crate::report::Report;
 
-/// No read and no final replica shows a write together with one that covers it. Returns the superseded writes that final
-/// replicas hold, so that [`check_final_state`] does not report them again.
+/// Checks that no read and no final replica shows a write together with a write that covers it. Returns the superseded
+/// writes that final replicas hold, so that [`check_final_state`] does not report them again.
 pub fn check_shown_together(
     index: &KeyIndex<'_>,
     ancestry: &mut Ancestry,
@@ -25,8 +25,9 @@ pub fn check_shown_together(
     superseded
 }
 
-/// At the end, nothing is left that an acknowledged write covers, whether that write is still present or not. Call this only if
-/// the replicas have converged: a replica that lags holds old values, and `ReplicasDiffer` reports that.
+/// Checks that the final state holds no value that an acknowledged write covers, even if the covering write is gone
+/// too. Call this only if the replicas have converged: a replica that lags holds old values, and `ReplicasDiffer`
+/// reports that.
 pub fn check_final_state(index: &KeyIndex<'_>, reported: &BTreeSet<WriteIndex>, report: &mut Report<'_>) {
     if index.replicas.is_empty() {
         return;

@@ -25,8 +25,8 @@ pub fn check(index: &KeyIndex<'_>, report: &mut Report<'_>) {
     }
 }
 
-/// `seen_by` is the read that showed the values, or `None` for a final replica. `reported` holds the failed writes that were
-/// visible before, because each is reported once.
+/// `seen_by` is the read that showed the values, or `None` for a final replica. `reported` holds the failed writes that
+/// were already reported, so that each is reported only once.
 fn check_values(
     index: &KeyIndex<'_>,
     values: &[ValueId],
@@ -68,7 +68,8 @@ fn check_values(
     }
 }
 
-/// If two coordinators applied the same write, it has two dots. Reads must still show it once.
+/// Checks that no value is shown twice. A write that two coordinators applied has two dots, but reads must still show
+/// it once.
 fn check_once(index: &KeyIndex<'_>, values: &[ValueId], seen_by: Option<&Entry>, report: &mut Report<'_>) {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();

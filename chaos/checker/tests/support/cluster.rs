@@ -1,7 +1,7 @@
 //! Three replicas of one key, which run the production code of `starling-core`, and clients with random interleavings.
 //!
-//! The input is a sequence of bytes. Each chooses one step: a session invokes an operation, a message arrives (possibly after
-//! the client has given up), a replica is read, or an operation ends.
+//! The input is a sequence of bytes. Each byte chooses one step: a session invokes an operation, a message arrives
+//! (possibly after the client has given up), a replica is read, or an operation ends.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ const REPLICAS: usize = 3;
 const SESSIONS: usize = 4;
 const LIMITS: ObjectLimits = ObjectLimits { siblings: usize::MAX, bytes: usize::MAX };
 
-/// The operations of clients, and the bug of the replicas.
+/// Which operations the clients use, and which bug the replicas have.
 #[derive(Debug, Clone, Copy)]
 pub struct RunOptions {
     pub mode: SiblingMode,
@@ -131,7 +131,7 @@ pub fn run(options: RunOptions, choices: &[u8]) -> Run {
 
 impl<I: Iterator<Item = u8>> Cluster<I> {
     fn step(&mut self, choice: u8) {
-        // Sometimes two events have the same time.
+        // Let time stand still now and then, so that some events have equal times.
         self.now += u64::from(!choice.is_multiple_of(7));
         let session = self.choose(SESSIONS);
         match (choice % 3, self.messages.len(), self.calls[session].take()) {
@@ -171,7 +171,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         self.progress.push(Progress::default());
         let held = match self.choose(4) {
             0 => None,
-            // Mostly recent contexts.
+            // Prefer recent contexts.
             back => self.contexts.iter().rev().nth(back * back / 2).or(self.contexts.last()).cloned(),
         };
         let (context, seen) = held.map(|held| (held.id, held.seen)).unzip();

@@ -1,6 +1,6 @@
 //! A short notation for histories: operations follow each other unless a test gives their times.
 
-// Everything here is test code: a panic is how it fails.
+// This is test code, which reports failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 pub mod cluster;
@@ -17,7 +17,8 @@ use starling_core::ids::{Birth, DirectoryId, NodeId};
 use starling_core::name::ObjectKey;
 use starling_core::object::SiblingMode;
 
-/// An operation. By default of session 1, with a strict quorum of 2 out of 3 primaries, acknowledged by nodes 1 and 2.
+/// An operation. By default it belongs to session 1, has a strict quorum of 2 out of 3 primaries, and is acknowledged
+/// by nodes 1 and 2.
 pub struct Step {
     session: u32,
     key: &'static str,
@@ -171,7 +172,7 @@ impl Scenario {
         scenario
     }
 
-    /// The value expires at the start of the range by the first clock, and at its end by the last.
+    /// Makes the value expire at the start of `within` by the fastest clock, and at its end by the slowest clock.
     pub fn expires(&mut self, value: u64, within: Range<u64>) {
         self.history.expires(ValueId(value), Expiry { earliest: within.start, latest: within.end });
     }
@@ -243,7 +244,7 @@ impl Scenario {
         assert!(verdict.passed(), "{verdict}");
     }
 
-    /// Passes, and the assertion was tested.
+    /// Asserts that the history passes, and that `assertion` was tested.
     #[track_caller]
     pub fn passes_test_of(&self, assertion: Assertion) {
         self.passes();
@@ -256,7 +257,7 @@ impl Scenario {
         assert!(self.verdict().of(assertion).excused > 0, "{}", self.verdict());
     }
 
-    /// Has exactly one violation, with these culprits.
+    /// Asserts that the history has exactly one violation, with these culprits.
     #[track_caller]
     pub fn breaks<const N: usize>(&self, assertion: Assertion, culprits: [OperationNumber; N]) {
         let verdict = self.verdict();
