@@ -5,7 +5,7 @@ use std::time::Duration;
 use divan::{Bencher, black_box};
 
 fn main() {
-    // Long enough that short load peaks of the machine do not change the median.
+    // Run long enough that short load peaks on the machine do not change the median.
     divan::Divan::default().min_time(Duration::from_millis(300)).config_with_args().main();
 }
 

@@ -77,7 +77,8 @@ mod group_commit {
     }
 }
 
-/// Reads one of [`KEYS`] keys from RocksDB's tables. Lower bound: a read of the same size from a file in the page cache.
+/// Reads one of [`KEYS`] keys from RocksDB's SST files. Lower bound: a read of the same size from a file in the page
+/// cache.
 mod read {
     use super::*;
     use std::os::unix::fs::FileExt as _;
@@ -149,7 +150,8 @@ mod read {
         }
     }
 
-    /// RocksDB moves its log to tables when it is opened, so later reads find all keys there.
+    /// A store with all keys. RocksDB flushes its WAL to SST files when it is reopened, so later reads find all keys in
+    /// SST files.
     fn filled_disk() -> Disk {
         let disk = Disk::new();
         let store = disk.open();

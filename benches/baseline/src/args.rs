@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::instructions::Step;
 use crate::scenarios::Scenario;
 
-/// Measure Starling beside its lower bounds
+/// Compare Starling with baselines
 #[derive(Debug, Parser)]
 #[command(name = "starling-baseline", version)]
 pub struct Cli {
@@ -58,7 +58,7 @@ pub struct BareArgs {
     /// The other nodes, separated by commas. Reads ask the first one
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub peers: Vec<SocketAddr>,
-    /// Folder of the data, which is created
+    /// The data directory, which is created
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
 }
@@ -110,7 +110,7 @@ pub struct LoadArgs {
     /// Bytes of each value
     #[arg(long, value_name = "B", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub value_size: u32,
-    /// Folder for temporary data, on the disk to measure [default: the folder of this program]
+    /// Directory for temporary data, on the disk to measure [default: the directory of this binary]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -128,8 +128,8 @@ impl LoadArgs {
         if self.quick { Duration::from_secs(2) } else { self.seconds }
     }
 
-    /// A new folder for data. The data of nodes goes to the same disk, because `/tmp` is often in memory, where a sync costs
-    /// nothing. Call this once.
+    /// Creates a temporary data directory, and makes its parent the place for all temporary files, including the nodes'
+    /// data. `/tmp` would not do, because it is often in memory, where a sync costs nothing. Call this only once.
     pub fn data_folder(&self) -> anyhow::Result<TempDir> {
         let folder = self.dir.clone().map_or_else(folder_of_this_program, Ok)?;
         let is_set = |other: PathBuf| anyhow!("temporary files are already in {}", other.display());

@@ -1,10 +1,10 @@
-//! A node of the bare cluster: the least that a durable, replicated write and a read from two replicas can do with tarpc and
-//! RocksDB.
+//! A node of the bare cluster: a minimal implementation of durable, replicated writes and of reads from two replicas,
+//! with tarpc and RocksDB.
 //!
-//! Each node has all keys. A write is synced here first, then on two peers at once, and the first of them is enough for the
-//! answer. A read asks one peer and, at the same time, this node.
+//! Each node has all keys. A write is synced here first, then on two peers at once, and is answered when the first peer
+//! has synced it. A read asks one peer and, at the same time, this node.
 //!
-//! Left out: versions, a ring, overload, and everything that a failure needs. A lost connection stays lost.
+//! Left out: versions, a ring, overload, and failure handling. A lost connection stays lost.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ struct Node {
 #[derive(Clone)]
 struct Peer {
     address: SocketAddr,
-    /// Connected by the first request, because the nodes start one after another.
+    /// The connection is opened by the first request, because the nodes start one after another.
     client: Arc<OnceCell<BareNodeClient>>,
 }
 
@@ -58,7 +58,7 @@ impl BareNode for Node {
         self.store.put(key.clone(), value.clone()).await?;
         let copy = |peer: &Peer| peer.clone().store(context, key.clone(), value.clone()).boxed();
         let ((), late) = select_ok(self.peers.iter().map(copy)).await?;
-        // Dropping the other call would cancel it.
+        // Let the slower call finish in the background, because dropping it would cancel it.
         tokio::spawn(join_all(late));
         Ok(())
     }

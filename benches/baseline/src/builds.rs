@@ -1,5 +1,5 @@
-//! Compares builds of `starling-node`, such as those before and after a change. They take turns, because the speed of a
-//! machine varies by more than most changes gain.
+//! Compares builds of `starling-node`, such as those before and after a change. The builds run in turns, because a
+//! machine's speed drifts by more than most changes gain.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,8 @@ use crate::measure::{Case, filled};
 use crate::samples::{self, CPU, RATE, SWITCHES, Sample};
 use crate::systems::{BareCluster, Name, Setup, StarlingCluster};
 
-/// Returns a table for each number of clients, with ratios to the bare cluster. `data` exists, and is removed by the caller.
+/// Returns a table for each number of clients, with ratios to the bare cluster. The caller creates and removes the
+/// directory `data`.
 pub async fn compare(programs: &[PathBuf], args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
     let bare = filled(BareCluster::start(data, args.values()).await?, args.keys).await?;
     let mut builds = Vec::new();

@@ -28,7 +28,7 @@ struct Systems {
     redis: Option<Redis>,
 }
 
-/// For `--output`.
+/// The JSON that `--output` writes.
 #[derive(Serialize)]
 struct Results<'a> {
     machine: &'a Machine,
@@ -54,7 +54,7 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
     let mut text = format!("{}\n\n{}", summary(load, &machine, &systems), report::tables(&runs));
     println!("{text}");
     let (starling, mut scenarios) = (&systems.starling.build.clone(), Vec::new());
-    // Idle nodes use the processor too.
+    // Stop the systems before the scenarios run, because even idle nodes use CPU.
     drop(systems);
     for scenario in &args.scenarios {
         let samples = scenario.measure(load, data.path()).await?;
@@ -127,7 +127,8 @@ impl Systems {
         Ok(runs)
     }
 
-    /// Repeats the run with the most clients, at half of the highest rate that both clusters reach.
+    /// Measures an open loop: repeats the run with the most clients, at half of the highest throughput that both
+    /// clusters reach.
     async fn measure_open(&self, closed: &[Run], args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let clients = args.clients.iter().copied().max().unwrap_or(1).into();
         let mut runs = Vec::new();
@@ -143,7 +144,7 @@ impl Systems {
         Ok(runs)
     }
 
-    /// Measures Starling, the bare cluster, and the step that no such operation can do without.
+    /// Measures one case on Starling, on the bare cluster, and on the baseline for the operation's essential step.
     async fn take_turns(&self, case: Case, args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let mut runs = vec![run(&self.starling, case, args).await?, run(&self.bare, case, args).await?];
         if case.operation == Operation::Get {
@@ -167,7 +168,7 @@ async fn run<S: System>(system: &S, case: Case, args: &LoadArgs) -> anyhow::Resu
     Ok(run)
 }
 
-/// The median rate of a system, at the number of clients where it is highest.
+/// The peak throughput of a system: its median rate with the best number of clients.
 fn highest_rate(runs: &[Run], system: Name, operation: Operation) -> f64 {
     let of_system = |run: &&Run| run.system == system && run.case.operation == operation;
     let runs: Vec<&Run> = runs.iter().filter(of_system).collect();

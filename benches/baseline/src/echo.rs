@@ -1,4 +1,4 @@
-//! A server that returns each value: what one call costs without any work.
+//! An echo server, which shows the cost of one RPC that does no work.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
-//! Instructions for single steps of the core, counted by callgrind. The counts do not depend on the load of the machine, so
-//! they show small changes that no timing does.
+//! Counts the CPU instructions of single steps of the core, with callgrind. The counts do not depend on the load of the
+//! machine, so they show small changes that timings cannot resolve.
 
 use std::hint::black_box;
 use std::process::Command;
@@ -41,14 +41,14 @@ pub enum Step {
     Hash,
 }
 
-/// None if valgrind is not installed.
+/// The table of instruction counts, or `None` if valgrind is not installed.
 pub fn table() -> anyhow::Result<Option<String>> {
     if Command::new("valgrind").arg("--version").output().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(None);
     }
     let mut rows = vec![vec!["step".to_owned(), "instructions".to_owned()]];
     for step in Step::value_variants().iter().filter_map(Step::to_possible_value) {
-        // The difference leaves out the start of the program.
+        // Subtract two runs of different length, so that the program's startup cancels out.
         let added = count(step.get_name(), 2 * REPETITIONS)? - count(step.get_name(), REPETITIONS)?;
         let description = step.get_help().map(ToString::to_string).unwrap_or_default();
         rows.push(vec![description, number(added / f64::from(REPETITIONS))]);
@@ -67,7 +67,7 @@ fn count(step: &str, times: u32) -> anyhow::Result<f64> {
     Ok(total.context("the profile of callgrind has no summary")?.parse()?)
 }
 
-/// What callgrind runs.
+/// Repeats one step. This is the code that runs under callgrind.
 pub fn repeat(step: Step, times: u32) -> anyhow::Result<()> {
     let ((old, counter), key, plan) = (written(1, bytes(VALUE_BYTES)), key(1), put_plan());
     let next = Write { seen: old.seen(), ..write(2, bytes(VALUE_BYTES)) };

@@ -1,13 +1,13 @@
-//! Measures a Starling cluster beside its lower bounds: what the same requests cost with the same libraries, but without
-//! versions, a ring or any handling of failures.
+//! Compares a Starling cluster with baselines, which show what the same requests cost with the same libraries, but
+//! without versions, a ring or any handling of failures.
 //!
 //! - The *bare cluster* ([`rpc::BareNode`], `bare.rs`): three processes of plain tarpc and RocksDB.
 //! - *tarpc echo* (`echo.rs`): one call with a value, there and back.
 //! - *RocksDB group commit* (`local_store.rs`): synced batches without a network.
 //!
-//! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all alike.
-//! `scenarios.rs` measures larger clusters, faulty nodes and more data, and `builds.rs` the effect of a change.
-//! `docs/reference/performance.md` explains the result.
+//! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all
+//! systems alike. `scenarios.rs` measures larger clusters, faulty nodes and more data, and `builds.rs` the effect of a
+//! change. `docs/reference/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!
@@ -26,7 +26,7 @@ mod page;
 mod page_cache;
 mod process;
 mod report;
-// Public because the services contain more generated code than is used here.
+// Public only to avoid dead-code warnings about generated code that is not used here.
 pub mod rpc;
 mod samples;
 mod scenarios;
@@ -39,14 +39,15 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Cli, Command};
 
-/// The program.
+/// Runs the command line.
 ///
 /// # Errors
-/// As text for the user.
+///
+/// A message for the user.
 #[tokio::main]
 pub async fn run() -> anyhow::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
-    // Dropping the command stops all processes that it has started.
+    // On a signal the command's future is dropped, which stops all processes that it has started.
     tokio::select! {
         ended = run_command(Cli::parse().command) => ended,
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),

@@ -13,15 +13,15 @@ use rocksdb::{
 use starling_storage::RocksOptions;
 use tokio::sync::{mpsc, oneshot};
 
-/// Writes in a batch, and writes that wait for the next one. Further callers wait for room in the queue.
+/// The maximum size of a batch, and the capacity of the queue for the next batch. Further callers wait.
 const BATCH_WRITES: usize = 1024;
 
-/// The read cache of each node of each system, so that results do not depend on the memory of the machine.
+/// The cache size of every node of every system. It is fixed, so that results do not depend on the machine's memory.
 pub const CACHE_BYTES: usize = 512 << 20;
 
 pub struct LocalStore {
     db: Arc<DB>,
-    /// Dropped before the writer, which ends when its queue is closed.
+    /// Must be dropped before `_writer`, because the writer thread ends only when this queue is closed.
     queue: mpsc::Sender<Write>,
     _writer: Writer,
 }
@@ -65,7 +65,7 @@ impl LocalStore {
 impl Drop for Writer {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
-            // If it has panicked, its callers know.
+            // Ignore a panic of the thread: its callers have already received an error.
             let _ = thread.join();
         }
     }
@@ -89,7 +89,7 @@ fn write_batches(db: &DB, mut queue: mpsc::Receiver<Write>) {
     }
 }
 
-/// What `storage/src/rocks/options.rs` sets and what matters for speed.
+/// The options of `storage/src/rocks/options.rs` that matter for speed.
 fn options(block_cache: usize) -> Options {
     let write_buffer = RocksOptions::default().write_buffer;
     let mut table = BlockBasedOptions::default();

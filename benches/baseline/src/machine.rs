@@ -1,4 +1,4 @@
-//! What the results depend on, besides the programs.
+//! Describes the machine on which the results were measured.
 
 use std::fmt;
 use std::fs;
@@ -12,7 +12,7 @@ pub struct Machine {
     cores: usize,
     processor: String,
     kernel: String,
-    /// Of the measurement, in UTC: `2026-01-31`.
+    /// The date of the measurement in UTC, such as `2026-01-31`.
     date: String,
 }
 
@@ -28,7 +28,7 @@ impl Machine {
     }
 }
 
-/// Kernels for some architectures do not name the processor.
+/// The CPU model. Falls back to the architecture, because on some architectures the kernel does not name the model.
 fn processor(cpuinfo: &str) -> String {
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     model.map_or(std::env::consts::ARCH, |(_, name)| name).to_owned()

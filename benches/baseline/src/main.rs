@@ -1,6 +1,6 @@
-//! `starling-baseline`: measures Starling beside its lower bounds.
+//! `starling-baseline`: compares Starling with baselines.
 
-/// As in the node.
+/// The same allocator as in `starling-node`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -11,11 +11,12 @@ use crate::systems::{Name, System};
 use crate::usage::Usage;
 
 pub const WARM_UP: Duration = Duration::from_secs(1);
-/// Clients that write the keys before the first run.
-const FILLING_CLIENTS: usize = 256;
-/// A store that is filled for a long time refuses writes while its compactions catch up.
-const FILLING_ATTEMPTS: u32 = 30;
-const FILLING_PAUSE: Duration = Duration::from_secs(1);
+/// The number of clients that preload the keys before the first run.
+const PRELOAD_CLIENTS: usize = 256;
+/// How often a preloading write is attempted. During a long preload, a store refuses writes while its compactions catch
+/// up.
+const PRELOAD_ATTEMPTS: u32 = 30;
+const PRELOAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the clients do in a run. Runs of the same case are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -23,11 +24,12 @@ pub struct Case {
     #[serde(serialize_with = "operation_name")]
     pub operation: Operation,
     pub clients: usize,
-    /// Operations that start in each second. None if each client starts its next one when the last one has ended.
+    /// The target rate in ops/s, for an open loop. `None` for a closed loop, in which each client starts its next
+    /// operation when the previous operation has ended.
     pub rate: Option<f64>,
 }
 
-/// The result of a run. Costs are for one operation.
+/// The result of a run. CPU time and context switches are per operation.
 #[derive(Debug, Clone, Serialize)]
 pub struct Run {
     pub system: Name,
@@ -37,23 +39,23 @@ pub struct Run {
     pub p50_micros: f64,
     pub p99_micros: f64,
     pub max_micros: f64,
-    /// Of all processes of the system.
+    /// The CPU time of all processes of the system.
     pub cpu_micros: f64,
     pub context_switches: f64,
-    /// Of the process that runs the clients.
+    /// The CPU time of the process that runs the clients.
     pub client_cpu_micros: f64,
-    /// Of all processes of the system, at the end.
+    /// The resident memory of all processes of the system, at the end of the run.
     pub resident_bytes: u64,
     pub errors: u64,
 }
 
-/// Writes all keys.
+/// Preloads the system with all keys.
 pub async fn filled<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
-    let mut filling = JoinSet::new();
-    for (first, client) in system.clients(FILLING_CLIENTS).await?.into_iter().enumerate() {
-        filling.spawn(write_each(client, (first as u64..keys).step_by(FILLING_CLIENTS)));
+    let mut preloading = JoinSet::new();
+    for (first, client) in system.clients(PRELOAD_CLIENTS).await?.into_iter().enumerate() {
+        preloading.spawn(write_each(client, (first as u64..keys).step_by(PRELOAD_CLIENTS)));
     }
-    while let Some(filled) = filling.join_next().await {
+    while let Some(filled) = preloading.join_next().await {
         filled?.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
     }
     Ok(system)
@@ -63,9 +65,9 @@ async fn write_each<C: Store<ErrorKind = ()>>(mut client: C, keys: impl Iterator
     for key in keys {
         let mut attempts = 1;
         while let Err(error) = client.put(key).await {
-            ensure!(attempts < FILLING_ATTEMPTS, error.message);
+            ensure!(attempts < PRELOAD_ATTEMPTS, error.message);
             attempts += 1;
-            tokio::time::sleep(FILLING_PAUSE).await;
+            tokio::time::sleep(PRELOAD_PAUSE).await;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Makes data come from the disk although the machine has memory for it.
+//! Evicts data from the page cache, so that reads go to the disk even on a machine with enough memory.
 
 use std::fs::{self, File};
 use std::io;
@@ -6,14 +6,14 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
-/// Removes the tables of all stores below a folder from the kernel's page cache.
+/// Evicts all SST files below a directory from the kernel's page cache.
 pub fn evict_tables(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
             evict_tables(&path)?;
         } else if path.extension().is_some_and(|extension| extension == "sst") {
-            // A compaction may have deleted it.
+            // A compaction may have deleted the file meanwhile.
             let Ok(table) = File::open(&path) else { continue };
             fadvise(table, 0, None, Advice::DontNeed)?;
         }

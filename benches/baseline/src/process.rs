@@ -1,4 +1,4 @@
-//! Processes that end with this one.
+//! Child processes that never outlive this process.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -26,7 +26,7 @@ impl Process {
         let end_with_parent = || set_parent_process_death_signal(Some(Signal::KILL)).map_err(io::Error::from);
         // SAFETY: between fork and exec only async-signal-safe calls are allowed; this is one system call.
         unsafe { command.pre_exec(end_with_parent) };
-        // In a group of its own it gets no ctrl-C, which would have it print an error.
+        // Use a separate process group, so that ctrl-C does not reach the child and make it print an error.
         let child = command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
         let child = child.with_context(|| format!("cannot start {program}"))?;
         Ok(Process { program, child })
@@ -36,7 +36,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Repeats `connect` until it succeeds, the process has ended, or the time for a start is over.
+    /// Repeats `connect` until it succeeds, the process has ended, or the startup timeout has passed.
     pub async fn connect<T, F>(&mut self, connect: impl Fn() -> F) -> anyhow::Result<T>
     where
         F: Future<Output = io::Result<T>>,
@@ -64,7 +64,7 @@ impl Drop for Process {
     }
 }
 
-/// Different addresses on loopback that are free now. A process that finds its address taken by another program ends.
+/// Distinct loopback addresses that are free now. If another program takes one first, the process that needs it exits.
 pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let listeners: Vec<TcpListener> = (0..count).map(bind).collect::<io::Result<_>>()?;

@@ -17,7 +17,7 @@ const MEASURES: [Measure; 7] = [
     ("memory of the nodes, MiB", |run| run.resident_bytes as f64 / f64::from(1 << 20)),
 ];
 
-/// Columns after Starling, the bare cluster and their ratio.
+/// The systems whose columns follow those of Starling, the bare cluster and their ratio.
 const OTHERS: [Name; 3] = [Name::TarpcEcho, Name::GroupCommit, Name::Redis];
 
 pub fn line(run: &Run) -> String {
@@ -73,7 +73,7 @@ fn clients(case: Case) -> String {
     }
 }
 
-/// The medians of one measure. All runs are of one case.
+/// A table row with the medians of one measure. All `runs` must belong to the same case.
 fn row(runs: &[&Run], others: &[Name], (name, value): Measure) -> Vec<String> {
     let of = |system: Name| median(runs.iter().filter(|run| run.system == system).map(|run| value(run)));
     let (starling, bare) = (of(Name::Starling), of(Name::BareCluster));
@@ -90,7 +90,7 @@ pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     Some((values[last / 2] + values[last.div_ceil(2)]) / 2.0)
 }
 
-/// With three significant digits at least.
+/// Formats a number with at least three significant digits.
 pub fn number(value: f64) -> String {
     if value < 10.0 {
         format!("{value:.2}")

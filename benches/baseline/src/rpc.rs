@@ -1,4 +1,4 @@
-//! tarpc as its documentation shows it: values in bincode over TCP, and a task for each request.
+//! Plain tarpc as in its documentation: bincode over TCP, and a task for each request.
 
 use std::io;
 use std::net::SocketAddr;
@@ -56,8 +56,8 @@ pub(crate) fn wire<Item: DeserializeOwned, SinkItem: Serialize>(stream: TcpStrea
     Transport::from((stream, Bincode::default()))
 }
 
-/// Accepts connections until the process ends. `respond` makes the answers to the requests of a connection. Its client keeps at
-/// most 1,000 requests in flight, the default of tarpc.
+/// Accepts connections until the process ends. `respond` makes the answers to the requests of a connection. The load is
+/// bounded, because a client keeps at most 1,000 requests in flight, the default of tarpc.
 pub(crate) async fn serve<R, F>(listen: SocketAddr, respond: impl Fn(TcpStream) -> R) -> anyhow::Result<()>
 where
     R: Stream<Item = F> + Send + 'static,

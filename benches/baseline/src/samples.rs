@@ -18,7 +18,7 @@ pub struct Sample {
     run: Run,
 }
 
-/// Its title and its value.
+/// A column of the table: its title, and a function that gives its value.
 pub type Column = (&'static str, fn(&Sample) -> f64);
 
 pub const RATE: Column = ("per second", |sample| sample.run.per_second);
@@ -45,7 +45,8 @@ impl Sample {
     }
 }
 
-/// The medians for each operation and condition. The ratio compares the first column with the first condition.
+/// A table with the medians for each operation and condition. The ratio is that of the first column to its value under
+/// the first condition.
 pub fn table(title: &str, [compared, second, third]: [Column; 3], samples: &[Sample]) -> String {
     let mut rows = vec![["", "", compared.0, "ratio", second.0, third.0, "errors"].map(str::to_owned).to_vec()];
     for operation in [Operation::Get, Operation::Put] {
@@ -62,7 +63,7 @@ pub fn table(title: &str, [compared, second, third]: [Column; 3], samples: &[Sam
     format!("**{title}**\n\n{}", markdown(&rows))
 }
 
-/// In the order of their first runs.
+/// Groups the samples of an operation by condition, in the order in which the conditions first ran.
 fn by_condition(samples: &[Sample], operation: Operation) -> Vec<Vec<&Sample>> {
     let mut groups: Vec<Vec<&Sample>> = Vec::new();
     for sample in samples.iter().filter(|sample| sample.run.case.operation == operation) {

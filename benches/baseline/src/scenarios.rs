@@ -1,4 +1,4 @@
-//! Starling under other conditions than three healthy nodes with all data in their caches.
+//! Scenarios beyond the standard case of three healthy nodes with all data in their caches.
 
 use std::path::Path;
 use std::thread::available_parallelism;
@@ -17,14 +17,14 @@ use crate::samples::{self, CPU, MEMORY, P50, P99, RATE, SLOWEST, SWITCHES, Sampl
 use crate::systems::{Fault, GroupCommit, Setup, StarlingCluster, System};
 
 const CLIENTS: usize = 64;
-/// For 15 nodes: the same number for each node as in a cluster of three.
+/// The number of clients that gives 15 nodes as many clients per node as the three-node cluster has.
 const MORE_CLIENTS: usize = 5 * CLIENTS;
-/// Nodes and clients.
+/// Pairs of a number of nodes and a number of clients.
 const CLUSTER_SIZES: [(usize, usize); 5] =
     [(3, CLIENTS), (5, CLIENTS), (9, CLIENTS), (15, CLIENTS), (15, MORE_CLIENTS)];
-/// A scenario has this many times more keys than `--keys`, or fewer.
+/// The factor by which scenarios multiply or divide `--keys`.
 const KEY_FACTOR: u64 = 10;
-/// Requests a second beside a faulty node: few enough that none waits for the processor.
+/// The load in ops/s while a node is faulty. It is low enough that no request waits for a CPU.
 const FAULT_RATE: f64 = 500.0;
 /// Nodes and clients notice a fault, or its end, within this time.
 const DETECTION: Duration = Duration::from_secs(4);
@@ -44,7 +44,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// `data` exists, and is removed by the caller.
+    /// Runs the scenario. The caller creates and removes the directory `data`.
     pub async fn measure(self, args: &LoadArgs, data: &Path) -> anyhow::Result<Vec<Sample>> {
         let keys = match self {
             Scenario::Growth | Scenario::Faults => (args.keys / KEY_FACTOR).max(MORE_CLIENTS as u64),
@@ -81,7 +81,8 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    /// The clusters do not take turns, because the idle ones would gossip on the same processors.
+    /// Measures one cluster size after another. Unlike other systems they do not run in turns, because the idle
+    /// clusters would use CPU for gossip.
     async fn growth(&mut self) -> anyhow::Result<()> {
         for (nodes, clients) in CLUSTER_SIZES {
             self.clients = clients;
@@ -143,7 +144,7 @@ impl Sampler<'_> {
         Ok(())
     }
 
-    /// A get blocks its thread on the disk, so each client needs one.
+    /// Measures RocksDB alone. A get blocks its thread on the disk, so each reading client gets its own thread.
     fn run_rocksdb(&mut self, rocksdb: &GroupCommit, operation: Operation) -> anyhow::Result<()> {
         let threads = if operation == Operation::Get { self.clients } else { available_parallelism()?.get() };
         let run = self.run(rocksdb, "one RocksDB, in the process of the clients", operation, self.args.duration());

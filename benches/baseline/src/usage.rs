@@ -1,20 +1,21 @@
-//! What processes use, as the kernel counts it (proc(5)). It is the same measure for every program.
+//! The CPU time, context switches and memory of processes, as the kernel counts them (proc(5)). The measure is the same
+//! for every system.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::Context as _;
 
-/// Linux reports CPU time in this unit to all programs, whatever its own clock is.
+/// The unit of CPU time in `/proc`. It is fixed, whatever the kernel's own tick rate is.
 const MICROS_PER_TICK: u64 = 10_000;
 
 /// What some processes have used since their start.
 #[derive(Debug, Default)]
 pub struct Usage {
     cpu_micros: u64,
-    /// Voluntary and involuntary, by thread.
+    /// Voluntary plus involuntary context switches, by thread id.
     context_switches: BTreeMap<u32, u64>,
-    /// What they occupy now.
+    /// The current resident memory.
     pub resident_bytes: u64,
 }
 
@@ -27,12 +28,12 @@ impl Usage {
         Ok(usage)
     }
 
-    /// Includes threads that have ended.
+    /// The CPU time since `before`, including that of threads that have ended.
     pub fn cpu_micros_since(&self, before: &Usage) -> u64 {
         self.cpu_micros.saturating_sub(before.cpu_micros)
     }
 
-    /// Without threads that have ended.
+    /// The context switches since `before`. Threads that have ended are not counted.
     pub fn context_switches_since(&self, before: &Usage) -> u64 {
         let earlier = |thread| before.context_switches.get(thread).copied().unwrap_or(0);
         self.context_switches.iter().map(|(thread, switches)| switches.saturating_sub(earlier(thread))).sum()
@@ -54,7 +55,8 @@ impl Usage {
     }
 }
 
-/// User and system time. The name of the program, in parentheses, may contain anything.
+/// The user plus system time in a `stat` line. Parsing starts after the last `)`, because the program name before it
+/// may contain anything.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut times = fields.split(' ').skip(11).map(str::parse::<u64>);

@@ -22,7 +22,7 @@ const BOTTOM: f64 = 380.0;
 const LEGEND_WIDTH: f64 = 160.0;
 
 const PERCENTILES: [(&str, f64); 5] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
-/// Points of a curve, besides the first.
+/// The number of line segments in a curve.
 const POINTS: u32 = 80;
 
 /// Draws a line for each operation that succeeded at least once. The image is readable in light and dark mode.
@@ -57,7 +57,7 @@ fn class(operation: Operation) -> &'static str {
     }
 }
 
-/// From one power of ten to another, in microseconds.
+/// The latency axis in microseconds. It runs from one power of ten to another.
 #[derive(Clone, Copy)]
 struct LatencyAxis {
     lowest: u32,

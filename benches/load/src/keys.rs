@@ -10,18 +10,18 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand_distr::Zipf;
 
-/// The exponent of YCSB.
+/// The Zipf exponent that YCSB uses.
 const EXPONENT: f64 = 0.99;
 
 /// How popular each key is.
 ///
-/// Each client writes only its own keys, so the writes to a popular key are spread over the keys next to it, one for each
-/// client.
+/// Each client writes only its own keys, so the writes to a popular key are spread over its neighbouring keys, one for
+/// each client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Distribution {
-    /// All keys are equally popular, except those that were inserted during the run.
+    /// All initial keys are equally popular. Keys that are inserted during the run are never chosen.
     Uniform,
-    /// Few keys are very popular. They are scattered over all keys, except those that were inserted during the run.
+    /// A few keys are very popular. They are scattered over the initial keys; inserted keys are never chosen.
     Zipfian,
     /// The keys that were inserted last are the most popular.
     Latest,
@@ -40,7 +40,7 @@ pub struct KeySpace {
 }
 
 impl KeySpace {
-    /// Each client needs a key.
+    /// `initial` must be at least `clients`, so that each client has a key.
     pub fn new(distribution: Distribution, initial: u64, clients: u64) -> KeySpace {
         let last = initial - 1;
         KeySpace {
@@ -85,20 +85,21 @@ impl KeySpace {
         self.newest[client as usize].load(Ordering::Relaxed)
     }
 
-    /// 0 is the most popular.
+    /// Draws a popularity rank. Rank 0 is the most popular.
     fn rank(&self, rng: &mut SmallRng) -> u64 {
         let from_one: f64 = rng.sample(self.popularity);
         // Rounding could exceed the number of keys.
         (from_one as u64 - 1).min(self.initial - 1)
     }
 
-    /// Gives each rank a key of its own. YCSB hashes the rank instead, so some of its keys share a rank's popularity and others
-    /// have none.
+    /// Maps each rank to a distinct key. YCSB hashes the rank instead, so some of its keys get several ranks and others
+    /// none.
     fn scatter(&self, rank: u64) -> u64 {
         (u128::from(rank) * u128::from(self.scatter_step) % u128::from(self.initial)) as u64
     }
 
-    /// The key inserted last, then the newest keys of the other clients, then the second newest of each client, and so on.
+    /// The key of a rank in order of age: first the key inserted last, then the newest keys of the other clients, then
+    /// the second newest key of each client, and so on.
     fn by_age(&self, rank: u64) -> u64 {
         let clients = self.clients();
         let client = (self.last_inserted.load(Ordering::Relaxed) % clients + clients - rank % clients) % clients;
@@ -107,7 +108,8 @@ impl KeySpace {
     }
 }
 
-/// Steps of this length visit every key once. The golden ratio spreads any number of consecutive steps evenly.
+/// A step length that visits every key exactly once. It is near the golden ratio of `keys`, which spreads any run of
+/// consecutive steps evenly.
 fn scatter_step(keys: u64) -> u64 {
     let golden = (keys as f64 * 0.618) as u64;
     (golden.max(1)..=keys + 1)
@@ -140,7 +142,7 @@ mod tests {
         (key, f64::from(count) / f64::from(SAMPLES))
     }
 
-    /// By Zipf's law.
+    /// The share of the most popular key, according to Zipf's law.
     fn share_of_the_first(keys: u32) -> f64 {
         1.0 / (1..=keys).map(|rank| f64::from(rank).powf(-EXPONENT)).sum::<f64>()
     }

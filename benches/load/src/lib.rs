@@ -1,14 +1,14 @@
 //! Runs a workload against a key-value store and measures it.
 //!
-//! A caller implements [`Store`] for its client, and starts a [`Load`] with one store for each client. The result says how many
-//! operations succeeded, how long they took and why others failed. `starling bench` uses this crate, and so does the program
-//! that compares Starling with its lower bounds: both are measured in the same way.
+//! A caller implements [`Store`] for its client, and starts a [`Load`] with one store for each client. The result says
+//! how many operations succeeded, how long they took and why others failed. `starling bench` uses this crate, and so
+//! does `starling-baseline`, so Starling and its baselines are measured in the same way.
 //!
-//! Where to read next: `schedule.rs` for when operations start and from when latencies count, `keys.rs` for which keys they
-//! use, `client.rs` for the loop of a client, `run.rs` for a whole run.
+//! Where to read next: `schedule.rs` for when operations start and how latency is measured, `keys.rs` for which keys
+//! they use, `client.rs` for the loop of a client, `run.rs` for a whole run.
 //!
-//! Left out on purpose: Starling. The store decides how keys and values look, prepares the keys that are read, and sets the
-//! timeout of an operation.
+//! Left out on purpose: anything specific to Starling. The store decides how keys and values look, prepares the keys
+//! that are read, and sets the timeout of an operation.
 
 mod chart;
 mod client;

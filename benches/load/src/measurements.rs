@@ -18,7 +18,7 @@ const LONGEST_MICROS: u64 = 3_600_000_000;
 pub struct Measured<K> {
     /// The length of the measurement, without the warm-up. Every operation that started in this time is counted.
     pub elapsed: Duration,
-    /// Only the operations of the workload.
+    /// One entry for each operation that the workload uses.
     pub operations: BTreeMap<Operation, Measurement>,
     pub errors: BTreeMap<K, ErrorCount>,
 }
@@ -76,7 +76,7 @@ impl Measurement {
     }
 }
 
-/// Where a client records its operations. It is locked only for a moment, and hardly ever by two at once.
+/// Where a client records its operations. The lock is held only briefly, and is hardly ever contended.
 pub struct Recorder<K>(Mutex<Measured<K>>);
 
 impl<K: Ord + Clone> Recorder<K> {
@@ -102,7 +102,8 @@ impl<K: Ord + Clone> Recorder<K> {
 pub mod tests {
     use super::*;
 
-    /// A minute in which each of these operations succeeded once, after so many microseconds.
+    /// A measurement of one minute, in which each given operation succeeded once with the given latency in
+    /// microseconds.
     pub fn measured(latencies: &[(Operation, u64)]) -> Measured<&'static str> {
         let recorder = Arc::new(Recorder::new());
         for (operation, micros) in latencies {

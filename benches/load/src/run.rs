@@ -12,8 +12,8 @@ use crate::schedule::{Pace, Phase, Schedule};
 use crate::store::Store;
 use crate::workload::Workload;
 
-/// Each client has its own recorder, so that clients do not wait for each other. Histograms are large, so more clients than
-/// these share them.
+/// Up to this number of clients, each has its own recorder, so that clients do not wait for each other. Beyond it they
+/// share recorders, because histograms are large.
 const MOST_RECORDERS: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -37,7 +37,7 @@ pub struct Running<K> {
     clients: JoinSet<()>,
 }
 
-/// The state of a run, for a line that is shown meanwhile.
+/// The state of a run, for a progress line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     pub phase: Phase,
@@ -153,7 +153,7 @@ mod tests {
 
     type Answer = Result<(), StoreError<&'static str>>;
 
-    /// The function says after how many milliseconds the store answers, and what.
+    /// A store whose function gives the delay in milliseconds and the answer for each operation.
     struct MockStore(Box<dyn FnMut(Operation, u64) -> (u64, Answer) + Send>);
 
     impl MockStore {

@@ -1,9 +1,9 @@
-//! When operations start, and from when their latencies count.
+//! When operations start, and from which moment their latency is measured.
 //!
-//! In an open loop, operation `k` is due `k` intervals after the start of the run. The clients share this queue: a free client
-//! takes the next operation and waits until it is due. If all clients are busy then, the operation starts late, and its latency
-//! includes the delay. Otherwise a store that stalls would receive fewer operations meanwhile, and most of its stall would not
-//! be measured ("coordinated omission").
+//! In an open loop, operation `k` is due `k` intervals after the start of the run. The clients share this queue: a free
+//! client takes the next operation and waits until it is due. If all clients are busy at that time, the operation
+//! starts late, and its latency includes the delay. Otherwise a store that stalls would receive fewer operations
+//! meanwhile, and most of its stall would not be measured ("coordinated omission").
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

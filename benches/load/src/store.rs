@@ -1,8 +1,8 @@
-//! What is measured.
+//! The interface of the store that is measured.
 
 /// One client of the store, with one operation at a time.
 pub trait Store: Send + 'static {
-    /// What errors are counted by.
+    /// The kinds by which errors are grouped and counted.
     type ErrorKind: Ord + Clone + Send + 'static;
 
     fn get(&mut self, key: u64) -> impl Future<Output = Result<(), StoreError<Self::ErrorKind>>> + Send;

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
-/// Few values share a byte range of this many random bytes, so a store finds little to compress.
+/// The size of the random buffer from which values are cut. It is large enough that few values overlap, so a store
+/// finds little to compress.
 const POOL_BYTES: usize = 4 << 20;
 
-/// Makes random values of one size. They are parts of one buffer, because random numbers would cost the clients more than
-/// the rest of a request, and clients often share their machine with the store.
+/// Makes random values of one size. They are parts of one buffer, because generating random bytes would cost the
+/// clients more than the rest of a request, and clients often share their machine with the store.
 #[derive(Clone)]
 pub struct Values {
     pool: Bytes,

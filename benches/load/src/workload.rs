@@ -23,8 +23,8 @@ pub enum Operation {
     Modify,
 }
 
-/// The workloads with a letter are those of YCSB, the Yahoo! Cloud Serving Benchmark. Its workload E scans ranges of keys,
-/// which a [`Store`](crate::Store) cannot.
+/// The workloads with a letter are those of YCSB, the Yahoo! Cloud Serving Benchmark. Its workload E scans ranges of
+/// keys, which a [`Store`](crate::Store) cannot do.
 impl Workload {
     pub const GET: Workload = Workload { gets: 100, puts: 0, inserts: 0, modifies: 0 };
     pub const PUT: Workload = Workload { gets: 0, puts: 100, inserts: 0, modifies: 0 };
@@ -32,7 +32,7 @@ impl Workload {
     pub const YCSB_A: Workload = Workload::MIXED;
     pub const YCSB_B: Workload = Workload { gets: 95, puts: 5, inserts: 0, modifies: 0 };
     pub const YCSB_C: Workload = Workload::GET;
-    /// YCSB combines it with [`Distribution::Latest`](crate::Distribution::Latest).
+    /// YCSB combines this workload with [`Distribution::Latest`](crate::Distribution::Latest).
     pub const YCSB_D: Workload = Workload { gets: 95, puts: 0, inserts: 5, modifies: 0 };
     pub const YCSB_F: Workload = Workload { gets: 50, puts: 0, inserts: 0, modifies: 50 };
 

@@ -9,8 +9,8 @@ use crate::error::LocalError;
 const PROGRAM: &str = "starling-node";
 const VARIABLE: &str = "STARLING_NODE_BIN";
 
-/// The `starling-node` to run: `explicit`, else `$STARLING_NODE_BIN`, else the one in this program's folder or the folder
-/// above (where cargo puts it for tests), else the first in `$PATH`.
+/// The `starling-node` to run: `explicit`, else `$STARLING_NODE_BIN`, else the one in this binary's directory or its
+/// parent (where cargo puts it for tests), else the first in `$PATH`.
 ///
 /// If `explicit` or the variable names a file that cannot run, this fails rather than choose another one. Tests use the
 /// binary of the last build, so build it before you run them.
@@ -68,7 +68,7 @@ fn is_executable(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// A relative path would be resolved in the node's folder, where the node is started.
+/// Makes a path absolute, because a relative path would be resolved in the node's working directory.
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -31,7 +31,7 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// The default directory of the command line: `$STARLING_LOCAL_DIR`, else `starling/local` in `$XDG_DATA_HOME`, else
+    /// The default directory of the CLI: `$STARLING_LOCAL_DIR`, else `starling/local` in `$XDG_DATA_HOME`, else
     /// `~/.local/share/starling/local`.
     ///
     /// # Errors
@@ -63,10 +63,14 @@ impl LocalCluster {
         Ok(LocalCluster::over(ClusterView { dir, state }, lifetime, reserved, lock))
     }
 
+    /// Opens and locks an existing cluster.
+    ///
     /// # Errors
+    ///
     /// [`LocalError::NoCluster`], [`LocalError::Locked`], [`LocalError::NewerFormat`] or [`LocalError::Malformed`].
     pub fn open(dir: impl AsRef<Path>) -> Result<LocalCluster, LocalError> {
-        // Before the lock: taking it would create a lock file in a folder without a cluster.
+        // Check that the cluster exists before taking the lock, which would leave a lock file in a directory without a
+        // cluster.
         ClusterView::read(&dir)?;
         let lock = ClusterLock::take(&absolute(dir.as_ref())?)?;
         let view = ClusterView::read(&dir)?;
@@ -110,7 +114,7 @@ impl LocalCluster {
             return Err(LocalError::WipeWhileRunning { running });
         }
         require_no_untracked_nodes(&self.view.dir)?;
-        // `cluster.toml` goes last, so that an interrupted wipe can be repeated.
+        // Remove `cluster.toml` last, so that an interrupted wipe can be repeated.
         for name in self.view.names() {
             remove_folder(&self.view.folder(&name))?;
         }
@@ -131,8 +135,8 @@ impl LocalCluster {
         remove_folder(&self.view.data_dir(&name)?)
     }
 
-    /// Adds nodes until there are `nodes`. Names, zones and ports continue those of the present nodes. Starts no node; returns
-    /// the new names.
+    /// Adds nodes until there are `nodes`. Names, zones and ports continue from the existing nodes. Starts no node;
+    /// returns the new names.
     ///
     /// # Errors
     /// [`LocalError::Shape`] if `nodes` is too large; [`LocalError::PortBusy`]; or `cluster.toml` cannot be written.
@@ -147,7 +151,7 @@ impl LocalCluster {
         shape.check()?;
         let last = there.iter().map(|node| node.address.port()).max().unwrap_or(DEFAULT_BASE_PORT - 1);
         let base = last.checked_add(1).unwrap_or(0);
-        // `nodes_on` names nodes by position, so the present ones come first.
+        // `nodes_on` names nodes by position, so the ports of the existing nodes come first.
         let ports: Vec<u16> = there.iter().map(|node| node.address.port()).chain(consecutive(base, missing)?).collect();
         let added = shape.nodes_on(&ports).split_off(there.len());
         ports::require_free(added.iter().map(|node| node.address).collect())?;
@@ -220,7 +224,8 @@ fn require_no_cluster(dir: &Path) -> Result<(), LocalError> {
     }
 }
 
-/// If `cluster.toml` was deleted or replaced, nodes may run that it does not list.
+/// Fails if any node runs in `dir`. If `cluster.toml` was deleted or replaced, nodes that it does not list may still be
+/// running.
 fn require_no_untracked_nodes(dir: &Path) -> Result<(), LocalError> {
     let nodes = nodes_running_in(dir);
     if nodes.is_empty() { Ok(()) } else { Err(LocalError::UntrackedNodes { dir: dir.to_owned(), nodes }) }

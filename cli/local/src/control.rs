@@ -13,15 +13,16 @@ use crate::node_ref::NodeRef;
 use crate::process::{Process, deadline_after};
 use crate::view::{NodeState, open_process};
 
-/// Limit for SIGKILL, SIGSTOP and SIGCONT. A process cannot ignore them, but a thread that writes to a slow disk delays
-/// them.
+/// How long to wait for SIGKILL, SIGSTOP or SIGCONT to take effect. A process cannot ignore these signals, but a thread
+/// that writes to a slow disk delays them.
 const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
 
 /// How a node's process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Status(ExitStatus),
-    /// The process was not started by this value, and only the parent learns the exit status; or it was never started.
+    /// The node was never started, or was started by another process. Only the parent of a process learns its exit
+    /// status.
     Unknown,
 }
 
@@ -104,7 +105,7 @@ impl LocalCluster {
     /// The exit of the node's process; `None` while it runs or is paused.
     ///
     /// # Errors
-    /// [`LocalError::UnknownNode`], or that the process cannot be looked at.
+    /// [`LocalError::UnknownNode`], or the state of the process cannot be read.
     pub fn exited(&mut self, which: impl Into<NodeRef>) -> Result<Option<Exit>, LocalError> {
         let name = self.view.resolve(which)?;
         match open_process(self.view.node(&name))? {
@@ -159,8 +160,9 @@ impl LocalCluster {
         if left.is_empty() { Ok(()) } else { Err(LocalError::StillRunning { running: left, waited: limit }) }
     }
 
-    /// Recorded before the signal: if this process ends first, the next command still sees a stopped node and no crash. A write
-    /// error is ignored here, so that nodes can be stopped on a full disk; `finish` reports it.
+    /// Records that the nodes are being stopped on purpose. Call this before the signal: if this process dies in
+    /// between, the next command still reports a stopped node and not a crash. A write error is ignored here, so that
+    /// nodes can be stopped on a full disk; `finish` reports the error.
     fn note_stop_requested<'a>(&mut self, names: impl IntoIterator<Item = &'a NodeName>) {
         for name in names {
             if let Some(started) = &mut self.view.node_mut(name).process {
@@ -212,7 +214,7 @@ fn settle(name: NodeName, process: &Process, paused: bool) -> Result<(), LocalEr
     if settled {
         return Ok(());
     }
-    // Another program may have killed it meanwhile.
+    // Another program may have killed the process meanwhile.
     wait_end(&name, process, Duration::ZERO).map_err(|_| LocalError::Unsettled {
         name: name.clone(),
         pid,

@@ -12,10 +12,10 @@ use crate::shape::Shape;
 /// Lines of each node's log that a failing test prints.
 const TAIL_LINES: usize = 20;
 
-/// A cluster for a test, in a temporary folder. Dropping the value kills the nodes and removes the folder. If this process
-/// ends without dropping it (ctrl-C, abort, SIGKILL), the kernel kills the nodes, and the folder stays.
+/// A cluster for a test, in a temporary directory. Dropping the value kills the nodes and removes the directory. If
+/// this process ends without dropping it (ctrl-C, abort, SIGKILL), the kernel kills the nodes, and the directory stays.
 ///
-/// If the thread panics, the folder is kept, and its path and the end of each log are printed.
+/// If the thread panics, the directory is kept, and its path and the end of each log are printed.
 ///
 /// Use [`Ports::Free`](crate::Ports::Free), because tests run in parallel.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct EphemeralCluster {
 }
 
 impl EphemeralCluster {
-    /// Starts no node.
+    /// Creates the cluster, but starts no node.
     ///
     /// # Errors
     /// As [`LocalCluster::create`].
@@ -35,7 +35,7 @@ impl EphemeralCluster {
         Ok(EphemeralCluster { cluster, dir })
     }
 
-    /// Keeps the folder when the value is dropped. Returns its path.
+    /// Keeps the directory when the value is dropped. Returns its path.
     pub fn keep(&mut self) -> PathBuf {
         self.dir.disable_cleanup(true);
         self.dir.path().to_owned()

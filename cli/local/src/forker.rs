@@ -3,8 +3,8 @@
 //! Between fork and exec, a child holds copies of all open descriptors. If another thread probed a port at that moment, its
 //! socket would stay bound in the child, and the node that needs the port could not bind it.
 //!
-//! The kernel sends the signal for the death of the parent when the *thread* that forked the child ends (prctl(2),
-//! PR_SET_PDEATHSIG). A blocking thread of an async runtime may end long before the process.
+//! The kernel sends the parent-death signal when the *thread* that forked the child ends (prctl(2), PR_SET_PDEATHSIG).
+//! A blocking thread of an async runtime may end long before the process.
 
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, Sender};

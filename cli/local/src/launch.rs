@@ -24,25 +24,26 @@ pub struct Launch {
     /// directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binary: Option<PathBuf>,
-    /// Flags added after ours. `--seeds` replaces ours.
+    /// Extra flags, which follow the flags that this crate sets. `--seeds` replaces this crate's seeds.
     pub args: Vec<String>,
-    /// Variables for the node. It also inherits ours, except `STARLING_*`.
+    /// Environment variables for the node. It also inherits those of this process, except `STARLING_*`.
     pub env: BTreeMap<String, String>,
 }
 
-/// How long a node with a new directory waits before it replaces a member with its name.
+/// The flag for how long a node with a new data directory waits before it replaces the member of the same name.
 const REPLACE_DISK_AFTER: &str = "--replace-disk-after";
 
 const HTTP_LISTEN: &str = "--http-listen";
 
-/// `STARLING_NODE_BIN` may name an earlier build, which does not start with an unknown flag. Its help shows which it knows.
+/// The `--help` text of the binary, which shows the flags that it knows. `STARLING_NODE_BIN` may name an older build,
+/// which would refuse to start with an unknown flag.
 fn help_of(binary: &Path) -> String {
     let help = Command::new(binary).arg("--help").stderr(Stdio::null()).output();
     help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default()
 }
 
 impl Launch {
-    /// Makes the path absolute, because later commands may run in another folder.
+    /// Makes the path absolute, because later commands may run in another directory.
     pub(crate) fn with_absolute_binary(self) -> Launch {
         let binary = self.binary.map(|path| std::path::absolute(&path).unwrap_or(path));
         Launch { binary, ..self }
@@ -52,9 +53,9 @@ impl Launch {
 /// Whether nodes outlive this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetime {
-    /// They keep running, and the next command finds them.
+    /// The nodes keep running, and the next command finds them.
     Independent,
-    /// The kernel kills them when this process ends for any reason, so that interrupted tests leave no processes.
+    /// The kernel kills the nodes when this process ends for any reason, so that interrupted tests leave no processes.
     OfThisProcess,
 }
 
@@ -64,10 +65,11 @@ pub(crate) struct Start<'a> {
     pub node: &'a Node,
     /// Addresses of all nodes, separated by commas.
     pub seeds: String,
-    /// Working directory: core dumps go there, and the caller's directory can be unmounted.
+    /// The node's working directory. Core dumps go there, and the node does not keep the caller's directory from being
+    /// unmounted.
     pub folder: &'a Path,
     pub data_dir: &'a Path,
-    /// `None` if the cluster is open.
+    /// `None` if the cluster runs without TLS.
     pub certs_dir: Option<PathBuf>,
 }
 
@@ -89,13 +91,13 @@ impl Start<'_> {
         if !launch.args.iter().any(|arg| arg == "--seeds") {
             command.args(["--seeds", &self.seeds]);
         }
-        // Also for a build that does not know these flags: it must fail, and not run without TLS.
+        // Pass these flags even to a build that does not know them: it must fail, and not run without TLS.
         if let Some(dir) = &self.certs_dir {
             command.args(["--tls", "require", "--certs-dir"]).arg(dir);
         }
         let help = help_of(self.binary);
         let is_ours_to_set = |flag: &str| help.contains(flag) && !launch.args.iter().any(|arg| arg.starts_with(flag));
-        // Nobody else starts a node here under the name of a wiped one.
+        // Replace a wiped disk at once. In a local cluster, no stranger can start a node under the name of a member.
         if is_ours_to_set(REPLACE_DISK_AFTER) {
             command.args([REPLACE_DISK_AFTER, "0s"]);
         }
@@ -129,8 +131,8 @@ fn detach(command: &mut Command, lifetime: Lifetime) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// We may have inherited a pipe or a lock from a calling script. If a node kept it open, the reader of the pipe would never
-/// see its end, and the lock would never be free. Linux before 5.11 lacks the flag; there the descriptors stay open.
+/// Keeps the node from inheriting a pipe or a lock of a calling script. Otherwise the pipe's reader would never see
+/// EOF, and the lock would never be released. Linux before 5.11 lacks the flag, so there the descriptors stay open.
 fn close_inherited_descriptors_on_exec() {
     let (first, last) = (3, libc::c_uint::MAX);
     // SAFETY: only marks descriptors to be closed by the `exec` that follows in this process.

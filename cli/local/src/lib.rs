@@ -18,7 +18,8 @@
 //! - why a recycled pid is never signalled: `process.rs`;
 //! - how a node is started, and by which thread: `launch.rs` → `forker.rs`.
 //!
-//! All calls block; async callers use `spawn_blocking`. Each wait has a limit: an argument, or a constant beside it.
+//! All calls block; async callers use `spawn_blocking`. Every wait has a timeout, which is either an argument or a
+//! constant.
 //!
 //! Left out on purpose: health checks (ask the node), supervision (a node that dies stays down until it is started
 //! again), other machines. Needs Linux 5.3 or later, because processes are watched through `/proc` and pidfds.

@@ -10,10 +10,11 @@ pub(crate) struct ClusterLock(File);
 
 impl ClusterLock {
     /// # Errors
-    /// [`LocalError::Locked`] if another command holds it. This does not wait: commands are short, and people repeat them.
+    /// [`LocalError::Locked`] if another command holds the lock. This does not wait, because commands are short and the
+    /// user can run the command again.
     pub fn take(dir: &Path) -> Result<ClusterLock, LocalError> {
         let path = path_in(dir);
-        // Not truncated: until we have the lock, the file holds the pid of the current holder.
+        // Do not truncate the file: until we have the lock, it holds the pid of the current holder.
         let file = File::options().create(true).append(true).open(&path).map_err(failed_to("open", &path))?;
         match file.try_lock() {
             Ok(()) => {}
@@ -35,8 +36,8 @@ impl Drop for ClusterLock {
     }
 }
 
-/// Names of the nodes that run on data in this cluster directory, also of those that `cluster.toml` does not know. Each node
-/// locks its data directory.
+/// Names of the nodes that run on data in this cluster directory, including nodes that `cluster.toml` does not list.
+/// They are found by the lock that each node holds on its data directory.
 pub(crate) fn nodes_running_in(dir: &Path) -> Vec<String> {
     let nodes = fs::read_dir(dir.join("nodes")).into_iter().flatten().flatten();
     let is_running = |node: &fs::DirEntry| {

@@ -3,7 +3,7 @@ use std::str::FromStr;
 
 use starling_core::name::{InvalidName, NodeName};
 
-/// A node as typed by a user: `2` and `n2` mean the same one.
+/// A node as typed by a user: `2` and `n2` mean the same node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeRef {
     /// Counted from 1, in the order of `cluster.toml`.

@@ -16,7 +16,7 @@ pub struct PortHolder {
 
 /// `None` if the socket has just been closed, or belongs to another user, whose descriptors cannot be read.
 pub(crate) fn find_port_holder(address: SocketAddr, protocol: Protocol) -> Option<PortHolder> {
-    // While other sockets come and go, one reading of the kernel's table can skip an entry.
+    // Try several times, because a read of the kernel's table can skip an entry while other sockets open and close.
     let inode = (0..5).find_map(|_| find_inode(address, protocol))?;
     let link = format!("socket:[{inode}]");
     let pids = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());

@@ -10,14 +10,16 @@ use crate::error::{LocalError, failed};
 use crate::forker::on_forker;
 use crate::port_holder::{PortHolder, find_port_holder};
 
-/// Below Linux's range for outgoing connections (32768 and up): such a connection could take the port of a node that is
-/// down.
+/// The range of automatically chosen ports. It lies below Linux's ephemeral ports (32768 and up), so an outgoing
+/// connection cannot take the port of a node that is down.
 const FREE_RANGE: Range<u16> = 20_000..32_000;
-/// Binding a UDP port on this loopback address reserves the same port on 127.0.0.1. No node listens here, so the
-/// reservation blocks none, and the kernel releases it when the process ends.
+/// The loopback address for port reservations. By convention, whoever binds a UDP port here has reserved the same port
+/// on 127.0.0.1. No node listens on this address, so a reservation blocks no node, and the kernel releases it when the
+/// process ends.
 const RESERVATIONS: Ipv4Addr = Ipv4Addr::new(127, 83, 84, 82);
 
-/// The HTTP port of a node is this much above its other port: 7480 for 7401. It is more than the nodes of a cluster.
+/// A node's HTTP port is this much above its native port: 7480 for 7401. The offset exceeds the maximum number of
+/// nodes, so the two ranges do not overlap.
 pub const HTTP_PORT_OFFSET: u16 = 79;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,11 +107,11 @@ pub(crate) fn reserve(wanted: usize) -> Result<Vec<Reservation>, LocalError> {
     Ok(found)
 }
 
-/// The whole range, starting at another port for each process and each call, so that a late message to a cluster that has
-/// ended does not reach the next one.
+/// All ports of the range, starting at a different port for each process and each call. That way a late message for a
+/// finished cluster does not reach the next cluster.
 fn candidates(wanted: usize) -> impl Iterator<Item = u16> {
     static USED: AtomicUsize = AtomicUsize::new(0);
-    /// Prime: the processes of a test run have neighbouring pids, and so start far apart.
+    /// A prime stride, so that the processes of a test run, which have neighbouring pids, start far apart.
     const STRIDE: usize = 211;
     let before = USED.fetch_add(wanted, Ordering::Relaxed);
     let first = (std::process::id() as usize * STRIDE + before) % FREE_RANGE.len();

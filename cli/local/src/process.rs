@@ -1,13 +1,13 @@
 //! Identifies a process safely although the kernel reuses pids.
 //!
-//! A process is identified by its pid, its start time (proc_pid_stat(5), field 22, in ticks since the boot) and the boot.
-//! To signal it:
+//! A process is identified by its pid, its start time (proc_pid_stat(5), field 22, in ticks since the boot) and the
+//! boot id. To signal it:
 //!
 //! 1. open a pidfd for the pid; it refers to the process that has the pid now, and never to a later one;
 //! 2. read the start time for the pid: if it matches, the pidfd refers to the process that we started;
 //! 3. signal through the pidfd.
 //!
-//! A pidfd becomes readable when its process ends, also if the process is not our child. So waiting needs no polling.
+//! A pidfd becomes readable when its process ends, even if the process is not our child. So waiting needs no polling.
 
 use std::fs;
 use std::io;
@@ -19,13 +19,13 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 
-/// Interval of checks whether a process has paused: the kernel notifies only the parent.
+/// How often to check whether a process has paused. Polling is needed, because the kernel notifies only the parent.
 const SETTLE_POLL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessId {
     pub pid: u32,
-    /// In ticks since the boot.
+    /// The start time, in ticks since boot.
     pub start_ticks: u64,
     /// The kernel's boot id: after a reboot, another process may have the same pid and start ticks.
     pub boot: String,
@@ -38,7 +38,7 @@ impl ProcessId {
         Ok(ProcessId { pid, start_ticks: stat.start_ticks, boot: this_boot()? })
     }
 
-    /// The process, unless it has ended. A zombie has ended.
+    /// Opens the process, or returns `None` if it has ended. A zombie counts as ended.
     pub fn open(&self) -> io::Result<Option<Process>> {
         if self.boot != this_boot()? {
             return Ok(None);
@@ -113,7 +113,7 @@ impl Process {
     }
 }
 
-/// Caps `limit` at a year, because `Instant` overflows.
+/// Caps `limit` at a year, because a huge limit would overflow `Instant`.
 pub(crate) fn deadline_after(limit: Duration) -> Instant {
     const FAR: Duration = Duration::from_secs(365 * 24 * 3600);
     Instant::now() + limit.min(FAR)

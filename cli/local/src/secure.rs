@@ -13,14 +13,14 @@ use crate::view::ClusterView;
 pub(crate) const CERTS_FOLDER: &str = "cluster-certs";
 
 impl ClusterView {
-    /// The folder with the certificates of the nodes and of `root`. `None` if the cluster is open.
+    /// The directory with the certificates of the nodes and of `root`. `None` if the cluster runs without TLS.
     pub fn certs_dir(&self) -> Option<PathBuf> {
         self.state.secure.then(|| self.dir.join(CERTS_FOLDER))
     }
 }
 
 impl LocalCluster {
-    /// Makes the authorities and the certificate of `root`, unless they exist. Nodes that start from now on get a certificate,
+    /// Makes the CAs and the certificate of `root`, unless they exist. Nodes that start from now on get a certificate,
     /// and require TLS. Running nodes are not affected.
     ///
     /// # Errors
@@ -37,7 +37,8 @@ impl LocalCluster {
         self.save()
     }
 
-    /// Makes the certificate of a node before its first start. Returns the folder; `None` if the cluster is open.
+    /// Makes the certificate of a node before its first start. Returns the certificate directory, or `None` if the
+    /// cluster runs without TLS.
     pub(crate) fn certify(&self, name: &NodeName) -> Result<Option<PathBuf>, LocalError> {
         let Some(dir) = self.view.certs_dir() else { return Ok(None) };
         let folder = Folder::new(&dir);

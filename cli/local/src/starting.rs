@@ -48,8 +48,8 @@ impl LocalCluster {
         self.adopt(name, child)
     }
 
-    /// Starts all nodes that do not run, in order, and returns their names. Paused nodes stay paused. If a port is busy, no node
-    /// is started; after any other error, the nodes before it run.
+    /// Starts all nodes that do not run, in order, and returns their names. Paused nodes stay paused. If a port is
+    /// busy, no node is started; after any other error, the nodes that were already started keep running.
     ///
     /// # Errors
     /// As [`LocalCluster::start`].
@@ -60,7 +60,7 @@ impl LocalCluster {
                 down.push(name);
             }
         }
-        // Checked for all nodes first, so that a busy port does not leave half of a cluster running.
+        // Check the ports of all nodes first, so that a busy port does not leave half of a cluster running.
         ports::require_free(down.iter().map(|name| self.view.node(name).address).collect())?;
         for name in &down {
             self.start(name)?;
@@ -81,7 +81,8 @@ impl LocalCluster {
         start.spawn(launch, self.lifetime, log).map_err(failed_to("start", &binary))
     }
 
-    /// Records a new process in `cluster.toml`. Kills it if that fails, because no later command could find it.
+    /// Records a new process in `cluster.toml`. If that fails, kills the process, because no later command could find
+    /// it.
     fn adopt(&mut self, name: NodeName, mut child: Child) -> Result<u32, LocalError> {
         let pid = child.id();
         if let Err(error) = self.note_start(&name, pid) {

@@ -12,8 +12,8 @@ use crate::error::{LocalError, failed_to};
 use crate::launch::Launch;
 use crate::process::ProcessId;
 
-/// The newest format that this program reads. It is written only for a secure cluster: an earlier program would start its nodes
-/// without TLS.
+/// The newest format that this program reads. It is written only for a secure cluster, so that an older program refuses
+/// the file instead of starting the nodes without TLS.
 pub(crate) const FORMAT: u32 = 2;
 const OPEN_FORMAT: u32 = 1;
 const FILE_NAME: &str = "cluster.toml";
@@ -45,7 +45,7 @@ pub(crate) struct StartedProcess {
     pub id: ProcessId,
     /// When it was started, in seconds since 1970.
     pub since: u64,
-    /// This crate has signalled the process to end. It may not have seen the end.
+    /// This crate has signalled the process to end, but may not have waited for its exit.
     #[serde(default, rename = "told_to_end", skip_serializing_if = "std::ops::Not::not")]
     pub stop_requested: bool,
 }
@@ -66,7 +66,7 @@ impl State {
     }
 
     /// # Errors
-    /// [`LocalError::NoCluster`], [`LocalError::NewerFormat`], [`LocalError::Malformed`], or that it cannot be read.
+    /// [`LocalError::NoCluster`], [`LocalError::NewerFormat`], [`LocalError::Malformed`], or the file cannot be read.
     pub fn load(dir: &Path) -> Result<State, LocalError> {
         let path = path_in(dir);
         let text = match fs::read_to_string(&path) {
@@ -109,7 +109,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_extension("toml.new");
     let mut file = fs::File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
-    // Without this, a power failure after the rename can leave an empty file.
+    // Without this sync, a power failure after the rename can leave an empty file.
     file.sync_all()?;
     fs::rename(&temporary, path)
 }

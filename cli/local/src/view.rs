@@ -32,7 +32,7 @@ pub struct NodeStatus {
     pub since: Option<SystemTime>,
 }
 
-/// State of a node's process. A running process may still not serve requests.
+/// State of a node's process. A running process does not necessarily serve requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
     Running {
@@ -70,12 +70,12 @@ impl ClusterView {
         Ok(ClusterView { dir, state })
     }
 
-    /// Absolute.
+    /// The absolute path of the cluster's directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The flags that all nodes get after ours.
+    /// The extra flags that all nodes get.
     pub fn flags(&self) -> &[String] {
         &self.state.launch.args
     }
@@ -110,7 +110,7 @@ impl ClusterView {
     }
 
     /// # Errors
-    /// [`LocalError::UnknownNode`], or that `/proc` cannot be read.
+    /// [`LocalError::UnknownNode`], or `/proc` cannot be read.
     pub fn state(&self, which: impl Into<NodeRef>) -> Result<NodeState, LocalError> {
         let name = self.resolve(which)?;
         state_of(self.node(&name))
@@ -133,7 +133,7 @@ impl ClusterView {
     /// The last `lines` lines of the node's log, from its last MiB. Each start adds a line that shows the command.
     ///
     /// # Errors
-    /// [`LocalError::UnknownNode`], or that the log cannot be read.
+    /// [`LocalError::UnknownNode`], or the log cannot be read.
     pub fn log_tail(&self, which: impl Into<NodeRef>, lines: usize) -> Result<Vec<String>, LocalError> {
         let path = self.log_path(which)?;
         log::tail(&path, lines).map_err(failed_to("read", &path))
@@ -191,7 +191,8 @@ pub(crate) fn absolute(dir: &Path) -> Result<PathBuf, LocalError> {
     std::path::absolute(dir).map_err(failed_to("find", dir))
 }
 
-/// Counts a file that has disappeared as 0 bytes: the storage engine deletes files during the walk.
+/// The total size of the files below a path. A file that disappears during the walk counts as empty, because the
+/// storage engine deletes files while it runs.
 fn bytes_below(path: &Path) -> io::Result<u64> {
     let missing_is_empty = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => Ok(0),

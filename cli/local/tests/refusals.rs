@@ -38,7 +38,8 @@ fn another_process_with_a_reused_pid_is_not_signalled() {
     let mut unrelated = Command::new("sleep").arg("1000").stdin(Stdio::null()).spawn().unwrap();
     let file = dir.path().join("cluster.toml");
     let original = fs::read_to_string(&file).unwrap();
-    // The start time is changed too: its clock is too coarse to distinguish two processes that started together.
+    // Change the start time too, because its resolution is too coarse to distinguish two processes that started
+    // together.
     let forged = original.replace(&format!("pid = {pid}\n"), &format!("pid = {}\n", unrelated.id()));
     let forged = forged.replace("start_ticks = ", "start_ticks = 1 # ");
     fs::write(&file, &forged).unwrap();

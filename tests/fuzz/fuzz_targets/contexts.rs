@@ -1,4 +1,5 @@
-//! Contexts are bytes that clients hand back. What is taken for one says what it says, and says it the same way again.
+//! Fuzzes the decoder of contexts, which are untrusted bytes from clients. A context that decodes must survive a round
+//! trip through the encoder.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

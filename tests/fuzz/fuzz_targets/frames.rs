@@ -1,4 +1,5 @@
-//! What a stranger sends on a connection: the login, the hello, then messages of each service, in frames.
+//! Fuzzes everything that an untrusted caller can send on a connection: the login, the hello, and the framed messages
+//! of each service.
 #![no_main]
 
 use std::io::Cursor;

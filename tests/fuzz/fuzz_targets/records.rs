@@ -1,4 +1,4 @@
-//! What lies on a disk under a key of the store, damaged in any way: it is read or refused, by whatever reads it.
+//! Fuzzes the readers of stored records. Each must either decode or refuse arbitrarily damaged bytes, and never panic.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -11,22 +11,22 @@ use serde_json::Value;
 
 pub enum Built {
     Programs(Vec<Program>),
-    /// There may be none, if cargo itself has failed.
+    /// The compiler errors. The list can be empty, if cargo itself has failed.
     Errors(Vec<CompileError>),
 }
 
 pub struct Program {
     pub path: PathBuf,
-    /// The folder of its package, where cargo runs tests.
+    /// The directory of the program's package, in which cargo runs tests.
     pub folder: PathBuf,
     pub name: String,
-    /// Cargo also builds the programs that integration tests start.
+    /// False for the ordinary binaries that cargo builds for integration tests to start.
     pub is_test: bool,
 }
 
 pub struct CompileError {
     pub text: String,
-    /// What the message points at: files, and bytes in them.
+    /// The source locations of the error, as files and byte ranges.
     places: Vec<(String, Range<usize>)>,
 }
 

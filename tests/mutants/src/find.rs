@@ -1,4 +1,4 @@
-//! Finds what can be changed in a source file so that it still compiles, in nearly all cases.
+//! Finds the mutations of a source file: small changes that nearly always still compile.
 //!
 //! Left out are constants, patterns, types, tests, `Debug` and `Display`, most macros, and code that only runs with a
 //! deliberate fault.
@@ -13,7 +13,7 @@ use syn::{Arm, Attribute, BinOp, Block, Expr, Pat, ReturnType, Signature, Stmt, 
 /// One change of a source file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mutation {
-    /// What is changed, in bytes: an expression, a statement, or the inside of a function's body.
+    /// The byte range that is changed: an expression, a statement, or the inside of a function's body.
     pub range: Range<usize>,
     pub change: Change,
     pub line: usize,
@@ -190,7 +190,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         }
     }
 
-    // Constants are computed by the compiler, where no branch can ask which mutant is on.
+    // Skip constants: they are evaluated at compile time, so they cannot check at run time which mutant is on.
     fn visit_item_const(&mut self, _: &'ast syn::ItemConst) {}
     fn visit_impl_item_const(&mut self, _: &'ast syn::ImplItemConst) {}
     fn visit_trait_item_const(&mut self, _: &'ast syn::TraitItemConst) {}
@@ -217,7 +217,7 @@ fn is_test(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.meta.require_list().is_ok_and(is_for_tests))
 }
 
-/// Whether a condition is part of an `if let` chain, which is no expression of its own.
+/// Whether a condition is part of an `if let` chain, and so is not an expression that can be replaced.
 fn has_let(condition: &Expr) -> bool {
     match condition {
         Expr::Let(_) => true,
@@ -248,7 +248,7 @@ fn without_not(condition: &Expr) -> &Expr {
     }
 }
 
-/// Values that a function of this type can return whatever it does.
+/// The constant values that can replace the body of a function with this return type.
 fn constants(output: &Type) -> Vec<String> {
     let path = match output {
         Type::Tuple(tuple) if tuple.elems.is_empty() => return vec!["()".to_owned()],

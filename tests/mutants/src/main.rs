@@ -1,7 +1,7 @@
 //! Mutation tests: which small changes of the code does no test notice?
 //!
-//! Usually each mutant is a build of its own. Here all of them are compiled into one program, and an environment
-//! variable switches one on. So a mutant costs the time of the tests that reach it, until the first fails.
+//! Other tools build each mutant separately. Here all of them are compiled into one program, and an environment
+//! variable switches one on. So a mutant costs only the time to run the tests that reach it, up to the first failure.
 //!
 //! Where to read next: [`find`] (what is changed), [`rewrite`] (how it is compiled in), [`scratch`] (the copy of the
 //! repository, and mutants that do not compile), [`trial`] (tests and simulated runs), [`results`].
@@ -25,14 +25,14 @@ use results::{Results, Verdict};
 use scratch::Scratch;
 use trial::{Outcome, Trial};
 
-/// This test is not run on mutants. It passes when it finds a fault in a broken build, and a mutant is a broken build. So it
-/// would notice hardly any, and it is the slowest test.
+/// This test is not run on mutants. It is the slowest test, and it would catch hardly any mutant, because it passes
+/// whenever it finds a bug in a broken build.
 const EXCLUDED_TEST: &str = "deliberate_faults";
 
 #[derive(Parser)]
 #[command(about = "Change the code in small ways, and list the changes that no test and no simulated run notices")]
 struct Arguments {
-    /// Files and folders to change, from the root of the repository, which has to be the current folder
+    /// Files and directories to mutate, relative to the root of the repository, which has to be the current directory
     #[arg(required = true)]
     chosen: Vec<String>,
     /// Simulate what the tests do not find, with this number of seeds

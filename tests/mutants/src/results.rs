@@ -1,4 +1,4 @@
-//! The verdicts on all mutants, in a file that grows with each. An interrupted run continues from it.
+//! The verdicts on all mutants, in an append-only file. An interrupted run resumes from this file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ pub enum Verdict {
     DoesNotCompile,
     FoundByTest(String),
     FoundBySimulation(String),
-    /// Not simulated yet. The number is that of the tests that reach the mutant.
+    /// The mutant passes the tests that reach it, whose number is given, and has not been simulated yet.
     PassesTests(usize),
     PassesAll {
         tests: usize,

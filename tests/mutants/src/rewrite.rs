@@ -1,7 +1,7 @@
 //! Adds mutants to a source file, each as a branch that runs while this mutant is on.
 //!
-//! At most one mutant is on, so the changed branch has the original code inside, without further mutants. Thus the text
-//! grows only with the depth of expressions.
+//! At most one mutant is on at a time, so a mutated branch needs no further mutants nested inside. The text therefore
+//! grows only linearly with the depth of expressions.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -20,9 +20,10 @@ struct Place {
     whole: Range<usize>,
 }
 
-/// Adds mutations under their numbers.
+/// Rewrites a source file to contain the given mutations, each switched on by its number.
 pub fn rewrite(source: &str, mutations: &[(usize, &Mutation)]) -> Rewritten {
-    // At the same position, inner branches end first, then outer ones begin first.
+    // Sort edits at the same position so that branches nest: ends come before beginnings, inner branches end first, and
+    // outer branches begin first.
     let mut edits: Vec<_> = (mutations.iter().enumerate())
         .flat_map(|(index, (_, Mutation { range, .. }))| {
             let begin = (range.start, true, Reverse(range.end), index);

@@ -13,11 +13,11 @@ use crate::find::{Mutation, mutations};
 use crate::rewrite::{Rewritten, rewrite};
 use crate::switch::MAX_MUTANTS;
 
-/// Asks which mutant is on.
+/// The file with the switch that tells the code which mutant is on.
 const SWITCH: &str = "core/src/mutants.rs";
-/// Declares the switch.
+/// The file that declares the switch's module.
 const LIBRARY: &str = "core/src/lib.rs";
-/// The deliberate faults themselves.
+/// The file that defines the deliberate faults.
 const FAULTS: &str = "core/src/fault.rs";
 
 pub struct Scratch {
@@ -39,7 +39,7 @@ pub struct Mutant {
 }
 
 impl Scratch {
-    /// Copies the repository in `root` to `folder`, and finds the mutants of the chosen files and folders.
+    /// Copies the repository in `root` to `folder`, and finds the mutants of the chosen files and directories.
     ///
     /// # Errors
     /// If a file cannot be read or written, or nothing was chosen.

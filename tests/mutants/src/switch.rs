@@ -22,7 +22,8 @@ pub fn is_on(mutant: usize) -> bool {
     if let Some(mut record) = RECORD.as_ref()
         && !REACHED[mutant].swap(true, Ordering::Relaxed)
     {
-        // At once, because a test may end by a signal. A single call, because threads write at the same time.
+        // Write at once, because a signal may kill the test. Use a single call, because several threads write to the
+        // file.
         record.write_all(format!("{mutant}\n").as_bytes()).expect("the record can be written");
     }
     *ON == Some(mutant)

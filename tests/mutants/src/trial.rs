@@ -16,14 +16,14 @@ use crate::cargo::Program;
 
 /// How many processes run at once. Tests of nodes mostly wait.
 const PROCESSES: usize = 8;
-/// Limit of processor time of a trial without a mutant.
+/// The CPU time limit of a trial without a mutant.
 const BASELINE_LIMIT: Duration = Duration::from_secs(300);
-/// The limit with a mutant is `BASE_LIMIT`, and `SLOWDOWN` times what the trial takes without one.
+/// With a mutant, the CPU time limit is `BASE_LIMIT` plus `SLOWDOWN` times the trial's time without a mutant.
 const BASE_LIMIT: Duration = Duration::from_secs(5);
 const SLOWDOWN: u32 = 3;
-/// The limit of real time, as a multiple of that of processor time. It ends processes that wait forever.
+/// The wall-clock limit, as a multiple of the CPU time limit. It ends processes that wait forever.
 const REAL_TIME_FACTOR: u64 = 20;
-/// Address space of a process in KiB, since some mutants collect things without end.
+/// The address space limit of a process in KiB, because some mutants allocate without end.
 const MEMORY: &str = "4194304";
 
 const SIGKILL: i32 = 9;
@@ -44,9 +44,9 @@ pub struct Measured {
 }
 
 pub enum Outcome {
-    /// With the reason.
+    /// A trial noticed the mutant. The text says how.
     NoticedBy(String),
-    /// That many trials reach the mutant and pass.
+    /// This many trials reach the mutant, and all of them pass.
     Unnoticed { trials: usize },
 }
 
@@ -121,10 +121,10 @@ pub fn judge(mutant: usize, trials: &[Measured]) -> anyhow::Result<Outcome> {
 impl Trial {
     /// Returns how the trial fails, if it does.
     fn run(&self, limit: Duration, (variable, value): (&str, &str)) -> anyhow::Result<Option<&'static str>> {
-        // Other work can slow a process down, so what counts is its processor time.
+        // Limit CPU time and not wall-clock time, because other work on the machine can slow the process down.
         let seconds = limit.as_secs() + 1;
         let limits = format!("ulimit -c 0 && ulimit -v {MEMORY} && ulimit -S -t {seconds}");
-        // `timeout` kills the whole process group, even if this program is no longer there.
+        // `timeout` kills the whole process group, even if this program has exited.
         let limited = format!("{limits} && exec timeout --signal=KILL {} \"$@\"", seconds * REAL_TIME_FACTOR);
         let status = Command::new("sh")
             .args(["-c", &limited, "sh"])
@@ -133,7 +133,7 @@ impl Trial {
             .current_dir(&self.folder)
             .env(variable, value)
             .env("RUST_BACKTRACE", "0")
-            // One failure is enough. In milliseconds.
+            // Limit shrinking to 1 ms, because any failing input is enough.
             .env("PROPTEST_MAX_SHRINK_TIME", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -1,4 +1,4 @@
-//! Three processes of this program: see `bare.rs` of the crate.
+//! The bare cluster: three processes of this binary, each running the node in `src/bare.rs`.
 
 use std::env;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::systems::{NODES, Name, System, failed, found, key_name};
 
 pub struct BareCluster {
     processes: Vec<Process>,
-    /// One connection to each node, which all clients share, as those of Starling do.
+    /// One connection to each node. All clients share it, as Starling's clients do.
     nodes: Arc<[BareNodeClient]>,
     values: Values,
 }
@@ -26,7 +26,7 @@ pub struct Client {
 }
 
 impl BareCluster {
-    /// `dir` exists, and is removed by the caller.
+    /// Starts the cluster. The caller creates and removes `dir`.
     pub async fn start(dir: &Path, values: Values) -> anyhow::Result<BareCluster> {
         let addresses = free_addresses(NODES)?;
         let start = |node| Process::start(&mut command(dir, &addresses, node)?);
@@ -39,14 +39,14 @@ impl BareCluster {
     }
 }
 
-/// The first peer of a node, which its reads ask, is the next one, so each node is asked by one other.
+/// The command for one node. Its first peer, which its reads ask, is the next node, so the read load is spread evenly.
 fn command(dir: &Path, addresses: &[SocketAddr], node: usize) -> anyhow::Result<Command> {
     let peers = (1..NODES).map(|distance| addresses[(node + distance) % NODES].to_string());
     let mut command = Command::new(env::current_exe()?);
     command.args(["bare", "--listen", &addresses[node].to_string()]);
     command.args(["--peers", &peers.collect::<Vec<_>>().join(",")]);
     command.arg("--data").arg(dir.join(format!("n{}", node + 1)));
-    // The same delay as in `node/src/main.rs`.
+    // The same purge delay as in `node/src/main.rs`.
     command.env("MIMALLOC_PURGE_DELAY", "5000");
     Ok(command)
 }

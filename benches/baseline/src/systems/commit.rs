@@ -1,4 +1,4 @@
-//! Writes to RocksDB in this process: the least that a durable write costs, however many nodes there are.
+//! Writes to RocksDB in this process: the baseline for a durable write without a network.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        // Nothing here waits, so one client would keep its thread for the whole run.
+        // Yield now and then. A get never awaits anything, so one client would otherwise keep its thread for the whole
+        // run.
         tokio::task::consume_budget().await;
         found(key, self.store.get(&key_name(key)).map_err(failed)?)
     }

@@ -1,4 +1,4 @@
-//! One call of tarpc, with a value there and back: the least that any request costs.
+//! One tarpc call that sends a value and gets it back: the baseline for any request.
 
 use std::env;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What is measured. Each system has its own processes, which end when the value is dropped.
+//! The systems that are measured. Each has its own processes, which are killed when the system is dropped.
 
 mod bare;
 mod commit;
@@ -19,7 +19,7 @@ pub use echo::EchoServer;
 pub use redis::Redis;
 pub use starling::{Fault, Setup, StarlingCluster};
 
-/// Nodes of each cluster. All of them hold all keys.
+/// The number of nodes in each cluster. Every node holds all keys.
 const NODES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -1,5 +1,5 @@
-//! Redis with a leader and two replicas, for orientation. It promises less: a write is answered when the leader has it in
-//! memory, and synced once a second.
+//! Redis with a leader and two replicas, as a point of reference. It promises less: a write is answered when the leader
+//! has it in memory, and synced once a second.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,8 @@ use crate::systems::{NODES, Name, System, failed, found, key_name};
 
 const PROGRAM: &str = "redis-server";
 const REPLICAS: &str = "2";
-/// Milliseconds. The leader waits 5 s for further replicas before it sends its data.
+/// The timeout for the initial replication, in milliseconds. The leader waits 5 s for more replicas before it sends its
+/// data.
 const REPLICATION_LIMIT: &str = "9000";
 
 pub struct Redis {
@@ -39,7 +40,7 @@ impl Redis {
         text.split_whitespace().find_map(|word| word.strip_prefix("v=")).map(str::to_owned)
     }
 
-    /// `dir` exists, and is removed by the caller.
+    /// Starts the servers. The caller creates and removes `dir`.
     pub async fn start(dir: &Path, values: Values) -> anyhow::Result<Redis> {
         let addresses = free_addresses(NODES)?;
         let leader = addresses[0];
@@ -63,7 +64,7 @@ impl Redis {
 
     async fn wait_for_replicas(&self) -> anyhow::Result<()> {
         let mut connection = Connection::open(self.leader).await?;
-        // Only a write makes the replicas confirm something.
+        // Write a key first, because `WAIT` only counts replicas that have confirmed a write.
         connection.call(&[b"SET", b"started", b"yes"]).await?;
         let confirmed = connection.call(&[b"WAIT", REPLICAS.as_bytes(), REPLICATION_LIMIT.as_bytes()]).await?;
         ensure!(confirmed.as_deref() == Some(REPLICAS.as_bytes()), "the replicas of Redis do not follow its leader");

@@ -8,10 +8,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// For the first line of an answer, and for a value.
+/// Size limits for the first line of a reply, and for a value.
 const MAX_LINE_BYTES: u64 = 1024;
 const MAX_VALUE_BYTES: usize = 16 << 20;
-/// The default of tarpc.
+/// The timeout of a command. It equals tarpc's default.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Connection {

@@ -20,10 +20,10 @@ use crate::systems::{NODES, Name, System, failed, found, key_name};
 const START_LIMIT: Duration = Duration::from_secs(30);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// About a hundred times the sync of an SSD.
+/// The sync time of a slow disk: about a hundred times that of an SSD.
 const SLOW_SYNC: Duration = Duration::from_millis(25);
 
-/// All other settings are the defaults.
+/// How the cluster is set up. All other node settings keep their defaults.
 #[derive(Clone, Copy)]
 pub struct Setup<'a> {
     /// None for the `starling-node` beside this program.
@@ -43,7 +43,7 @@ impl Default for Setup<'_> {
 #[derive(Clone, Copy)]
 pub enum Fault {
     Pause,
-    /// It ends after ten seconds unless it is injected again.
+    /// A slow disk. The fault expires after ten seconds unless it is injected again.
     SlowDisk,
 }
 
@@ -65,7 +65,8 @@ pub struct Client {
     values: Values,
 }
 
-/// The context of the last write of each key. Clients share them, because another one may write a key in the next run.
+/// The context of the last write of each key. All clients share the contexts, because a different client may write the
+/// key in the next run.
 struct Contexts(Vec<Mutex<LastWrite>>);
 
 #[derive(Default)]
@@ -73,7 +74,7 @@ enum LastWrite {
     #[default]
     None,
     Known(Context),
-    /// It is under way, has failed, or has left siblings.
+    /// The last write is still running, has failed, or has left siblings.
     Unknown,
 }
 
@@ -97,7 +98,7 @@ impl StarlingCluster {
         Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, build, bucket, contexts, values })
     }
 
-    /// Contains the data directories of all nodes.
+    /// The directory that contains the data directories of all nodes.
     pub fn folder(&self) -> PathBuf {
         self.nodes().view().dir().to_owned()
     }
@@ -137,11 +138,11 @@ fn pid_of(state: NodeState) -> Option<u32> {
     }
 }
 
-/// Returns the build of the nodes when all serve and are connected.
+/// Initialises the cluster, and waits until all nodes serve and are connected. Returns their build.
 async fn form_cluster(addresses: &[String]) -> anyhow::Result<String> {
     wait_for_gossip(addresses).await?;
     let init = Init {
-        // All nodes that gossip knows.
+        // An empty list means all nodes that gossip knows.
         members: Vec::new(),
         weights: BTreeMap::new(),
         partitions: PartitionCount::DEFAULT,

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use starling_local::{EphemeralCluster, Launch, Ports, Shape};
 
-/// Only a failing test waits this long.
+/// Timeout of every wait. Only a failing test waits this long.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// Waits on a pipe without a writer, because a `sleep` would outlive the script. Ends when its folder is removed, also
-/// after a failed test.
+/// The stand-in's script. It blocks by reading a pipe that has no writer, because a `sleep` would outlive the script.
+/// It exits when its directory is removed, even after a failed test.
 const SCRIPT: &str = r#"#!/usr/bin/env bash
 arguments="$*"
 while [ $# -gt 0 ]; do
@@ -35,8 +35,8 @@ echo "ready: $arguments"
 while [ -d "$data" ]; do read -r -t 5 -u 3 _; done
 "#;
 
-/// Written once, before any test forks. A child between fork and exec could otherwise hold the file open for writing, and
-/// the kernel refuses to run such a file (ETXTBSY).
+/// The script's file, which is written once, before any test forks. Otherwise a child between fork and exec could hold
+/// the file open for writing, and the kernel refuses to run such a file (ETXTBSY).
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("starling-local").join(env!("CARGO_CRATE_NAME"));
     fs::create_dir_all(&dir).unwrap();
