@@ -51,7 +51,7 @@ pub enum Trace {
     All,
 }
 
-/// Leaves out parts of a run. The rest happens as before.
+/// Options that leave out parts of a run. The remaining parts stay unchanged.
 #[derive(Args, Clone, Default, PartialEq, Eq)]
 pub struct Reduction {
     /// Inject only the faults with these numbers

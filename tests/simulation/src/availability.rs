@@ -1,8 +1,8 @@
 //! Decides which requests must succeed.
 //!
-//! Without faults, all of them. While a single node is faulty, those that the other nodes can answer: the client may use any
-//! node, has enough time, and asks for a quorum that is possible without the faulty node. While several nodes are faulty, any
-//! request may fail.
+//! Without faults, every request must succeed. While a single node is faulty, a request must succeed if the other nodes
+//! can answer it: the client may use any node, has enough time, and asks for a quorum that is possible without the
+//! faulty node. While several nodes are faulty, any request may fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,27 +15,28 @@ use crate::names;
 use crate::plan::{InjectedFault, Plan, ScheduledFault};
 use crate::workload::{ClientOperation, OperationKind, RequestMode, WriteResult};
 
-/// This long after the end of a fault, all nodes have started, found each other and reconnected.
+/// The time after the end of a fault by which all nodes must have started, found each other and reconnected.
 const RECOVERY: Duration = Duration::from_secs(12);
 
 /// Requests need this long to notice that a node is silent and to use another one.
 const FAILOVER: Duration = Duration::from_secs(2);
 
-/// Nodes replace connections that were reset or fell silent within this time.
+/// The time within which nodes replace connections that were reset or fell silent.
 const RECONNECT: Duration = Duration::from_secs(3);
 
-/// A client notices a silent connection with its next request. If there is none, TCP closes the connection after this time.
+/// How long a silenced client connection can go unnoticed. The client notices it at its next request; without a
+/// request, TCP closes it after this time.
 const SILENT_FOR: Duration = Duration::from_secs(20);
 
 /// The required result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expectation {
-    /// There is no fault.
+    /// The request must succeed, because there is no fault.
     Success,
-    /// Only this node is faulty, and the request does not need it. Or the connections of this client have fallen silent, and
-    /// it has the time to open others.
+    /// The request must succeed although this host is faulty. The host is either a node that the request does not need,
+    /// or the client itself, whose connections fell silent but which has time to reconnect.
     SuccessWithout(HostId),
-    /// The request is invalid.
+    /// The request is invalid, and must be rejected.
     Rejection,
 }
 
@@ -98,8 +99,8 @@ impl Expectation {
     }
 }
 
-/// All nodes that may have been faulty during the operation, and its client if that has silent connections. `None` if they
-/// are unknown.
+/// All nodes that may have been faulty during the operation, plus its client if the client's connections were silenced.
+/// `None` if the affected nodes are unknown.
 fn faulty_nodes(plan: &Plan, operation: &ClientOperation) -> Option<BTreeSet<HostId>> {
     let mut faulty = BTreeSet::new();
     for ScheduledFault { start, duration, fault, .. } in &plan.faults {
@@ -112,7 +113,7 @@ fn faulty_nodes(plan: &Plan, operation: &ClientOperation) -> Option<BTreeSet<Hos
             },
             _ => *start + *duration + RECOVERY,
         };
-        // After a loss of data, a node may stay out of service.
+        // A fault that loses data never counts as over, because the node may stay out of service.
         let is_over = recovered.0 < operation.invoked && !fault.loses_data();
         if !is_over && operation.ended >= start.0 {
             faulty.extend(affected_nodes(plan, fault)?);
@@ -121,7 +122,7 @@ fn faulty_nodes(plan: &Plan, operation: &ClientOperation) -> Option<BTreeSet<Hos
     Some(faulty)
 }
 
-/// `None` if the nodes are unknown, or if nodes without a fault are affected too.
+/// The nodes that a fault affects. `None` if they are unknown, or if the fault also affects healthy nodes.
 fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>> {
     match fault {
         InjectedFault::Kill { node }
@@ -140,7 +141,7 @@ fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>
             common_node(plan, links).map(|node| BTreeSet::from([node]))
         }
         InjectedFault::SilentConnections { links, .. } => client_of(plan, links).map(|client| BTreeSet::from([client])),
-        // Nodes find each other at their last addresses.
+        // A DNS outage affects no node, because nodes fall back to their peers' last known addresses.
         InjectedFault::NameOutage { .. } | InjectedFault::SettingChange { .. } => Some(BTreeSet::new()),
         // During a change of the ring, clients may ask nodes that are not members.
         InjectedFault::ConnectionResets { .. }
@@ -151,7 +152,7 @@ fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>
     }
 }
 
-/// The client at one end of the links; none between nodes.
+/// The client at one end of the links, or `None` if all links are between nodes.
 fn client_of(plan: &Plan, links: &BTreeSet<Link>) -> Option<HostId> {
     links.iter().flat_map(|(from, to)| [*from, *to]).find(|host| host.0 >= plan.nodes)
 }
@@ -186,8 +187,8 @@ fn is_possible_without(node: HostId, replicas: usize, operation: &ClientOperatio
         OperationKind::Read { .. } => {
             levels.replicas == Level::One || is_possible(levels.replicas) && has_three_replicas
         }
-        // The faulty node may have applied an earlier attempt. Then an unmet condition proves nothing, and the result stays
-        // unknown.
+        // The faulty node may have applied an earlier attempt. A retry that finds the condition unmet then proves
+        // nothing, so an unknown result is allowed.
         OperationKind::Write { condition: Some(_), result: WriteResult::Unknown, .. } => false,
         // A fallback can replace the faulty node, unless the write starts with a read.
         OperationKind::Write { value, context, condition, .. } => {
@@ -197,7 +198,7 @@ fn is_possible_without(node: HostId, replicas: usize, operation: &ClientOperatio
     }
 }
 
-/// A condition that is not met is a valid answer, too.
+/// Whether the operation succeeded. "Condition not met" counts as success.
 fn has_succeeded(operation: &ClientOperation) -> bool {
     match &operation.kind {
         OperationKind::Read { found, .. } => found.is_some(),
@@ -220,7 +221,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// Each fault with its start and end in seconds.
+    /// A plan with these faults, each given with its start and end in seconds.
     fn plan(faults: impl IntoIterator<Item = (u64, u64, InjectedFault)>) -> Plan {
         let schedule = |(number, (start, end, fault)): (usize, (u64, u64, InjectedFault))| ScheduledFault {
             number,

@@ -14,7 +14,7 @@ use crate::shrink::shrink;
 use crate::summary::{Summary, TestCount};
 use log::Log;
 
-/// A campaign of this size must have tested every requirement.
+/// A campaign with at least this many seeds fails unless it has tested every requirement.
 const TESTS_EVERYTHING: usize = 200;
 
 /// Returns whether all seeds have passed.
@@ -69,7 +69,7 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     Ok(different.is_empty())
 }
 
-/// Reduces a failed run, and prints the command that shows it.
+/// Reduces a failed run, and prints the command that reproduces it.
 fn show_failure(failed: &Summary, fault: Option<Fault>) -> anyhow::Result<()> {
     println!("\nseed {} fails: {}", failed.seed, failed.caught_by.join(", "));
     println!("looking for a smaller run that fails …");
@@ -123,7 +123,7 @@ pub fn run_seeds(
 /// Calls `work` once on each thread.
 ///
 /// # Errors
-/// The first error of a thread, or if one has panicked.
+/// The first error of a thread, or an error if a thread has panicked.
 pub fn run_on_threads(count: usize, work: impl Fn() -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..count).map(|_| scope.spawn(&work)).collect();
@@ -155,7 +155,7 @@ fn count_names<'a>(names: impl Iterator<Item = &'a String>) -> Vec<(&'a str, usi
 
 struct Report<'a> {
     done: &'a [Summary],
-    /// The others were read from the log.
+    /// The number of seeds that ran now. The other results were read from the log.
     new_runs: usize,
     took: Duration,
 }

@@ -1,4 +1,4 @@
-//! Messages and changes of disks as text, for the transcript.
+//! Formats messages and disk changes for the transcript.
 
 use starling_core::condition::Condition;
 use starling_core::name::ObjectKey;
@@ -29,7 +29,7 @@ pub fn synced(names: &Names, change: &Change) -> String {
 
 pub enum Detail {
     Main(String),
-    /// Printed only if everything is.
+    /// Printed only with `--trace all`.
     Verbose(String),
 }
 
@@ -40,7 +40,7 @@ pub struct MessageDescriber<'a> {
 }
 
 impl MessageDescriber<'_> {
-    /// None for messages that are never printed.
+    /// Describes a message. Returns `None` for messages that are never printed.
     pub fn describe(&self, body: &Body) -> Option<Detail> {
         match body {
             Body::PeerRequest(request) => self.peer_request(request).map(Detail::Main),
@@ -54,7 +54,7 @@ impl MessageDescriber<'_> {
             Body::HelloReply { reply: Ok(_), .. } => Some(Detail::Verbose("accepts the connection".to_owned())),
             Body::HelloReply { reply: Err(reason), .. } => {
                 let text = format!("refuses the connection: {reason}");
-                // Expected until the cluster is created.
+                // This refusal is expected until the cluster has been created.
                 let is_expected = *reason == HelloRefused::OtherCluster(None);
                 Some(if is_expected { Detail::Verbose(text) } else { Detail::Main(text) })
             }

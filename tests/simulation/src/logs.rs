@@ -9,7 +9,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::kernel::host;
 use crate::transcript::Transcript;
 
-/// Ignores spans: the transcript names the process that has logged.
+/// A subscriber that writes log events to the transcript. It ignores spans, because the transcript already names the
+/// process.
 pub struct Logs(pub Transcript);
 
 impl Subscriber for Logs {
@@ -48,7 +49,7 @@ impl Visit for Line {
         // Writing to a string cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            // The same in all lines of a process, whose name the transcript prints.
+            // Omit fields that are the same in all lines of a process. The transcript already names the process.
             "id" | "directory" | "build" | "listen" | "cluster" => Ok(()),
             name => write!(self.fields, " {name}={value:?}"),
         };

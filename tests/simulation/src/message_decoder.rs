@@ -14,9 +14,9 @@ use tarpc::{ClientMessage, Response};
 
 use crate::kernel::network::HostId;
 
-/// Magic bytes, version, and length of the body.
+/// The size of the hello's header: magic bytes, version, and the length of the body.
 const HELLO_HEADER: usize = 11;
-/// Length of the body.
+/// The size of a frame's header, which holds the length of the body.
 const FRAME_HEADER: usize = 4;
 const MAX_MESSAGE: usize = 64 << 20;
 
@@ -29,7 +29,7 @@ pub struct Message {
     pub body: Body,
 }
 
-/// A connection, and the number of the call on it. A response has the id of its request.
+/// Identifies a call by its connection and its number on that connection. A response has the same id as its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId {
     pub connection: u64,
@@ -100,8 +100,8 @@ impl MessageDecoder {
         self.0.insert(id, Connection { id, dialer, acceptor, class: None, from_dialer, from_acceptor });
     }
 
-    /// Whether these bytes can differ between two runs of the same seed. Responses of the control service can: they
-    /// report the memory and CPU time of the real process.
+    /// Whether these bytes can differ between two runs of the same seed. Responses of the control service can differ,
+    /// because they report the memory and CPU time of the real process.
     pub fn is_nondeterministic(&self, connection: u64, from_dialer: bool) -> bool {
         let class = self.0.get(&connection).and_then(|connection| connection.class);
         class == Some(Class::Control) && !from_dialer

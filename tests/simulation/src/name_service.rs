@@ -1,4 +1,4 @@
-//! The name service of the nodes. Clients always find their nodes.
+//! Simulated DNS for the nodes. Clients are not affected by its outages.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,16 +12,16 @@ use starling_proto::names::Resolver;
 use crate::kernel::network::HostId;
 
 const LATENCY: Duration = Duration::from_millis(2);
-/// What glibc does by default if a name server is silent.
+/// The timeout and the number of attempts that glibc uses by default with a silent name server.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPTS: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameOutage {
-    /// Only the name of this host is missing.
+    /// If set, only the name of this host fails to resolve.
     pub only: Option<HostId>,
     pub is_silent: bool,
-    /// Hosts have their own names in a file, as containers do.
+    /// Each host can still resolve its own name, as a container does from `/etc/hosts`.
     pub hosts_know_themselves: bool,
 }
 

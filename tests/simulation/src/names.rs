@@ -16,7 +16,7 @@ use crate::kernel::rng::rng_for;
 use crate::kernel::time::SimTime;
 use crate::plan::Plan;
 
-/// Of a longer value, only the length is printed.
+/// For a value longer than this, only its length is printed.
 const MAX_PRINTED_BYTES: usize = 64;
 
 pub struct Names {
@@ -98,7 +98,7 @@ impl Names {
         format!("{{{}}}", entries.join(" "))
     }
 
-    /// `[c1.4@n2/3f09:1] {n2/3f09:1}`: the siblings, then the clock.
+    /// Formats an object as its siblings followed by its clock: `[c1.4@n2/3f09:1] {n2/3f09:1}`.
     pub fn object(&self, object: &Object) -> String {
         let siblings: Vec<String> = object
             .siblings()

@@ -15,7 +15,7 @@ use crate::names::{self, Names};
 use crate::transcript::Transcript;
 use crate::witness::Witness;
 
-/// The same incident on the same link is printed once in this time.
+/// The same incident on the same link is printed at most once in this interval.
 const INCIDENT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct MessageObserver {
@@ -49,14 +49,14 @@ impl MessageObserver {
         }
     }
 
-    /// The keys that a call is about. Remembers those of a request until it is answered.
+    /// The keys that a call is about. Remembers the keys of a request until it is answered.
     fn keys_of(&mut self, call: CallId, body: &Body) -> Option<Vec<String>> {
         match requested_keys(body) {
             Some(keys) => {
                 self.keys.insert(call, keys.clone());
                 Some(keys)
             }
-            // A response may still follow.
+            // Keep the keys of a cancelled call, because a response may still follow.
             None if matches!(body, Body::Cancelled) => self.keys.get(&call).cloned(),
             None => self.keys.remove(&call),
         }

@@ -1,5 +1,5 @@
-//! Remembers all panics. Tokio catches a panic in a task, and the node would go on without this task. No panic is
-//! allowed in a run, neither in the product nor in the simulator.
+//! Records all panics. Otherwise they could go unnoticed, because tokio catches a panic in a task and the node keeps
+//! running. No panic is allowed in a run, neither in the product nor in the simulator.
 
 use std::sync::{Mutex, PoisonError};
 

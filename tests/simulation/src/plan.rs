@@ -1,5 +1,6 @@
-//! The plan of a run: the size of the cluster, the clients, the network, and which faults happen when. It follows from the
-//! seed before the run starts. A reduced plan has fewer faults, clients or operations; what remains happens as before.
+//! The plan of a run: the size of the cluster, the clients, the network, and which faults happen when. The seed
+//! determines the plan before the run starts. A reduced plan has fewer faults, clients or operations; what remains
+//! happens as before.
 //!
 //! Injected faults disturb a correct product from outside. Deliberate faults (`starling_core::fault`) are bugs in the product.
 
@@ -20,29 +21,30 @@ use crate::name_service::NameOutage;
 use crate::witness::ClockErrors;
 use crate::workload;
 
-/// In milliseconds.
+/// One day in milliseconds.
 const DAY: i64 = 24 * 60 * 60 * 1000;
-/// A node does not correct its clock by less than [`CLOCK_PRECISION`], and measures other clocks to half a second.
+/// How far a node's corrected clock can be off. It ignores errors below [`CLOCK_PRECISION`], and measures other clocks
+/// only to within half a second.
 const CLOCK_TOLERANCE: Duration = CLOCK_PRECISION.saturating_add(Duration::from_millis(500));
 
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub seed: u64,
-    /// Including nodes that may join later.
+    /// The number of nodes, including those that may join later.
     pub nodes: usize,
     /// Members at the start.
     pub members: usize,
     pub clients: usize,
-    /// Maximum for each client.
+    /// The maximum number of operations of each client.
     pub operations: usize,
-    /// Less than `clients` in a reduced run.
+    /// How many clients run. Less than `clients` in a reduced run.
     pub active_clients: usize,
-    /// Less than `operations` in a reduced run.
+    /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
     pub keys: Vec<ObjectKey>,
-    /// Limit for each key. Clients may not write more siblings.
+    /// The maximum number of siblings that clients may create for one key.
     pub max_siblings: usize,
-    /// The share of puts with a time to live, from 0 to 1.
+    /// The share of puts with a TTL, from 0 to 1.
     pub expiring_puts: f64,
     /// Whether nodes advertise names, and not IP addresses.
     pub has_names: bool,
@@ -50,14 +52,14 @@ pub struct Plan {
     pub link_quality: LinkQuality,
     /// Time for creating the cluster, before the load.
     pub setup: Duration,
-    /// From the first operation until all faults are healed.
+    /// The duration of the load: from the first operation until all faults are healed.
     pub load: Duration,
     pub faults: Vec<ScheduledFault>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduledFault {
-    /// Position in the complete plan. Stays the same in a reduced one.
+    /// The fault's position in the complete plan. It stays the same in a reduced plan.
     pub number: usize,
     pub start: SimTime,
     pub duration: Duration,
@@ -79,13 +81,13 @@ pub enum InjectedFault {
     /// The machines lose power.
     PowerLoss {
         nodes: BTreeSet<HostId>,
-        /// Share of the unsynced log that survives, from 0 to 1.
+        /// Share of the unsynced WAL that survives, from 0 to 1.
         unsynced_kept: f64,
     },
     Pause {
         node: HostId,
     },
-    /// SIGTERM, then a start at the end.
+    /// SIGTERM. The node starts again when the fault ends.
     Restart {
         node: HostId,
     },
@@ -97,13 +99,14 @@ pub enum InjectedFault {
     ConnectionResets {
         between: (HostId, HostId),
     },
-    /// A firewall forgets connections: they swallow what is sent over these links, and no reset comes. New connections work.
+    /// A firewall forgets the open connections: what is sent over these links is lost, and no reset is sent. New
+    /// connections work.
     SilentConnections {
         links: BTreeSet<Link>,
-        /// Only one of the connections, by its position: from 0 to 1.
+        /// If set, only one connection is affected. The value, from 0 to 1, is its position in the list.
         only: Option<f64>,
     },
-    /// Nodes cannot look up names.
+    /// A DNS outage: nodes cannot resolve names.
     NameOutage {
         outage: NameOutage,
         /// The outage lasts until the end of the run, so nodes have to find each other by the addresses on their disks.
@@ -115,7 +118,7 @@ pub enum InjectedFault {
     },
     FailingSync {
         node: HostId,
-        /// Share of the unsynced log that survives, from 0 to 1.
+        /// Share of the unsynced WAL that survives, from 0 to 1.
         unsynced_kept: f64,
     },
     FullDisk {
@@ -129,7 +132,7 @@ pub enum InjectedFault {
     /// The wall clock is too fast or too slow.
     ClockDrift {
         node: HostId,
-        /// Error that each second adds.
+        /// The error that each second adds, in milliseconds.
         millis: i64,
     },
     MembershipChange {
@@ -164,10 +167,10 @@ pub enum InjectedFault {
     /// A record becomes unreadable.
     DamagedRecord {
         node: HostId,
-        /// Which one: a share of all records, from 0 to 1.
+        /// The position of the record among all records, from 0 to 1.
         position: f64,
     },
-    /// The disk is copied at the start and replaced by this copy at the end.
+    /// The disk is copied when the fault starts, and is replaced by that copy when the fault ends.
     DiskRollback {
         node: HostId,
         /// Whether the node is stopped for the copy.
@@ -175,12 +178,12 @@ pub enum InjectedFault {
     },
 }
 
-/// Jepsen's nemeses have most of these shapes.
+/// The shape of a network partition. Most of these come from Jepsen's nemeses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionShape {
     OneNode,
     Halves,
-    /// Each node reaches a majority, and each a different one.
+    /// Each node reaches a majority, but no two nodes reach the same majority.
     MajorityRing,
     /// Only one node reaches both halves.
     Bridge,

@@ -59,12 +59,12 @@ pub struct Simulation {
     schedule: Vec<FaultEvent>,
     /// Indexes in `plan.faults`.
     active_faults: BTreeSet<usize>,
-    /// The name of each fault that had an effect, once for each time.
+    /// The names of the faults that had an effect, with one entry for each injection.
     injected: Vec<&'static str>,
     /// Copies of disks that will be restored later, with the time of the copy.
     disk_copies: BTreeMap<usize, (SimTime, MemoryDisk)>,
     disk_losses: BTreeMap<usize, Vec<DiskLoss>>,
-    /// Members that never return. In the end, their machines start as new nodes.
+    /// Members that are lost for good. At the end of the run, their machines start as new nodes.
     dead_members: BTreeSet<usize>,
     final_checks_passed: bool,
 }
@@ -75,11 +75,11 @@ struct SharedState {
     cluster_created: Option<Result<(), String>>,
     /// Ring changes that the operator still has to propose, in this order.
     ring_changes: VecDeque<Vec<Change>>,
-    /// Settings that the operator still has to change, each through this node.
+    /// Setting changes that the operator still has to send, each with the node to send it to.
     setting_changes: VecDeque<(HostId, SettingsChange)>,
     acknowledged_settings: Vec<(BucketName, Registers)>,
     finished_clients: usize,
-    /// In the latest round, every read succeeded.
+    /// Whether every read of the latest round succeeded.
     all_keys_read: bool,
     final_checks: Option<Result<(), String>>,
 }
@@ -246,7 +246,7 @@ impl Simulation {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);
         }
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
-        // A process can also panic while it is dropped, so this comes before panics are counted.
+        // Drop the processes before counting panics, because a process can also panic while it is dropped.
         (self.servers, self.clients, self.operator) = (Vec::new(), Vec::new(), None);
         for panic in panics::recorded() {
             lock(&self.witness).report_violation(Invariant::Liveness, panic);
@@ -263,7 +263,7 @@ impl Simulation {
     }
 }
 
-/// The starts and ends of all planned faults, the first event last.
+/// The starts and ends of all planned faults, sorted so that the earliest event is the last element.
 fn schedule(plan: &Plan) -> Vec<FaultEvent> {
     let events = plan.faults.iter().enumerate().flat_map(|(fault, scheduled)| {
         scheduled.active_intervals().into_iter().flat_map(move |(start, end)| {

@@ -32,10 +32,10 @@ use crate::transcript::Transcript;
 pub const MAX_OBJECT_BYTES: usize = 64 << 10;
 /// Free space of a disk that is not full.
 const FREE_BYTES: u64 = 1 << 40;
-/// Free space of a full disk that still takes deletes.
+/// Free space of a full disk that still accepts deletes.
 const BYTES_FOR_DELETES: u64 = 1 << 20;
 const ZONES: usize = 3;
-/// Real nodes exchange their key over TLS, which simulated nodes do not use.
+/// A fixed gossip key. Real nodes exchange their key over TLS, which simulated nodes do not use.
 const GOSSIP_KEY: SecretKey = SecretKey([0x5e; 32]);
 
 /// Clones are the same disk.
@@ -103,7 +103,7 @@ impl Disk {
     }
 }
 
-/// Blocking work waits for the latency of the disk, and then takes no simulated time.
+/// Blocking work first waits for the disk's latency, and then runs in zero simulated time.
 impl Blocking for Disk {
     fn run(&self, work: Work) -> BoxFuture<'_, Result<(), Unfinished>> {
         let latency = self.read_latency();
@@ -120,11 +120,11 @@ impl Blocking for Disk {
 #[derive(Clone, Default)]
 pub struct SkewedClock(Arc<ClockError>);
 
-/// All in milliseconds, except for `drift_since`.
+/// The error of a clock. All fields are in milliseconds, except `drift_since`.
 #[derive(Default)]
 struct ClockError {
     jumps: AtomicI64,
-    /// The drift up to `drift_since`, a [`SimTime`].
+    /// The drift that had accumulated by `drift_since`, which is a [`SimTime`].
     earlier_drift: AtomicI64,
     drift_since: AtomicU64,
     drift_per_second: AtomicI64,
@@ -185,7 +185,7 @@ pub struct Server {
     pub clock: SkewedClock,
     name_service: NameService,
     options: NodeOptions,
-    /// How many disks it has had, including the current one.
+    /// How many disks the server has had, including the current disk.
     disks: usize,
     running: Option<Running>,
 }
@@ -269,7 +269,7 @@ impl Server {
     }
 
     /// Ends the process at once: like kill -9 if the host `keeps_power`, and like a power cut otherwise. `kept` is the
-    /// share of the unsynced log that survives.
+    /// share of the unsynced WAL that survives.
     pub fn kill(&mut self, network: &Network, keeps_power: bool, kept: f64) {
         if keeps_power {
             network.end_process(self.host)
@@ -366,9 +366,10 @@ impl NodeProcess {
             ("advertise", address(self.network.host())),
             ("seeds", seeds.join(",")),
             ("zone", format!("z{}", self.network.host().0 % ZONES + 1)),
-            // Slow enough for faults to hit a ring change while it copies the few small keys.
+            // A low rate keeps a ring change running long enough for faults to hit it, although there are only a few
+            // small keys.
             ("handoff_rate", if ring_changes { "1KiB" } else { "32MiB" }.to_owned()),
-            // A seed must give the same run on each machine.
+            // Fix the memory limit, because a seed must give the same run on every machine.
             ("memory_limit", "16GiB".to_owned()),
             ("anti_entropy_interval", "2s".to_owned()),
             ("replace_disk_after", "0s".to_owned()),
@@ -382,8 +383,8 @@ impl NodeProcess {
     }
 }
 
-/// Does the work of a writer thread. Each sync takes simulated time, during which its batch is in the log but can be
-/// lost.
+/// Does the work of a writer thread. Each sync takes simulated time, during which its batch is in the WAL but can still
+/// be lost.
 async fn run_writer(mut writer: Writer, disk: Disk) {
     while let Some(jobs) = writer.next().await {
         let prepared = writer.prepare(jobs);

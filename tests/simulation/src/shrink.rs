@@ -28,8 +28,8 @@ pub fn shrink(failed: &Summary, single: &SingleRun) -> anyhow::Result<Shrunk> {
 
 struct Search {
     smallest: Shrunk,
-    /// The assertion or invariant that a smaller run has to violate too. Assertions come first, so a violation that a
-    /// client can see is not exchanged for one that only the witness sees.
+    /// The assertion or invariant that a smaller run has to violate too. Assertions take precedence, so that shrinking
+    /// does not trade a violation that clients can see for a violation that only the witness sees.
     caught_by: Option<String>,
     runs: usize,
 }
@@ -79,7 +79,7 @@ impl Search {
         Ok(())
     }
 
-    /// A binary search.
+    /// Finds the fewest operations that still fail, by binary search.
     fn remove_operations(&mut self, count: usize) -> anyhow::Result<()> {
         let (mut too_few, mut enough) = (0, count);
         while enough - too_few > 1 {

@@ -1,4 +1,4 @@
-//! Runs one seed. Simulated time cannot be left again, so each further run needs a process of its own.
+//! Runs one seed. A process cannot switch back from simulated time, so each further run needs a process of its own.
 
 use std::process::{Command, Stdio};
 
@@ -16,7 +16,7 @@ use crate::transcript::{KeyFilter, Transcript, Verbosity};
 /// Returns whether the run has passed.
 ///
 /// # Errors
-/// If the run has no such key as the arguments name.
+/// If `--key` names a key that the run does not use.
 pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);

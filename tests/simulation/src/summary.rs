@@ -23,7 +23,7 @@ pub struct Summary {
     /// One entry for each time that a fault was injected.
     pub injected_faults: Vec<String>,
     pub clients: usize,
-    /// Of each client, at most.
+    /// The maximum number of operations of each client.
     pub operations: usize,
     pub acknowledged: u64,
     pub unknown: u64,

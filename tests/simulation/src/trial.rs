@@ -9,7 +9,7 @@ use starling_core::fault::Fault;
 use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
-/// Faults that only show in coincidences too rare for the simulator, with the tests that find them.
+/// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
 const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
@@ -21,7 +21,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
 ];
 
-/// Faults that often take dozens of seeds. `--quick` leaves them out.
+/// Faults that often take dozens of seeds to find. `--quick` leaves them out.
 const SLOW_TO_FIND: [Fault; 10] = [
     Fault::NoOwnMark,
     Fault::TrustMarksAfterCrash,
@@ -45,7 +45,8 @@ const SEARCH_DISTANCE: u64 = 100_000;
 pub fn run(arguments: &Trial) -> anyhow::Result<bool> {
     println!("| fault | what is done wrong | seeds | each | found by |\n| --- | --- | --- | --- | --- |");
     let faults = selected_faults(arguments);
-    // Most searches end after a few seeds. So several searches at once use the cores better than one with many jobs.
+    // Most searches end after a few seeds. So several searches at once use the cores better than a single search with
+    // many jobs.
     let workers = jobs(arguments.jobs).min(faults.len()).max(1);
     let jobs_each = jobs(arguments.jobs) / workers;
     let (next, table) = (AtomicUsize::new(0), Mutex::new(Table::default()));

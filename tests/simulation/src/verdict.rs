@@ -20,7 +20,7 @@ const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
 
 /// The state of the cluster at the end of a run.
 pub struct RunOutcome {
-    /// By node.
+    /// The lost disks of each node, by node index.
     pub lost_disks: BTreeMap<usize, Vec<DiskLoss>>,
     /// Nodes with lost disks that do not serve any more.
     pub away: BTreeSet<usize>,
@@ -35,7 +35,7 @@ pub struct Verdict {
     /// Some violations of each invariant.
     pub violations: Vec<Violation>,
     pub violation_counts: BTreeMap<Invariant, u64>,
-    /// Everything that must hold except for the checker's assertions, with how often it was tested.
+    /// How often each requirement was tested, apart from the checker's assertions.
     pub tested: BTreeMap<&'static str, TestCount>,
     pub injected_faults: Vec<&'static str>,
     pub simulated: Duration,

@@ -2,7 +2,7 @@
 //! reports a violation as soon as a disk or a message contradicts an [`Invariant`].
 //!
 //! It knows what no node and no client can know: which dots exist, which disks have synced them, and which of them were
-//! superseded by a write that had seen them. It uses the types of the product, but makes no decision with its code.
+//! superseded by a write that had seen them. It uses the product's types, but none of its decision logic.
 //!
 //! This file follows the disks. For each synced record, `records.rs` checks its siblings and its hash tree, `hints.rs`
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
@@ -58,7 +58,7 @@ pub struct Violation {
     pub what: String,
 }
 
-/// Further violations of the same invariant are only counted.
+/// How many violations of each invariant are reported. Further violations are only counted.
 const MAX_REPORTED: u64 = 3;
 
 type Clocks = BTreeMap<ObjectKey, Clock>;
@@ -78,7 +78,8 @@ pub struct Witness {
     ledger: Ledger,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
-    /// What those old copies held that the cluster may fail to detect. Deleted values in them may return.
+    /// The clocks in old disk copies whose rollback the cluster may fail to detect. Deleted values in these copies are
+    /// allowed to return.
     undetected_copies: Clocks,
     pending_calls: BTreeMap<CallId, PendingCall>,
     pub violations: Vec<Violation>,
@@ -98,7 +99,8 @@ pub struct ClockErrors {
     pub max_skew: Duration,
     /// How far any clock can be behind the true time.
     pub behind: Duration,
-    /// How far ahead the common time for expiry can be. No single clock moves it (R12).
+    /// How far the common time that decides expiry can be ahead of the true time. A single wrong clock does not move it
+    /// (R12).
     pub common_time_ahead: Duration,
     /// Nodes whose clocks are ahead of the true time at some point.
     pub ahead: BTreeSet<usize>,
@@ -139,7 +141,7 @@ impl Witness {
         self.ring_log.newest()
     }
 
-    /// How many times a write was applied as a new one.
+    /// How many times a write was applied as a new write, and not recognised as a retry.
     pub fn times_applied(&self, key: &ObjectKey, request: RequestId) -> u32 {
         u32::try_from(self.ledger.times_applied(key, request)).unwrap_or(u32::MAX)
     }
@@ -174,7 +176,8 @@ impl Witness {
         primaries.collect::<Vec<_>>().join(" ")
     }
 
-    /// Whether a read must find a value. Asks the first primary that is not `away`, so the primaries have to agree.
+    /// Whether a read must find a value. Looks only at the first primary that is not `away`, so call this only after
+    /// the primaries have converged.
     pub fn has_live_value(&self, key: &ObjectKey, away: &BTreeSet<usize>) -> bool {
         let mut present = self.primaries(key).into_iter().filter(|primary| !away.contains(primary));
         let held = present.find_map(|primary| self.disks[primary].record(key));
@@ -186,7 +189,7 @@ impl Witness {
         self.identities[host.0] = identity.clone();
     }
 
-    /// The node has a new, empty disk.
+    /// Records that the node has a new, empty disk.
     pub fn disk_replaced(&mut self, host: HostId, identity: &Identity) {
         let lost = self.disk_lost(host);
         self.disks[host.0] = DiskMirror::after_loss(identity.directory, lost);
@@ -194,8 +197,8 @@ impl Witness {
         self.set_identity(host, identity);
     }
 
-    /// The node has an old copy of its disk, which was made in this run of the directory and at this epoch. Returns
-    /// whether the cluster can detect this.
+    /// Records that the node's disk was replaced by an old copy, made in the given run of the directory and at the
+    /// given epoch. Returns whether the cluster can detect the rollback.
     pub fn disk_rolled_back(
         &mut self,
         host: HostId,
@@ -211,8 +214,8 @@ impl Witness {
         if let Some(ring) = self.ring() {
             disk.restore(records, ring.read().partitions());
         }
-        // A peer also detects the copy when it sends a clock that counts the node's own history further than the copy
-        // does.
+        // The rollback is also detected when a peer sends a clock with a higher counter for the node's own history than
+        // the old copy has.
         let is_behind = disk.records().any(|record| {
             let own = record.own_counter.as_ref();
             own.is_some_and(|own| self.ledger.is_behind(directory, own))

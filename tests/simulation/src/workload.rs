@@ -26,11 +26,11 @@ use crate::transcript::Transcript;
 
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 
-/// Keeps siblings.
+/// A bucket that keeps siblings.
 pub const CARTS: &str = "carts";
-/// Uses last-write-wins.
+/// A last-write-wins bucket.
 pub const SESSIONS: &str = "sessions";
-/// Has two replicas of each key.
+/// A bucket with two replicas of each key.
 pub const PAIRS: &str = "pairs";
 pub const BUCKETS: [&str; 3] = [CARTS, SESSIONS, PAIRS];
 
@@ -122,7 +122,7 @@ impl WorkloadClient {
     fn draw_parameters(&self, number: usize, rng: &mut SimRng) -> Parameters {
         let key = self.plan.keys.choose(rng).expect("not empty").clone();
         let timeout = Duration::from_secs(rng.random_range(1..=3));
-        // A renamed stream would give other random numbers, and each seed another run.
+        // Do not rename this stream: its name seeds the random numbers, so every seed would give a different run.
         let (seed, client) = (self.plan.seed, self.number);
         let mut of_ttl = rng_for(seed, &format!("how long what client {client} puts as {number} lives"));
         let ttl =
@@ -192,9 +192,9 @@ impl WorkloadClient {
 struct Parameters {
     key: ObjectKey,
     levels: Levels,
-    /// For each attempt.
+    /// The timeout of each attempt.
     timeout: Duration,
-    /// Applies to puts.
+    /// The TTL of a put.
     ttl: Option<Duration>,
     /// Whether a put has a condition.
     is_conditional: bool,
@@ -210,7 +210,7 @@ impl Parameters {
         (self.is_conditional && value.is_some()).then_some(condition)
     }
 
-    /// `carts/k0 w=quorum pw=one`
+    /// Describes the key and the quorum, as in `carts/k0 w=quorum pw=one`.
     fn describe(&self, letter: &str) -> String {
         let (key, Levels { replicas, primaries }) = (names::key(&self.key), self.levels);
         format!("{key} {letter}={replicas} p{letter}={primaries}")

@@ -24,7 +24,7 @@ fn the_quoted_command_prints_the_quoted_transcript() {
     }
 }
 
-/// Times and ids change with every change of the product's timing.
+/// Removes times and ids from a line, because they change with every change of the product's timing.
 fn without_numbers(line: &str) -> String {
     let is_number = |word: &str| {
         word.contains(|letter: char| letter.is_ascii_digit())
@@ -67,7 +67,7 @@ fn the_table_of_bucket_settings_is_complete() {
     assert_eq!(documented, expected);
 }
 
-/// A node warns of `STARLING_…` variables that no program of ours reads.
+/// Otherwise the node would warn about them, as it does about every unknown `STARLING_…` variable.
 #[test]
 fn a_node_accepts_the_variables_of_the_command_line() {
     for (variable, _) in names_and_defaults("Command line") {

@@ -1,8 +1,8 @@
 //! All random numbers of a run, derived from its seed.
 //!
 //! Whatever a process would get from the operating system (ids, jitter, hash keys, the choices of gossip) comes from
-//! one generator. The simulation has a generator for each purpose of its own, so a run with fewer faults still has the
-//! same network and the same clients.
+//! one generator. The simulator itself uses a separate generator for each purpose, so a run with fewer faults still has
+//! the same network and the same clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::wall::WallTime;
 
-/// `CLOCK_MONOTONIC` at the start: the machine has been up for a while.
+/// `CLOCK_MONOTONIC` at the start. It is not zero, as on a machine that has been up for a while.
 pub const MONOTONIC_AT_START: Duration = Duration::from_secs(1_000_000);
 /// `CLOCK_REALTIME` at the start: 2026-01-01.
 pub const REALTIME_AT_START: Duration = Duration::from_secs(1_767_225_600);
@@ -20,7 +20,7 @@ static TICK_END: AtomicU64 = AtomicU64::new(0);
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 thread_local! {
-    /// Set while a process runs. Its runtime tells the time then, and may be ahead of the last tick.
+    /// Set while a process runs. The time then comes from the process's runtime, and may be ahead of the last tick.
     static USE_RUNTIME_CLOCK: Cell<bool> = const { Cell::new(false) };
     static IS_READING_CLOCK: Cell<bool> = const { Cell::new(false) };
 }
@@ -69,7 +69,8 @@ pub(super) fn is_simulated() -> bool {
 }
 
 pub fn now() -> SimTime {
-    // A tokio runtime reads the system's clock while it is created or dropped, which leads back to this function.
+    // Guard against recursion: a tokio runtime reads the system clock while it is created or dropped, which calls this
+    // function again.
     if !USE_RUNTIME_CLOCK.get() || IS_READING_CLOCK.replace(true) {
         return SimTime(TICK_END.load(Ordering::SeqCst));
     }

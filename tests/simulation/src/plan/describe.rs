@@ -141,7 +141,7 @@ impl Plan {
         for (from, to) in links {
             let arrow = match (links.contains(&(*to, *from)), from < to) {
                 (true, true) => "↔",
-                // Printed with the opposite direction.
+                // A two-way link is printed only once, together with its opposite direction.
                 (true, false) => continue,
                 (false, _) => "→",
             };

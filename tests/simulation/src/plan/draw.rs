@@ -1,5 +1,5 @@
-//! Draws a plan from its seed. Changes of the ring and of settings have their own random streams, so that changing the rules
-//! for one part leaves the others as they were.
+//! Draws a plan from its seed. Ring changes and setting changes have their own random streams, so that editing the
+//! rules for one part of the plan does not change the other parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::name_service::NameOutage;
 use crate::workload;
 
 const SETUP: Duration = Duration::from_secs(4);
-/// With faults during the first [`EARLY_FAULTS`] of it.
+/// The setup time of a run with early faults, which occur during its first [`EARLY_FAULTS`].
 const SETUP_WITH_FAULTS: Duration = Duration::from_secs(45);
 const EARLY_FAULTS: Duration = Duration::from_secs(8);
 /// With fewer members, a key would not have three replicas.
@@ -66,7 +66,8 @@ impl Plan {
         plan.faults.extend(plan.setting_changes(&mut rng_for(seed, "settings")));
         let mut silence = rng_for(seed, "silence");
         let silent = plan.silent_connections(&mut silence);
-        // Requests have to succeed despite these faults. Any other fault would excuse them.
+        // Requests must succeed despite these faults. So sometimes drop all other faults, which would excuse failed
+        // requests.
         let must_succeed = !silent.is_empty() || has_wrong_clock || early_outage.is_some() || has_late_outage;
         if must_succeed && silence.random_bool(0.4) {
             plan.faults.clear();
@@ -84,7 +85,8 @@ impl Plan {
         plan
     }
 
-    /// Returns whether one of the faults loses data. There is at most one, because two could destroy all replicas of a write.
+    /// Adds random faults, and returns whether one of them loses data. At most one fault does, because two could
+    /// destroy all replicas of a write.
     fn add_overlapping_faults(&mut self, rng: &mut SimRng) -> bool {
         let mut loses_data = false;
         for _ in 0..rng.random_range(1..=8) {
@@ -98,16 +100,16 @@ impl Plan {
         loses_data
     }
 
-    /// Sometimes there is a second fault on the same node at the same time.
+    /// Draws a fault, and sometimes a second fault that hits the same node at the same time.
     fn fault_during_load(&self, rng: &mut SimRng) -> (ScheduledFault, Option<ScheduledFault>) {
         let load = self.load.as_millis() as u64;
         let start = rng.random_range(0..load.saturating_sub(2_000).max(1));
         let time_left = load - start;
         let fault = self.any_fault(rng);
         let duration = match fault {
-            // The old copy is restored at the end of the fault, and needs some load after that.
+            // End early enough that some load follows, because the old copy is restored only when the fault ends.
             InjectedFault::DiskRollback { .. } => rng.random_range(time_left / 5..=time_left * 3 / 5),
-            // Long enough for several periods.
+            // Make a flapping partition long enough for several periods.
             InjectedFault::Partition { period: Some(_), .. } => time_left.clamp(500, 14_000),
             _ => rng.random_range(200..=time_left.clamp(500, 14_000)),
         };
@@ -153,7 +155,8 @@ impl Plan {
         changes
     }
 
-    /// In a quarter of the runs, if at least [`MIN_MEMBERS`] members remain, counting the replacement.
+    /// Draws the permanent loss of a member in a quarter of the runs, provided that [`MIN_MEMBERS`] members remain,
+    /// counting the replacement.
     fn dead_member(&self, rng: &mut SimRng) -> Option<ScheduledFault> {
         if !rng.random_bool(0.25) {
             return None;
@@ -225,7 +228,7 @@ impl Plan {
         changes.collect()
     }
 
-    /// Up to three times, in a quarter of the runs.
+    /// Draws up to three faults that silence connections, in a quarter of the runs.
     fn silent_connections(&self, rng: &mut SimRng) -> Vec<ScheduledFault> {
         if !rng.random_bool(0.25) {
             return Vec::new();
@@ -253,7 +256,8 @@ impl Plan {
         starts.into_iter().map(silence).collect()
     }
 
-    /// One clock is ahead for most of the load: by so little that the node goes on as usual, or by days to years.
+    /// Draws a clock that is ahead for most of the load. The error is either small enough for the node to work as
+    /// usual, or days to years.
     fn clock_ahead(&self, rng: &mut SimRng) -> ScheduledFault {
         let node = HostId(rng.random_range(0..self.members));
         let start = Duration::from_millis(rng.random_range(0..self.load.as_millis() as u64 / 4));
@@ -262,11 +266,12 @@ impl Plan {
         self.until_load_end(start, InjectedFault::ClockJump { node, millis })
     }
 
-    /// Names fail, and often all nodes restart meanwhile.
+    /// Draws a DNS outage, often with a restart of all nodes during the outage.
     fn name_outage(&self, rng: &mut SimRng) -> Vec<ScheduledFault> {
         let (outage, restarts) = (any_name_outage(rng), rng.random_bool(0.6));
         let begin = self.starts_of_changes(1, rng)[0] / 2;
-        // A node with a new disk does not know the other nodes' addresses, nor does one that joins.
+        // The outage can be permanent only if no node needs DNS. A node with a new disk, or a node that joins, has no
+        // stored addresses of its peers.
         let needs_names = |scheduled: &ScheduledFault| scheduled.fault.loses_data() || scheduled.fault.changes_ring();
         let is_permanent = self.nodes == self.members && !self.faults.iter().any(needs_names);
         let mut faults = vec![self.until_load_end(begin, InjectedFault::NameOutage { outage, is_permanent })];
@@ -280,7 +285,8 @@ impl Plan {
         faults
     }
 
-    /// Sorted times in the first half of the load, relative to its start. So each change has time to take effect.
+    /// Draws sorted start times, relative to the start of the load. They lie in its first half, so that each change has
+    /// time to take effect.
     fn starts_of_changes(&self, count: usize, rng: &mut SimRng) -> Vec<Duration> {
         let half = self.load.as_millis() as u64 / 2;
         let mut starts: Vec<u64> = (0..count).map(|_| rng.random_range(0..half)).collect();
@@ -294,7 +300,7 @@ impl Plan {
 
     fn any_fault(&self, rng: &mut SimRng) -> InjectedFault {
         let node = HostId(rng.random_range(0..self.nodes));
-        // Nodes that have not joined have no data to lose.
+        // Faults that lose data need a member, because nodes that have not joined have no data.
         let member = HostId(node.0 % self.members);
         match rng.random_range(0..100) {
             0..30 => self.partition(rng),
@@ -340,9 +346,9 @@ impl Plan {
             cuts.extend(both_ways(&nodes[..1], &clients));
         }
         let flapping = match shape {
-            // Each time, the node starts a new history as a fallback.
+            // Flap often: in each period the isolated node starts a new history as a fallback.
             PartitionShape::AloneWithClients => 0.7,
-            // Connections without answers are soon given up. Each period opens new ones.
+            // Always flap: connections without answers are soon closed, and each period opens new connections.
             PartitionShape::DeafNode => 1.0,
             _ => 0.3,
         };
@@ -396,7 +402,7 @@ impl Plan {
     }
 }
 
-/// Names fail while the nodes start for the first time.
+/// Draws a DNS outage during the first start of the nodes.
 fn early_name_outage(rng: &mut SimRng) -> ScheduledFault {
     let fault = InjectedFault::NameOutage { outage: any_name_outage(rng), is_permanent: false };
     let duration = EARLY_FAULTS.mul_f64(rng.random_range(0.1..=1.0));
@@ -405,15 +411,15 @@ fn early_name_outage(rng: &mut SimRng) -> ScheduledFault {
 
 fn any_name_outage(rng: &mut SimRng) -> NameOutage {
     NameOutage {
-        // The first nodes are the seeds.
+        // Pick one of the first nodes, because they are the seeds.
         only: rng.random_bool(0.2).then(|| HostId(rng.random_range(0..MIN_MEMBERS))),
         is_silent: rng.random_bool(0.5),
         hosts_know_themselves: rng.random_bool(0.6),
     }
 }
 
-/// A deaf node forwards writes, but never hears that they were carried out. With a second fault, it cannot carry them out
-/// itself either.
+/// Draws a second fault for a deaf node. A deaf node forwards writes but never hears that they were applied; the second
+/// fault keeps it from applying them itself.
 fn companion(fault: &InjectedFault, rng: &mut SimRng) -> Option<InjectedFault> {
     let InjectedFault::Partition { shape: PartitionShape::DeafNode, cuts, .. } = fault else { return None };
     let (_, node) = *cuts.first()?;
@@ -432,7 +438,7 @@ fn one_way(from: &[HostId], to: &[HostId]) -> Vec<Link> {
     pairs.filter(|(from, to)| from != to).collect()
 }
 
-/// Cuts each node from the opposite one on the ring. With three nodes, cuts only one pair.
+/// Cuts each node off from the node opposite it on the ring. With three nodes, cuts only one pair.
 fn majority_ring(nodes: &[HostId]) -> Vec<Link> {
     let count = nodes.len();
     let opposite = |index: usize| (index + count / 2) % count;
@@ -440,7 +446,7 @@ fn majority_ring(nodes: &[HostId]) -> Vec<Link> {
     (0..cut_nodes).flat_map(|index| both_ways(&[nodes[index]], &[nodes[opposite(index)]])).collect()
 }
 
-/// The network without faults. Most runs have a good one, some a slow or lossy one.
+/// Draws the quality of the network without faults. It is good in most runs, and slow or lossy in some.
 fn usual_link_quality(rng: &mut SimRng) -> LinkQuality {
     match rng.random_range(0..10) {
         0..6 => LinkQuality::HEALTHY,

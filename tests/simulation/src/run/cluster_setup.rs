@@ -19,7 +19,7 @@ use crate::kernel::time::{self, SimTime};
 use crate::{names, workload};
 
 impl Simulation {
-    /// Runs until the load starts. By then, the cluster must serve.
+    /// Creates the cluster, and runs the simulation until the load starts. By then the cluster must serve.
     pub(super) fn create_cluster(&mut self) -> Result<(), String> {
         self.transcript.note("op", "creates the cluster as soon as its nodes have found each other");
         let network = self.network.attach_process(self.plan.operator_host());
@@ -53,7 +53,7 @@ impl Simulation {
     }
 }
 
-/// Repeats the call until gossip has connected the nodes.
+/// Retries `init` until gossip has connected the nodes.
 async fn init_until(network: NetworkHandle, members: usize, deadline: SimTime) -> Result<Layout, String> {
     let mut last = String::new();
     while time::now() < deadline {

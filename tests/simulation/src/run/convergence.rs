@@ -1,5 +1,5 @@
-//! Waits until the healed cluster has converged: all replicas are equal, no node holds foreign copies, and every key can be
-//! read. A cluster that has not converged in time has failed.
+//! Waits until the healed cluster has converged: all replicas are equal, no node holds copies of keys for which it is
+//! not a primary, and every key can be read. A cluster that has not converged in time has failed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,23 +18,24 @@ use crate::names;
 use crate::plan::Plan;
 use crate::witness::{RollbackDetection, Witness};
 
-/// A cluster that takes longer than this to converge never will.
+/// A cluster that has not converged after this time counts as failed.
 pub(super) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(120);
 /// Time between two checks, and between two rounds of reads.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Simulation {
-    /// The cluster must converge without reads, because read repair would hide bugs of handoff and anti-entropy.
+    /// Waits for convergence without reading, because read repair would hide bugs in handoff and anti-entropy.
     pub(super) fn wait_for_convergence(&mut self) -> Option<String> {
         self.wait_until_none(Simulation::divergence)
     }
 
-    /// The last reads may have created new hints.
+    /// Waits until all hints are delivered. The last reads may have created new hints.
     pub(super) fn wait_for_handoff(&mut self) -> Option<String> {
         self.wait_until_none(Simulation::pending_hint)
     }
 
-    /// Returns what `find` still finds at the limit.
+    /// Runs the simulation until `find` reports no problem. Returns the problem if it persists until
+    /// [`CONVERGENCE_LIMIT`].
     fn wait_until_none(&mut self, find: fn(&Simulation) -> Option<String>) -> Option<String> {
         let limit = self.now + CONVERGENCE_LIMIT;
         while self.now < limit {
@@ -54,7 +55,7 @@ impl Simulation {
             let next = self.now + CHECK_INTERVAL;
             lock(&self.shared).all_keys_read = false;
             self.transcript.note("op", format!("reads all keys, round {round}"));
-            // Further rounds only repeat the same lines.
+            // Mute the transcript after two rounds, because further rounds only repeat the same lines.
             self.transcript.mute(round > 2);
             self.start_reading_all();
             while self.now < next || !lock(&self.shared).all_keys_read && self.now < next + CHECK_INTERVAL * 4 {
@@ -84,7 +85,8 @@ impl Simulation {
         lock(&self.witness).primaries(key).iter().all(|primary| !self.is_away(*primary))
     }
 
-    /// Whether the node has lost data and does not serve. Nobody waits for such a node, and the others keep their hints for it.
+    /// Whether the node is *away*: it has lost data and does not serve. The run does not wait for such a node, and the
+    /// other nodes keep their hints for it.
     pub(super) fn is_away(&self, index: usize) -> bool {
         let has_lost_data = self.disk_losses.contains_key(&index) || self.servers[index].disk.memory.is_damaged();
         // The new node on the machine of a dead member has lost nothing.
@@ -96,7 +98,7 @@ impl Simulation {
         self.servers[index].node().is_some_and(|node| node.cluster.standing() == NodeStanding::Serving)
     }
 
-    /// A node must not serve from a lost disk if enough peers know about the loss.
+    /// Finds a node that serves from a lost disk, although enough peers know about the loss to stop it.
     pub(super) fn serves_from_lost_disk(&self) -> Option<String> {
         self.disk_losses.iter().find_map(|(index, losses)| {
             let is_known = losses.iter().any(|loss| loss.detection == RollbackDetection::Certain);
@@ -132,7 +134,7 @@ impl Simulation {
         })
     }
 
-    /// All serving nodes must have the newest ring.
+    /// Finds a serving node that lacks the newest ring.
     pub(super) fn ring_mismatch(&self) -> Option<String> {
         let newest = lock(&self.witness).ring().cloned();
         let other = (0..self.servers.len()).filter(|index| self.serves(*index)).find(|index| {
@@ -142,7 +144,7 @@ impl Simulation {
         other.map(|index| format!("n{} does not have the newest ring", index + 1))
     }
 
-    /// A copy on a node that is not a primary and has no hint for it.
+    /// Finds a copy on a node that is neither a primary of the key nor holds a hint for it.
     fn foreign_copy(&self) -> Option<String> {
         let witness = lock(&self.witness);
         self.present_nodes().find_map(|index| {
@@ -172,7 +174,7 @@ impl Simulation {
         Some(format!("n{} is still rebuilding its data", index + 1))
     }
 
-    /// A hint whose target is not away.
+    /// Finds a hint that should have been delivered, because its target is not away.
     fn pending_hint(&self) -> Option<String> {
         let is_away = |index: &usize| self.is_away(*index);
         let unreachable: BTreeSet<NodeId> =
@@ -185,7 +187,8 @@ impl Simulation {
         })
     }
 
-    /// Tombstones and expired values must be removed, unless tombstone GC has to wait for a node that is away.
+    /// Finds a tombstone or an expired value that should have been removed. They may remain only while tombstone GC
+    /// waits for a node that is away.
     fn remaining_tombstone(&self) -> Option<String> {
         if (0..self.servers.len()).any(|index| self.is_away(index)) {
             return None;
@@ -217,7 +220,7 @@ fn find_garbage(witness: &Witness, host: HostId) -> Option<&ObjectKey> {
     records.find(|record| record.object.gc_reason().is_some()).map(|record| &record.place.key)
 }
 
-/// Returns whether every read succeeded. The `complete` keys have all their primaries, so they are read from all of them.
+/// Returns whether every read succeeded. The keys in `complete` have no missing primary, so they are read with `r=all`.
 async fn read_all(network: NetworkHandle, plan: &Plan, complete: &BTreeSet<ObjectKey>) -> bool {
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
     let Ok(client) = Client::connect_over(Arc::new(network), plan.seed_addresses(), options).await else {

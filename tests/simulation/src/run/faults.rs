@@ -20,7 +20,7 @@ impl Simulation {
         self.transcript.note("fault", format!("{} begins: {}", scheduled.number, plan.describe_fault(fault)));
         self.active_faults.insert(index);
         let had_effect = self.inject(fault);
-        // A rollback has its effect at the end, when the copy is restored.
+        // Do not count a rollback yet: it takes effect only when the fault ends and the copy is restored.
         if had_effect && !matches!(fault, InjectedFault::DiskRollback { .. }) {
             self.injected.push(fault.name());
         }
@@ -163,8 +163,8 @@ impl Simulation {
         self.servers[index].terminate();
     }
 
-    /// Kills the node and keeps it down. Without power, its machine does not close connections either. Returns false if the
-    /// node was already down.
+    /// Kills the node and keeps it down. If `has_power` is false, its connections fall silent instead of being reset.
+    /// Returns false if the node was already down.
     fn take_down(&mut self, index: usize, has_power: bool, unsynced_kept: f64) -> bool {
         let was_up = self.servers[index].is_up();
         self.supervision[index].down += 1;
@@ -195,7 +195,7 @@ impl Simulation {
         self.apply_conditions();
     }
 
-    /// Replaces a damaged disk by a new one with everything that is still readable.
+    /// Replaces a damaged disk by a new disk that holds all records that are still readable.
     pub(super) fn salvage_disk(&mut self, index: usize, identity: Identity) {
         let damaged = MemoryEngine::open(self.servers[index].disk.memory.clone());
         self.replace_disk(index, identity);
@@ -203,7 +203,7 @@ impl Simulation {
         salvage(&damaged, &new).expect("the log of a damaged disk can be read");
     }
 
-    /// Returns false if there is no copy.
+    /// Replaces the disk by its earlier copy. Returns false if there is no copy.
     fn restore_disk_copy(&mut self, index: usize) -> bool {
         if std::mem::take(&mut self.supervision[index].copy_disk_on_exit) {
             // The node has not stopped in time, so nothing was copied.

@@ -1,5 +1,4 @@
-//! Requests to the converged cluster whose result is known: listings, and requests that must be rejected. Then the
-//! sums of all hash trees are checked.
+//! The final checks on the converged cluster: listings, requests that must be rejected, and the sums of all hash trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +25,7 @@ const REPLICATION_TIME: Duration = Duration::from_secs(2);
 struct ExpectedListings {
     /// The keys of each bucket that have a value, sorted.
     keys: BTreeMap<&'static str, Vec<Bytes>>,
-    /// Without some of its nodes, a cluster may refuse to list.
+    /// Whether all nodes are present. If some are away, the cluster may refuse a listing.
     no_node_away: bool,
 }
 
@@ -106,7 +105,7 @@ async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<
     Ok(())
 }
 
-/// A request id may be repeated with the same value, but not with another one (R7).
+/// Checks that a request id can be reused with the same value, but not with a different value (R7).
 async fn check_reused_request_id(bucket: &Bucket) -> Result<(), String> {
     let request = RequestId(1);
     let put = bucket.put("used again", "once").request(request).w(Level::Quorum).await;
@@ -119,7 +118,7 @@ async fn check_reused_request_id(bucket: &Bucket) -> Result<(), String> {
     Ok(())
 }
 
-/// A context of another key (R5), and a value that is too large.
+/// Checks that two writes are rejected: one with the context of another key (R5), and one whose value is too large.
 async fn check_invalid_writes(bucket: &Bucket) -> Result<(), String> {
     let read = bucket.get("used again").await.map_err(|error| error.to_string())?;
     if read.values().map(AsRef::as_ref).collect::<Vec<&[u8]>>() != [b"once"] {

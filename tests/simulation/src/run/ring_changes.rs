@@ -40,7 +40,8 @@ impl Simulation {
         lock(&self.shared).ring_changes.push_back(joins.chain(leaves).collect());
     }
 
-    /// Goes before all other changes, because they may be waiting for the dead member.
+    /// Queues the removal of a dead member ahead of all other ring changes, because those may be blocked by the dead
+    /// member.
     pub(super) fn request_removal(&mut self, dead: HostId, replacement: Option<HostId>) {
         let join = replacement.map(|node| Change::Join { name: self.node_name(node), weight: 1 });
         let changes = join.into_iter().chain([Change::Remove(self.node_name(dead))]).collect();
@@ -71,8 +72,8 @@ impl Simulation {
         self.names.identity(node).name.clone()
     }
 
-    /// All serving nodes must have the same settings, and all acknowledged ones. Only one node may have stored a setting when
-    /// it was acknowledged, so a lost disk excuses a missing one.
+    /// Checks that all serving nodes have the same settings, including every acknowledged change. A change may be on
+    /// only one disk when it is acknowledged, so a lost disk excuses a missing change.
     pub(super) fn settings_mismatch(&self) -> Option<String> {
         let serving = (0..self.servers.len()).filter(|index| self.serves(*index));
         let settings = serving.filter_map(|index| Some((index, self.servers[index].node()?.cluster.store.settings())));
@@ -112,8 +113,8 @@ impl Simulation {
         Some(self.ring_mismatch().unwrap_or_else(|| "a change of the ring does not finish".to_owned()))
     }
 
-    /// Keeps only the removal of members that are dead, because the ring cannot settle with them. A removal may have been
-    /// chosen without an answer to the operator, so the ring decides who is still a member.
+    /// Drops all queued ring changes except removals of dead members, without which the ring cannot settle. The ring is
+    /// asked who is still a member, because a removal may have been chosen without the operator getting an answer.
     fn drop_optional_ring_changes(&self) {
         let ring = lock(&self.witness).ring().cloned();
         let is_member = |name: &NodeName| ring.as_ref().is_some_and(|ring| ring.newest().member_named(name).is_some());
@@ -134,7 +135,7 @@ impl Simulation {
     }
 }
 
-/// Proposes each ring change until it is chosen, through one node after another. Sends each change of a setting once.
+/// Proposes each ring change until it is chosen, trying one node after another. Sends each change of a setting once.
 async fn carry_out_requests(network: &NetworkHandle, shared: &Mutex<SharedState>, nodes: usize) {
     let mut proposer = 0;
     loop {

@@ -23,7 +23,7 @@ pub(super) struct Supervision {
     pub(super) paused: usize,
     pub(super) restart_at: Option<SimTime>,
     pub(super) copy_disk_on_exit: bool,
-    /// Share of the unsynced log that survives when the node exits on its own, from 0 to 1.
+    /// Share of the unsynced WAL that survives when the node exits on its own, from 0 to 1.
     pub(super) unsynced_kept: f64,
 }
 
@@ -49,8 +49,8 @@ impl Simulation {
         self.servers[index].pause(paused);
     }
 
-    /// A node can be killed after it has stored a new identity and before the simulation has seen it. So the identity is read
-    /// from the store.
+    /// Reads the node's identity from its store. The simulator's own record may be stale, because a node can be killed
+    /// just after it has stored a new identity.
     fn load_identity(&mut self, index: usize) {
         let server = &mut self.servers[index];
         let owner = inspect::owner(&MemoryEngine::open(server.disk.memory.clone())).ok().flatten();

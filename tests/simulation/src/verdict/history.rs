@@ -21,7 +21,7 @@ use crate::run::DiskLoss;
 use crate::witness::{QuorumSize, Witness};
 use crate::workload::{self, ClientOperation, WriteResult};
 
-/// Clocks count milliseconds, so an expiry time is rounded twice.
+/// Tolerance for rounding: clocks count milliseconds, and an expiry time is rounded twice.
 const ROUNDING: Duration = Duration::from_millis(2);
 
 pub fn check(plan: &Plan, names: &Names, witness: &Witness, done: &[ClientOperation], outcome: &RunOutcome) -> Verdict {
@@ -60,8 +60,9 @@ impl CheckerInput<'_> {
         history
     }
 
-    /// When the value may expire. Each attempt can set the expiry time by another clock. A reader compares it with the common
-    /// time, so one clock that is ahead excuses nothing.
+    /// The period in which the value may expire. Each attempt can compute the expiry time from a different node's
+    /// clock. Readers compare that time with the median of all clocks, so a single fast clock does not excuse an early
+    /// expiry.
     fn expiry(&self, done: &ClientOperation, ttl: Duration) -> Expiry {
         let errors = self.plan.clock_errors();
         let last_applied = match &done.kind {
@@ -145,7 +146,7 @@ impl CheckerInput<'_> {
         self.names.identity(HostId(index)).node
     }
 
-    /// A node that is away is not checked, and neither is a copy that another node has to keep for it.
+    /// Whether a copy is exempt from the check: its node is away, or holds the copy as a hint for a node that is away.
     fn is_excused(&self, index: usize, key: &ObjectKey, primaries: &[usize]) -> bool {
         let away = &self.outcome.away;
         let has_hint_for_away = || {
@@ -166,8 +167,8 @@ impl CheckerInput<'_> {
     }
 
     fn lost_disks(&self) -> Vec<LostDisk> {
-        // Before a node went away, it may have acknowledged writes on an old copy of its disk, or left the ring with a
-        // damaged one. These writes are lost too, so the disk counts as lost at the end.
+        // Count the disk of a node that is away as lost at the end of the run. Until it went away, the node may have
+        // acknowledged writes on a rolled-back or damaged disk, and these writes are lost too.
         let away = self.outcome.away.iter().map(|index| LostDisk {
             node: self.node(*index),
             at: self.outcome.ended.0,

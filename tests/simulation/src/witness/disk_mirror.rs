@@ -15,7 +15,7 @@ use crate::kernel::time::SimTime;
 
 /// The clocks on all earlier disks of a node.
 pub struct LostDisks {
-    /// When the last of them was lost.
+    /// When the most recent of these disks was lost.
     pub at: SimTime,
     pub clocks: BTreeMap<ObjectKey, Clock>,
 }
@@ -74,12 +74,13 @@ impl DiskMirror {
         self.record(key).is_some_and(|held| held.object.clock().covers_all(clock))
     }
 
-    /// Also true if only a lost disk covered the clock: a confirmation from that time was right.
+    /// Whether this disk or a lost predecessor covers the clock. Lost disks count, because a confirmation that was
+    /// given before the loss was correct.
     pub fn has_covered(&self, key: &ObjectKey, clock: &Clock) -> bool {
         self.has_covered_since(SimTime::default(), key, clock)
     }
 
-    /// Counts lost disks only if one was lost at this time or later.
+    /// Like `has_covered`, but lost disks count only if the latest loss was at `time` or later.
     pub fn has_covered_since(&self, time: SimTime, key: &ObjectKey, clock: &Clock) -> bool {
         let lost = self.lost.as_ref().filter(|lost| lost.at >= time).and_then(|lost| lost.clocks.get(key));
         self.covers(key, clock) || lost.is_some_and(|lost| lost.covers_all(clock))
@@ -95,7 +96,8 @@ impl DiskMirror {
         self.trees = inspect::trees_of(self.records.values(), partitions);
     }
 
-    /// Compares the leaves of a partition with its records. The sums are in memory, where the final checks compare them.
+    /// Compares the hash tree leaves of a partition with its records. The tree's sums are only in memory, so the final
+    /// checks verify those.
     pub fn has_correct_tree(&self, partition: Partition, partitions: PartitionCount) -> bool {
         let records = self.records.values().filter(|record| record.place.partition == partition);
         let expected = inspect::trees_of(records, partitions);

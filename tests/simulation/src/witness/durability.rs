@@ -12,7 +12,7 @@ impl Witness {
         for (request, disks) in self.ledger.acknowledged(key) {
             self.count_check(Invariant::AcknowledgedWritesKept);
             let holders = self.holders(key, request).map_or(usize::MAX, |holders| holders.len());
-            // A layout with fewer members has fewer copies.
+            // Expect no more disks than the key's smallest layout had primaries.
             let expected = disks.min(self.ring_log.min_primaries(key));
             if holders < expected {
                 let what = format!(
@@ -28,7 +28,8 @@ impl Witness {
     /// The nodes that have synced a write, including those that have lost the disk since. None if the witness cannot
     /// tell.
     pub(super) fn holders(&self, key: &ObjectKey, request: RequestId) -> Option<Vec<usize>> {
-        // Such a write can be superseded in the batch that adds it. Then its dot never appears on a disk.
+        // In these cases a write can be superseded within the batch that adds it, so its dot may never appear on a
+        // disk.
         let may_leave_no_dot = self.mode(key) == SiblingMode::LastWriteWins || self.ledger.had_blind_delete(key);
         let dots = match self.ledger.dots_of(key, request) {
             Some(dots) if !(may_leave_no_dot && self.ledger.was_repeated(request)) => dots,

@@ -36,8 +36,9 @@ impl Witness {
         }
     }
 
-    /// In each layout in which the holder is not a primary, a primary must have confirmed the copy, or there must be a
-    /// hint for it. A holder that is no primary in any layout needs this from all primaries.
+    /// Finds a missing hint. For each layout in which the holder is not a primary, the holder needs a confirmation
+    /// from, or a hint for, one of that layout's primaries. A holder that is a primary in no layout needs a
+    /// confirmation or a hint for every primary.
     fn missing_hint(&self, host: HostId, key: &ObjectKey, record: &HeldRecord, ring: &Ring) -> Option<String> {
         let holder = self.names.identity(host).node;
         // A former primary holds its copy without hints until the ring change retargets it.
@@ -95,9 +96,9 @@ impl Witness {
         self.check_acknowledged_writes(key);
     }
 
-    /// Whether a node can have confirmed that it has this clock: it covers the clock now, or did so before it lost a
-    /// disk, removed the tombstone, or handed its copy off as a former primary. Nodes that have not heard of the ring
-    /// change still count on that copy.
+    /// Whether a node can rightly have confirmed this clock. It can if it covers the clock now, or if it covered the
+    /// clock before it lost a disk, removed the tombstone, or handed off its copy as a former primary. The last case
+    /// counts because nodes that have not heard of the ring change still rely on that copy.
     fn can_have_confirmed(&self, index: usize, key: &ObjectKey, clock: &Clock) -> bool {
         let has_removed = self.ledger.has_removed_tombstone(index, key) && self.is_removed_tombstone(key, clock);
         let is_former_primary = !self.primaries(key).contains(&index);

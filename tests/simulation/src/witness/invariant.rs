@@ -15,12 +15,13 @@ pub enum Invariant {
     NewPrimariesComplete,
     RebuiltDisksComplete,
     NoResurrection,
-    /// The witness cannot see this from disks and messages. The end of the run and the deadlines of operations tell.
+    /// The witness cannot check this from disks and messages. It is checked by the deadlines of operations and at the
+    /// end of the run.
     Liveness,
 }
 
 impl Invariant {
-    /// All that the witness checks on disks and in messages.
+    /// The invariants that the witness checks on disks and in messages.
     pub const CHECKED_BY_WITNESS: [Invariant; 12] = [
         Invariant::OneValuePerDot,
         Invariant::NoSiblingLost,

@@ -21,19 +21,20 @@ use crate::names::{self, Names};
 /// Which siblings a write may supersede.
 #[derive(Debug, Clone)]
 pub enum Supersedes {
-    /// Those that its context covers.
+    /// The siblings that the write's context covers.
     Context(Clock),
-    /// All that its coordinator holds: a delete without a context, or any write with last-write-wins.
+    /// All siblings that the coordinator holds. This applies to a delete without a context, and to any last-write-wins
+    /// write.
     CoordinatorState,
-    /// What was deleted or has expired: a write on the condition that there is no value.
+    /// Tombstones and expired siblings. This applies to a write on the condition that the key has no value.
     WhatIsGone { clock_error: Duration },
 }
 
 struct Request {
     supersedes: Supersedes,
-    /// How the transcript names its value.
+    /// The name of the request's value in the transcript.
     label: String,
-    /// How often a client or a forwarding node has sent it.
+    /// How often a client or a forwarding node has sent the request.
     attempts: usize,
 }
 
@@ -54,9 +55,9 @@ struct KeyLedger {
     dots: BTreeMap<Dot, WrittenSibling>,
     /// The dots that no write has superseded.
     current: BTreeSet<Dot>,
-    /// Writes that are on no disk yet, with the dots that they supersede once they are.
+    /// Writes that are on no disk yet, each with the dots that it will supersede once it is stored.
     unstored: BTreeMap<Dot, BTreeSet<Dot>>,
-    /// Covers all tombstones that were removed.
+    /// A clock that covers all removed tombstones.
     removed: Clock,
     removed_by: BTreeSet<usize>,
     /// Acknowledged writes, with the number of disks that had to store them.
@@ -113,13 +114,14 @@ impl Ledger {
             Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => names::value(value),
             Value::Tombstone => format!("a delete ({})", names::request(request)),
         };
-        // The first attempt counts: when a delete without a context is forwarded, the coordinator has added one.
+        // Keep what the first attempt may supersede. A delete without a context has gained a context by the time it is
+        // forwarded.
         let request =
             self.requests.entry(request).or_insert_with(|| Request { supersedes, label: label(), attempts: 0 });
         request.attempts += 1;
     }
 
-    /// Several nodes may have applied such a request.
+    /// Whether the request was sent more than once, so that several nodes may have applied it.
     pub fn was_repeated(&self, request: RequestId) -> bool {
         self.requests.get(&request).is_some_and(|request| request.attempts > 1)
     }
@@ -145,7 +147,7 @@ impl Ledger {
         self.siblings_of(key, request).count()
     }
 
-    /// The dots of a request; none if it has left none.
+    /// The dots of a request, or `None` if it has created no dot.
     pub fn dots_of(&self, key: &ObjectKey, request: RequestId) -> Option<Vec<Dot>> {
         let dots: Vec<Dot> = self.siblings_of(key, request).map(|(dot, _)| *dot).collect();
         Some(dots).filter(|dots| !dots.is_empty())
@@ -160,8 +162,8 @@ impl Ledger {
         self.keys.get(key).is_some_and(|key| key.dots.contains_key(dot))
     }
 
-    /// Records a new sibling. `clock` is that of the object which its coordinator has synced. False if no request asked
-    /// for it.
+    /// Records a new sibling. `clock` is the clock of the object that the coordinator has synced. Returns false if no
+    /// request asked for this sibling.
     pub fn add(&mut self, key: &ObjectKey, sibling: &Sibling, clock: &Clock) -> bool {
         self.note_synced(sibling.dot.history, sibling.dot.counter);
         self.knows(key, &sibling.dot) || self.insert(key, sibling, clock)
@@ -203,7 +205,7 @@ impl Ledger {
         true
     }
 
-    /// A disk has the key with this clock.
+    /// Records that a disk has stored the key with this clock.
     pub fn stored(&mut self, key: &ObjectKey, clock: &Clock) {
         let Some(key) = self.keys.get_mut(key) else { return };
         for (_, superseded) in key.unstored.extract_if(.., |dot, _| clock.covers(dot)) {
@@ -220,7 +222,7 @@ impl Ledger {
         *highest = counter.max(*highest);
     }
 
-    /// Whether other nodes can know a higher counter of the directory than this one.
+    /// Whether other nodes may know a higher counter for this history than `own`.
     pub fn is_behind(&self, directory: DirectoryId, own: &OwnCounter) -> bool {
         self.published(&History { directory, birth: own.birth }) > own.counter
     }
@@ -239,7 +241,7 @@ impl Ledger {
         all.into_iter().flatten().map(|(request, disks)| (*request, *disks)).collect()
     }
 
-    /// A node has lost a disk that held the key with this clock.
+    /// Records that a node has lost a disk that held the key with this clock.
     pub fn disk_lost(&mut self, node: usize, key: &ObjectKey, clock: &Clock) {
         let dots = self.keys.get_mut(key).map(|key| key.dots.iter_mut());
         for (_, sibling) in dots.into_iter().flatten().filter(|(dot, _)| clock.covers(dot)) {
@@ -303,8 +305,8 @@ impl Ledger {
         found
     }
 
-    /// Finds a sibling that the context of a read (`seen`) covers and the read does not show, although no write has superseded
-    /// it and it has not expired at `now`.
+    /// Finds a sibling that a read wrongly hides: the read's context (`seen`) covers the sibling, but the read does not
+    /// show it, although it is neither superseded nor expired at `now`.
     pub fn hidden_sibling(&self, key: &ObjectKey, reply: &GetReply, seen: &Clock, now: WallTime) -> Option<String> {
         let key = self.keys.get(key)?;
         let shown: BTreeSet<Dot> = reply.siblings.iter().map(|sibling| sibling.dot).collect();
@@ -313,7 +315,8 @@ impl Ledger {
         Some(format!("its context covers {}, which it does not show", self.names.dot(hidden)))
     }
 
-    /// Finds a sibling of another write that the context of a write covers, although no write has superseded it.
+    /// Finds a sibling that a write's returned context wrongly covers: it belongs to another write, and no write has
+    /// superseded it.
     pub fn unseen_sibling(&self, key: &ObjectKey, request: RequestId, context: &Clock) -> Option<String> {
         let key = self.keys.get(key)?;
         let is_unseen = |dot: &&Dot| context.covers(dot) && key.dots[dot].request != request;
@@ -322,7 +325,7 @@ impl Ledger {
         Some(format!("the context that a write returns covers {dot}, which its writer has not seen"))
     }
 
-    /// Finds a history that a clock counts further than its owner has synced, or has sent during its sync.
+    /// Finds a history whose counter in `clock` is higher than any counter that its owner has synced or sent.
     pub fn counts_too_far(&self, clock: &Clock) -> Option<String> {
         let (history, counter) = clock.entries().find(|(history, counter)| *counter > self.published(history))?;
         let (name, synced) = (self.names.history(history), self.synced(history));
@@ -343,8 +346,8 @@ impl KeyLedger {
         !self.dots[dot].content.is_live(now) || self.has_other_dot(dot, &BTreeSet::new())
     }
 
-    /// A request that was applied twice has two dots (R7). One of them is enough in a read, and superseding one
-    /// supersedes both.
+    /// Whether the request of this dot has another dot that is shown or superseded. A request that was applied twice
+    /// has two dots (R7). A read needs to show only one of them, and superseding one supersedes both.
     fn has_other_dot(&self, dot: &Dot, shown: &BTreeSet<Dot>) -> bool {
         let request = self.dots[dot].request;
         let mut others = self.dots.iter().filter(|(other, sibling)| *other != dot && sibling.request == request);

@@ -28,7 +28,7 @@ use crate::workload::Levels;
 /// The layouts in which a request needs a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum QuorumIn {
-    /// The one that reads use.
+    /// Only the layout that reads use.
     ReadLayout,
     AllWrittenLayouts,
 }
@@ -171,7 +171,7 @@ impl Witness {
         }
     }
 
-    /// A client or a forwarding node has sent a write.
+    /// Records that a client or a forwarding node has sent a write.
     fn write_requested(&mut self, call: CallId, put: &Put) {
         self.conditional_write_requested(call, put, None);
     }
@@ -227,8 +227,8 @@ impl Witness {
         }
     }
 
-    /// The context that a write returns may cover only this write and what it has superseded, because its writer has
-    /// seen nothing else.
+    /// Checks that the context that a write returns covers only this write and what it superseded, because the writer
+    /// has seen nothing else.
     fn check_write_context(&mut self, key: &ObjectKey, request: RequestId, reply: &PutReply, at: &str) {
         let Some(clock) = reply.context.as_ref().and_then(|context| self.decode_context(key, context)) else { return };
         self.check_clock(key, &clock, at);
@@ -254,7 +254,7 @@ impl Witness {
         };
         let counts = |report: &&ReplicaReport| match report.outcome {
             Outcome::Found { .. } => true,
-            // A fallback does not know whether the key exists.
+            // A "not found" counts only from a primary, because a fallback does not know whether the key exists.
             Outcome::NotFound => is_primary(report.node),
             Outcome::Pending | Outcome::Stored | Outcome::Failed(_) => false,
         };
@@ -271,8 +271,8 @@ impl Witness {
         }
     }
 
-    /// A read that waits for its repair returns only what its quorum has stored. A disk that was lost since the read
-    /// was `sent` may have been one of them.
+    /// Checks that a read that waited for its repair returned only what a quorum has stored. Disks that were lost after
+    /// the read was `sent` still count towards that quorum.
     fn check_repair(&mut self, quorum: &QuorumRequest, reply: &GetReply, sent: SimTime) {
         let key = &quorum.key;
         if reply.clock.is_empty() || self.is_removed_tombstone(key, &reply.clock) {
@@ -294,7 +294,7 @@ impl Witness {
         }
     }
 
-    /// Counts the nodes again that a coordinator has counted.
+    /// Checks that the nodes that a coordinator reports do form a quorum.
     fn check_reported_quorum(
         &mut self,
         quorum: &QuorumRequest,
@@ -310,7 +310,7 @@ impl Witness {
         }
     }
 
-    /// Whether these nodes are a quorum by any ring that the coordinator may have used.
+    /// Whether these nodes are a quorum in any ring that the coordinator may have used.
     fn is_met(&self, quorum: &QuorumRequest, nodes: &BTreeSet<NodeId>, layouts: QuorumIn) -> bool {
         let is_met_by = |primaries: &[NodeId]| {
             let needed = QuorumSize::of(quorum.levels.replicas, quorum.levels.primaries, primaries.len());

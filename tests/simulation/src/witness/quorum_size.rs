@@ -1,5 +1,5 @@
-//! How many replicas a request needs. This is computed here again, so that a bug in the product's quorums cannot hide
-//! itself.
+//! How many replicas a request needs. The witness computes this independently, so that it notices a bug in the
+//! product's quorum code.
 
 use starling_core::quorum::Level;
 

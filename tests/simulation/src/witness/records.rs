@@ -51,7 +51,8 @@ impl Witness {
         let directory = self.disks[host.0].directory;
         let is_new = |sibling: &&Sibling| {
             let dot = &sibling.dot;
-            // A dot that was sent before its sync is new now, unless a crash has lost it and a peer has returned it.
+            // A dot that was sent before its sync still counts as new when it is synced. The exception is a dot that a
+            // crash has lost and a peer has sent back.
             let is_synced_now = dot.counter > self.ledger.synced(&dot.history)
                 && after.own_counter.is_some_and(|own| own.birth == dot.history.birth);
             let is_known = before.is_some_and(|before| before.object.clock().covers(dot))
@@ -61,7 +62,7 @@ impl Witness {
         after.object.siblings().iter().filter(is_new).cloned().collect()
     }
 
-    /// The clock of a record never goes back.
+    /// Checks that the clock of a record never goes backwards.
     fn check_progress(&mut self, host: HostId, key: &ObjectKey, before: &Object, after: &Object) {
         if !after.clock().covers_all(before.clock()) {
             let (from, to) = (self.names.clock(before.clock()), self.names.clock(after.clock()));
@@ -70,7 +71,7 @@ impl Witness {
         }
     }
 
-    /// A new write replaces everything that its coordinator held, and has a later timestamp (R6).
+    /// Checks that a new write replaces everything that its coordinator held, and has a later timestamp (R6).
     fn check_last_write_wins(
         &mut self,
         host: HostId,

@@ -26,8 +26,8 @@ impl Witness {
         }
     }
 
-    /// Before reads use a layout, each new primary must have what each old one held when it began to write to both
-    /// layouts.
+    /// Checks, when reads switch to a new layout, that each new primary has everything that each old primary held when
+    /// it began to write to both layouts.
     fn check_new_primaries(&mut self, before: &Ring, after: &Ring) {
         self.count_check(Invariant::NewPrimariesComplete);
         let mut problems = Vec::new();
@@ -59,8 +59,8 @@ impl Witness {
         }
     }
 
-    /// A node with a new disk has declared a partition complete. It must have everything that each other primary held when
-    /// that primary stopped counting the lost disk.
+    /// Checks a partition that a node with a new disk has declared rebuilt. The node must have everything that each
+    /// other primary held when that primary learned of the new disk.
     pub(super) fn check_rebuilt(&mut self, host: HostId, partition: Partition) {
         let Identity { node, directory, .. } = self.identities[host.0].clone();
         let Some(ring) = self.ring_log.ring_of(host).cloned() else { return };

@@ -13,9 +13,9 @@ use crate::kernel::network::HostId;
 
 /// What the witness does when a node has synced an entry.
 pub enum RingEvent {
-    /// The node now writes to this new layout too. Its present copies must reach the new primaries.
+    /// The node now writes to this new layout too. Its current copies must reach the new primaries.
     LayoutBegun(LayoutVersion),
-    /// The node now knows that a member has a new directory. Its present copies must reach this directory.
+    /// The node now knows that a member has a new directory. The node's current copies must reach this directory.
     DirectoryRegistered(DirectoryId),
     /// The first node has switched its reads to a new layout.
     ReadsSwitched {
@@ -28,7 +28,7 @@ pub enum RingEvent {
 pub struct RingLog {
     entries: BTreeMap<Epoch, Entry>,
     rings: BTreeMap<Epoch, Arc<Ring>>,
-    /// Of each node; 0 before it belongs to the cluster.
+    /// The epoch of each node; 0 before the node belongs to the cluster.
     epochs: Vec<Epoch>,
 }
 
@@ -55,7 +55,7 @@ impl RingLog {
         self.rings.get(&self.epochs[host.0])
     }
 
-    /// The ring of this epoch; without an epoch, that of the host.
+    /// The ring of the given epoch, or else the host's current ring.
     pub fn ring_at(&self, epoch: Option<Epoch>, host: HostId) -> Option<&Arc<Ring>> {
         epoch.map_or_else(|| self.ring_of(host), |epoch| self.rings.get(&epoch))
     }
@@ -70,7 +70,7 @@ impl RingLog {
         counts.min().unwrap_or_default()
     }
 
-    /// The disk of a host was replaced by one with a shorter log, or with none.
+    /// Records that the disk of a host was replaced by a disk with a shorter layout log, or with no log.
     pub fn roll_back(&mut self, host: HostId, epoch: Epoch) {
         self.epochs[host.0] = epoch;
     }

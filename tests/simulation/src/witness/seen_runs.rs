@@ -1,5 +1,5 @@
-//! Which nodes can tell that a directory was rolled back to an old copy (R3). A node counts its runs, and its peers
-//! remember the latest run that they have seen in a handshake.
+//! Tracks which nodes can tell that a directory was rolled back to an old copy (R3). A node counts its runs, and its
+//! peers remember the latest run that they have seen in a handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub struct SeenRuns {
     latest: BTreeMap<DirectoryId, u64>,
     /// Runs in handshakes that the acceptor has not answered yet, by connection.
     unanswered: BTreeMap<u64, Run>,
-    /// The hosts that have stored a run. They do so before they answer the handshake.
+    /// The hosts that have stored a run. A host stores it before they answer the handshake.
     stored_by: BTreeMap<(DirectoryId, u64), BTreeSet<HostId>>,
 }
 
@@ -55,12 +55,12 @@ impl SeenRuns {
         }
     }
 
-    /// For a directory that was rolled back to its state of run `restored`, in a cluster of `nodes`. A node can tell if
-    /// it has stored a later run, because the directory will use the number of that run again.
+    /// Whether the cluster of `nodes` nodes detects that a directory was rolled back to its run `restored`. A peer can
+    /// tell if it has stored a later run, because the directory will use that run's number again.
     pub fn detection(&self, directory: DirectoryId, restored: u64, nodes: usize) -> RollbackDetection {
         let later = self.stored_by.range((directory, restored + 1)..=(directory, u64::MAX));
         let can_tell: BTreeSet<&HostId> = later.flat_map(|(_, hosts)| hosts).collect();
-        // Includes the node itself.
+        // This number includes the rolled-back node itself.
         let cannot_tell = nodes - can_tell.len();
         match self.latest.get(&directory) {
             _ if !can_tell.is_empty() && cannot_tell <= nodes / 2 => RollbackDetection::Certain,

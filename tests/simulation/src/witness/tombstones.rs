@@ -1,5 +1,5 @@
-//! Checks the removal of tombstones and expired values (R11): nothing that they cover may be left where it could return
-//! from.
+//! Checks the removal of tombstones and expired values (R11): no node may still hold a value that they cover, because
+//! that value could come back.
 
 use starling_core::clock::{Clock, Dot};
 use starling_core::name::ObjectKey;
@@ -24,15 +24,16 @@ impl Witness {
         }
     }
 
-    /// Finds a value that has not expired yet. If the clocks of all primaries are ahead, they rightly agree that it
-    /// has.
+    /// Finds a removed value that had not expired yet. That is excused if the clocks of all primaries are ahead,
+    /// because then they rightly agree that it has expired.
     fn removed_too_early(&self, key: &ObjectKey, removed: &Object) -> Option<String> {
         let has_correct_clock = self.primaries(key).iter().any(|primary| !self.clock_errors.ahead.contains(primary));
         let live = removed.siblings().iter().find(|sibling| sibling.is_live(time::wall()))?;
         has_correct_clock.then(|| format!("{} is live", self.names.dot(&live.dot)))
     }
 
-    /// Each primary must have had the tombstone, and no member may hold a live value that it covers.
+    /// The nodes that should have blocked the removal: primaries that never had the tombstone, and members that hold a
+    /// live value that it covers.
     fn nodes_not_ready(&self, host: HostId, key: &ObjectKey, removed: &HeldRecord) -> Vec<String> {
         let clock = removed.object.clock();
         let Some(ring) = self.ring_log.ring_at(removed.marked_by.map(|round| round.epoch), host) else {
@@ -69,16 +70,16 @@ impl Witness {
         }
     }
 
-    /// Finds a live sibling that the clock of a tombstone covers. Siblings from an old copy of a disk that nobody may
-    /// have detected are excused.
+    /// Finds a live sibling that the clock of a tombstone covers. Siblings from a disk rollback that may have gone
+    /// undetected are excused.
     fn resurrectable<'a>(&self, key: &ObjectKey, object: &'a Object, tombstone: &Clock) -> Option<&'a Sibling> {
         let is_excused = |dot: &Dot| self.undetected_copies.get(key).is_some_and(|clock| clock.covers(dot));
         let is_covered = |sibling: &&Sibling| sibling.is_live(time::wall()) && tombstone.covers(&sibling.dot);
         object.siblings().iter().find(is_covered).filter(|sibling| !is_excused(&sibling.dot))
     }
 
-    /// Whether a tombstone with this clock, or a later one, was removed. If the ring changed before a primary removed
-    /// it, this primary has restored its tombstone, and rightly is the only one to have it.
+    /// Whether a tombstone with this clock, or a later one, was removed. Such a tombstone may rightly be on a single
+    /// primary: if the ring changes during the removal, a primary that has not deleted the tombstone yet restores it.
     pub(super) fn is_removed_tombstone(&self, key: &ObjectKey, clock: &Clock) -> bool {
         self.ledger.removed_tombstones(key).covers_all(clock)
     }

@@ -81,7 +81,7 @@ impl WorkloadClient {
         let (mut attempts, mut paused) = (0, Duration::ZERO);
         while attempts < max_attempts {
             if attempts > 0 {
-                // Meanwhile, other clients may write.
+                // Pause before the retry, so that other clients can write in between.
                 let pause = Duration::from_millis(rng.random_range(0..2_000));
                 tokio::time::sleep(pause).await;
                 paused += pause;
@@ -243,7 +243,8 @@ fn describe_result(result: &WriteResult) -> String {
     }
 }
 
-/// One write in four has metadata, and the same in each attempt.
+/// The metadata of a write. One write in four has some. It is derived from the request id, so all attempts send the
+/// same.
 fn metadata_of(request: RequestId) -> Metadata {
     let fields = request.0.is_multiple_of(4).then_some((CONTENT_TYPE, "text/plain"));
     Metadata::new(fields).expect("the field is valid")

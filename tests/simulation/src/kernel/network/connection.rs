@@ -56,7 +56,7 @@ pub struct Endpoint {
     pub unread: VecDeque<Bytes>,
     /// On the way to this endpoint.
     pub in_flight: VecDeque<Segment>,
-    /// When the last segment in flight arrives. Later ones may not overtake it.
+    /// When the last segment in flight arrives. Later segments must not overtake it.
     pub last_arrival: SimTime,
     /// Bytes in flight or unread, limited by [`WINDOW`].
     pub pending_bytes: usize,
@@ -100,7 +100,7 @@ impl Connection {
         (self.host(side.other()), self.host(side))
     }
 
-    /// True if nobody can notice that the connection is forgotten.
+    /// Whether the connection can be forgotten: both sides have closed it, and nothing is in flight.
     pub fn is_over(&self) -> bool {
         self.endpoints.iter().all(|endpoint| endpoint.closed && endpoint.in_flight.is_empty())
     }

@@ -1,4 +1,4 @@
-//! The wire below sealed gossip.
+//! The simulated UDP transport for sealed gossip.
 //!
 //! Only chitchat's real UDP socket can serialise an envelope. So an envelope stays in the network's [`Envelopes`], and
 //! the message that is sealed and sent is a ticket for it. A node gets the envelope only if the seal lets the ticket
@@ -18,7 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{HostId, NetworkHandle};
 
-/// Envelopes of lost datagrams are never claimed. At the limit the oldest is dropped, and its ticket is malformed.
+/// Maximum number of waiting envelopes. A limit is needed because envelopes of lost datagrams are never claimed. At the
+/// limit the oldest envelope is dropped, and its ticket then counts as malformed.
 const MAX_ENVELOPES: usize = 4096;
 
 pub struct GossipTransport {
@@ -43,7 +44,8 @@ pub struct Envelopes {
 }
 
 impl Envelopes {
-    /// The ticket has a hash of the envelope, so that the fingerprint of a run covers the content of gossip.
+    /// Stores an envelope and returns its ticket. The ticket includes a hash of the envelope, so that the run's
+    /// fingerprint covers the content of gossip.
     fn deposit(&mut self, envelope: ChitchatEnvelope) -> Vec<u8> {
         let hash = xxh3_64(format!("{envelope:?}").as_bytes());
         self.deposited += 1;

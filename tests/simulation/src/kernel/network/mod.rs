@@ -40,7 +40,7 @@ impl HostId {
         SocketAddr::from(([127, 0, 0, last], 7400))
     }
 
-    /// The same address with a name.
+    /// The host's address with a DNS name in place of the IP address.
     pub fn named_address(self) -> String {
         format!("host-{}:7400", self.0 + 1)
     }
@@ -67,7 +67,7 @@ pub struct LinkQuality {
 }
 
 impl LinkQuality {
-    /// The network of one rack.
+    /// A healthy network within one rack.
     pub const HEALTHY: LinkQuality =
         LinkQuality { delay: Duration::from_micros(300), jitter: Duration::from_micros(400), loss: 0.0 };
 
@@ -115,7 +115,7 @@ impl Network {
         self.lock().default_quality = quality;
     }
 
-    /// Replaces all earlier exceptions from the default.
+    /// Sets the links that deviate from the default quality, and replaces all earlier such settings.
     pub fn set_link_qualities(&self, qualities: BTreeMap<Link, LinkQuality>) {
         self.lock().link_qualities = qualities;
     }
@@ -134,8 +134,9 @@ impl Network {
         self.lock().reset_connections(a, b);
     }
 
-    /// Makes open connections lose what is sent over these links, like a firewall that has forgotten them. With `only`,
-    /// a single one does: it is chosen by its position among them, from 0 to 1. Returns whether there was any.
+    /// Makes open connections silently lose what is sent over these links, like a firewall that has forgotten them.
+    /// With `only`, just one connection is affected; the value, from 0 to 1, is its position in the list. Returns
+    /// whether any connection was affected.
     pub fn silence_connections(&self, links: &BTreeSet<Link>, only: Option<f64>) -> bool {
         self.lock().silence_connections(links, only)
     }
@@ -152,7 +153,7 @@ impl Network {
         self.lock().end_process(host, Power::On);
     }
 
-    /// The host falls silent.
+    /// Cuts the power of a host, so that it falls silent without resetting its connections.
     pub fn power_off(&self, host: HostId) {
         self.lock().end_process(host, Power::Off);
     }

@@ -14,9 +14,9 @@ use super::{HostId, Link, LinkIncident, LinkQuality, NetworkObserver};
 use crate::kernel::rng::SimRng;
 use crate::kernel::time::{self, SimTime};
 
-/// Connections that wait to be accepted. Further ones are refused.
+/// Maximum number of connections that wait to be accepted. Further connections are refused.
 const MAX_BACKLOG: usize = 128;
-/// Unread datagrams. Further ones are dropped.
+/// Maximum number of unread datagrams. Further datagrams are dropped.
 const MAX_DATAGRAMS: usize = 256;
 /// The first retransmission timeout of TCP: RFC 6298 says one second, but Linux starts lower.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
@@ -53,7 +53,7 @@ enum Packet {
     /// The next segment in flight to this side.
     Segment(u64, Side),
     Reset(u64, Side),
-    /// TCP gives up a connection without acknowledgements.
+    /// A pseudo-packet: TCP gives up a connection on which nothing is acknowledged.
     TimedOut(u64, Side),
     Datagram(Vec<u8>),
 }
@@ -92,7 +92,7 @@ pub struct State {
     pub cuts: BTreeMap<Link, usize>,
     pub connections: BTreeMap<u64, Connection>,
     pub envelopes: Envelopes,
-    /// Woken after the lock on this state is released, because a waker may need it.
+    /// Tasks to wake once the lock on this state is released, because a waker may need the lock.
     pub to_wake: Vec<Waker>,
     hosts: Vec<Host>,
     observer: Box<dyn NetworkObserver>,
@@ -201,7 +201,7 @@ impl State {
         }
     }
 
-    /// Returns whether there was such a connection.
+    /// Silences the connections over these links. Returns whether there were any.
     pub fn silence_connections(&mut self, links: &BTreeSet<Link>, only: Option<f64>) -> bool {
         let mut ids = Vec::new();
         for (id, connection) in &mut self.connections {
@@ -228,7 +228,7 @@ impl State {
         }
         let hosts = Side::BOTH.map(|side| (side, connection.host(side)));
         for (side, host) in hosts {
-            // Each host decides for itself, so this crosses no link.
+            // The timeout is local to each host, so this packet crosses no link.
             self.schedule(time::now() + TCP_USER_TIMEOUT, (host, host), Packet::TimedOut(id, side));
         }
     }
@@ -238,7 +238,8 @@ impl State {
         self.connections.get_mut(id).is_some_and(|connection| connection.endpoint(*side).is_silenced)
     }
 
-    /// The sender keeps the bytes in its buffer, because nobody acknowledges them.
+    /// Loses a packet on a silenced connection. Its bytes keep filling the sender's window, because they are never
+    /// acknowledged.
     fn lose(&mut self, link: Link, packet: &Packet) {
         self.observer.link_incident(link, LinkIncident::Silenced);
         if let Packet::Segment(id, side) = packet {
@@ -429,13 +430,13 @@ impl State {
     }
 
     fn send(&mut self, link: Link, packet: Packet) {
-        // Lost datagrams do not get here, and no other datagram is retransmitted.
+        // Datagrams are never retransmitted, so only the latency applies. Lost datagrams were already dropped.
         let is_datagram = matches!(packet, Packet::Datagram(_));
         let at = if is_datagram { time::now() + self.latency(link) } else { self.arrival(link) };
         self.schedule(at, link, packet);
     }
 
-    /// When a packet arrives that is sent now and retransmitted after each loss.
+    /// The arrival time of a packet that is sent now, including retransmissions after random losses.
     fn arrival(&mut self, link: Link) -> SimTime {
         let loss = self.quality(link).loss;
         let mut waited = Duration::ZERO;

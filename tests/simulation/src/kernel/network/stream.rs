@@ -77,7 +77,7 @@ impl starling_proto::network::Network for NetworkHandle {
                 Some(mut state) if state.has_host(to) => state.open(self.host, to),
                 _ => return Err(io::ErrorKind::NetworkUnreachable.into()),
             };
-            // Created before the handshake ends, so that a caller who gives up closes the connection.
+            // Create the stream before the handshake ends, so that dropping this future closes the connection.
             let stream = TcpStream { network: self.clone(), id, side: Side::Dialer };
             poll_fn(|context| self.poll_connected(id, context)).await?;
             Ok(Box::new(stream) as BoxedStream)

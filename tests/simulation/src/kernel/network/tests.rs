@@ -35,7 +35,7 @@ impl TwoHosts {
         TwoHosts { network, sender: Process::start("sender"), receiver: None, now: time::now() }
     }
 
-    /// The first numbers have arrived, and the others have not.
+    /// Two hosts in the middle of the transfer: the first numbers have arrived, and the rest have not.
     fn amid_transfer() -> (TwoHosts, Received) {
         let mut hosts = TwoHosts::new();
         let received = hosts.start_receiver();
