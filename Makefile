@@ -1,6 +1,6 @@
 # What people type. Everything here works from a fresh checkout.
 
-.PHONY: help build release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
+.PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
 	simulation simulate trial figures doc soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the programs there.
@@ -24,6 +24,9 @@ setup-test:
 
 build: setup     ## Build starling-node and starling (target/debug)
 	cargo build $(PROGRAMS)
+
+run: build       ## Build them, and start five nodes on this machine
+	target/debug/starling local up
 
 release: setup   ## Build them optimised (target/release)
 	cargo build --release --package starling-cli --package starling-node
@@ -124,7 +127,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/reference/performance.md
 	cargo build --release --package starling-node --package starling-baseline
 	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open --scenarios growth,faults,large \
-		--write docs/reference/performance.md --output docs/reference/performance.json
+		--write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

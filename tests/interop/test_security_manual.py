@@ -1,4 +1,4 @@
-"""The commands of docs/guide/security.md run as printed."""
+"""The commands of docs/guide/security.md and docs/guide/rotation.md run as printed."""
 
 import os
 import random
@@ -33,7 +33,7 @@ def outputs_of(commands, folder):
 
 
 def test_each_command_succeeds_and_prints_the_lines_that_the_manual_shows(tmp_path):
-    steps = transcript("guide/security.md")
+    steps = transcript("guide/security.md") + transcript("guide/rotation.md")
     assert len(steps) > 20
     for (command, shown), printed in zip(steps, outputs_of((command for command, _ in steps), tmp_path), strict=True):
         for line in shown.splitlines():

@@ -10,7 +10,12 @@ import pytest
 
 from cluster import PROGRAMS, ROOT, Cluster
 
-SECTION = (ROOT / "docs" / "guide" / "tutorial.md").read_text().split("\n## The same in four languages\n")[1].split("\n## ")[0]
+SECTION = (
+    (ROOT / "docs" / "guide" / "tutorial.md")
+    .read_text()
+    .split("\n## The same in four languages\n")[1]
+    .split("\n## ")[0]
+)
 BLOCKS = dict(re.findall(r"^```(\w+)\n(.*?)^```$", SECTION, re.MULTILINE | re.DOTALL))
 FIRST_PORT = 7480
 

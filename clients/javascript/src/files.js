@@ -41,7 +41,7 @@ export function reloading(files, load) {
 }
 
 /**
- * Follows the node's rule for secret files (docs/guide/security.md). Windows has no such modes.
+ * Follows the node's rule for secret files (docs/reference/security.md). Windows has no such modes.
  * @param {string} option
  * @param {Path} file
  */

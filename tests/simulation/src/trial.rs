@@ -1,4 +1,4 @@
-//! Tests the simulator: it must find every deliberate fault. Prints the table in `docs/internals/testing.md`.
+//! Tests the simulator: it must find every deliberate fault. Prints how many seeds each fault takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -6,13 +6,13 @@ use starling_core::fault::Fault;
 use starling_core::settings::Setting;
 use starling_node::config::{KEYS, Settings, Source};
 
-const TESTING: &str = include_str!("../../../docs/internals/testing.md");
+const SIMULATOR: &str = include_str!("../../../docs/reference/simulator.md");
 const CONFIGURATION: &str = include_str!("../../../docs/reference/configuration.md");
 
 #[test]
 fn the_quoted_command_prints_the_quoted_transcript() {
-    let section = TESTING.split("\n## ").find(|section| section.starts_with("Reading a transcript\n"));
-    let section = section.expect("docs/internals/testing.md has this section");
+    let section = SIMULATOR.split("\n## ").find(|section| section.starts_with("Reading a transcript\n"));
+    let section = section.expect("docs/reference/simulator.md has this section");
     let indented: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let (command, quoted) = indented.split_first().expect("a command and its output are quoted");
     let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags(command)).output().unwrap();
@@ -42,7 +42,7 @@ fn without_numbers(line: &str) -> String {
 fn the_table_of_deliberate_faults_is_complete() {
     for fault in Fault::ALL {
         let row = format!("\n| {fault} | {} | ", fault.mistake());
-        assert_eq!(TESTING.matches(&row).count(), 1, "expected one row that begins with{row}");
+        assert_eq!(SIMULATOR.matches(&row).count(), 1, "expected one row that begins with{row}");
     }
 }
 
@@ -102,7 +102,7 @@ fn collect(environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Settings {
 /// Translates `make simulate SEED=2 FAULT=…` to the arguments that the Makefile passes to the simulator.
 fn flags(command: &str) -> Vec<String> {
     let words =
-        command.strip_prefix("make simulate ").expect("docs/internals/testing.md quotes a make command").split(' ');
+        command.strip_prefix("make simulate ").expect("docs/reference/simulator.md quotes a make command").split(' ');
     let flag = |word: &str| {
         let (name, value) = word.split_once('=').expect("NAME=VALUE");
         format!("--{}={value}", name.to_lowercase())
