@@ -37,7 +37,7 @@ use starling_storage::{Identity, MemoryDisk, MemoryEngine, Space, Store, StoreLi
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// Far more than any of these steps needs.
+/// A timeout that is far longer than any step of these tests needs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time on all clocks.
 const NOON: WallTime = WallTime(1_000_000);
@@ -97,17 +97,18 @@ impl Blocking for InlineBlocking {
     }
 }
 
-/// What becomes of each lookup of a name.
+/// How the name server treats each lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum NameServer {
     #[default]
     Answers,
     Fails,
-    /// Lookups wait until it does something else.
+    /// Lookups wait until the name server changes to another mode.
     IsSilent,
 }
 
-/// Knows the nodes as `n1:1`, `n2:2` and so on. The first address of each cannot be reached.
+/// A resolver that knows the nodes as `n1:1`, `n2:2` and so on. The first address that it returns for each name is
+/// unreachable.
 #[derive(Clone, Default)]
 struct TestNames(watch::Sender<NameServer>);
 
@@ -195,7 +196,7 @@ impl TestCluster {
         Started { node, stop, ended }
     }
 
-    /// Starts `count` nodes that know each other by names.
+    /// Starts one node for each disk. The nodes know each other by name.
     async fn start_named(&self, disks: &[MemoryDisk]) -> Vec<Started> {
         assert!(self.is_named);
         join_all((1..).zip(disks).map(|(number, disk)| self.start(number, disk))).await
@@ -220,7 +221,7 @@ impl TestCluster {
     }
 }
 
-/// Waits until each of these nodes sees as many alive.
+/// Waits until each of these nodes sees all of them alive.
 async fn see_each_other(nodes: &[Started]) {
     for Started { node, .. } in nodes {
         let mut view = node.cluster.watch_gossip();
@@ -314,7 +315,7 @@ async fn requests_go_on_within_seconds_after_all_connections_have_died_without_a
         chaos.silence(SilencedConnections { to: (1..=3).map(address).collect(), lost });
         let took = full_rate_after(&carts, &format!("{lost:?}")).await;
         println!("{lost:?}: full rate after {took:?}");
-        // TCP alone would take a quarter of an hour.
+        // Without Starling's own detection, TCP would take 15 minutes to give up the connections.
         assert!(took < Duration::from_secs(3), "{lost:?}: {took:?}");
     }
 }
@@ -384,12 +385,12 @@ async fn nodes_whose_names_have_unreachable_addresses_too_stay_together_without_
     tokio::time::timeout(TIMEOUT, cluster.init(5, &members)).await.unwrap();
     stop(members.remove(0)).await;
     tokio::time::timeout(TIMEOUT, see_each_other(&members)).await.unwrap();
-    // Every node has to have heard of the others again: heartbeats do not come from the seed any more.
+    // Wait beyond the failure detector's timeout. The nodes then see each other only if they gossip without the seed.
     tokio::time::sleep(2 * Timing::default().patience).await;
     tokio::time::timeout(TIMEOUT, see_each_other(&members)).await.unwrap();
 }
 
-/// Waits until a node has stored where a member is.
+/// Waits until a node has stored the address of a member.
 async fn has_stored(Started { node, .. }: &Started, member: u64, port: u16) {
     let expected: SocketAddr = address(port).parse().unwrap();
     wait_until(|| node.cluster.store.last_addresses().get(&NodeId(member)) == Some(&expected)).await;
@@ -478,7 +479,8 @@ async fn a_node_with_a_full_disk_reads_from_a_peer_whose_restart_it_cannot_recor
     assert_eq!(cart.values().count(), 1);
 }
 
-/// Otherwise an old copy of the directory could mint the same dots again, and no peer would notice (R3).
+/// If the member continued its counters, an old copy of its directory could mint the same dots again, and no peer would
+/// notice (R3).
 #[tokio::test]
 async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_restart() {
     assert_eq!(histories_after_an_unrecorded_restart().await, 2);
@@ -487,7 +489,8 @@ async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_re
     assert_eq!(histories_after_an_unrecorded_restart().await, 1, "this test notices the fault");
 }
 
-/// The histories of a key that a member has written before and after its restart.
+/// Writes a key before and after a restart that the peer cannot record, and returns the number of histories in its
+/// clock.
 async fn histories_after_an_unrecorded_restart() -> usize {
     let (cluster, disks) = (TestCluster::default(), [(); 2].map(|()| MemoryDisk::default()));
     let members = [cluster.start(1, &disks[0]).await, cluster.start(2, &disks[1]).await];

@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 const CLIENTS: usize = 4;
 const WRITERS_PER_CLIENT: usize = 6;
 const CONCURRENT_READS: usize = 24;
-/// New hints that a dead node must have before it is restarted.
+/// How many new hints for a dead node must exist before it is restarted.
 const MIN_HINTS: u64 = 100;
-/// Keys whose replicas are compared after handoff.
+/// How many keys have their replicas compared after handoff.
 const SAMPLE: usize = 300;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_nodes_killed_one_after_another() {
-    // On a small machine, the default is one thread for requests, which would hide races.
+    // Use three request threads. The default on a small machine is one, which would hide races.
     let mut cluster = Cluster::start_with_flags(5, &["--threads", "3"]).await;
     let recorder = Recorder::default();
     let run = Arc::new(Run::new(short_or_soak(20_000, 80_000), short_or_soak(5, 20)));
@@ -55,15 +55,15 @@ async fn acknowledged_writes_survive_nodes_killed_one_after_another() {
     assert!(verdict.of(AcknowledgedWriteLost).times >= written.all.len() as u64, "{verdict}");
 }
 
-/// The progress of the test, shared by all writers. It ends after a number of writes and kills, not after a time, so that it
-/// is equally thorough on slow machines.
+/// The progress of the test, shared by all writers. The test ends after a number of writes and kills, not after a time,
+/// so that it is equally thorough on slow machines.
 struct Run {
     min_writes: usize,
     kills: usize,
     attempted: AtomicUsize,
     completed: AtomicUsize,
     killed: AtomicUsize,
-    /// Odd while one node is down and all others know it.
+    /// A counter that is odd while one node is down and all other nodes know it.
     phase: AtomicUsize,
 }
 
@@ -82,8 +82,8 @@ impl Run {
 #[derive(Default)]
 struct Written {
     all: BTreeSet<usize>,
-    /// Written while the other nodes knew that one was down. The coordinator sent a hint to a fallback and did not die, so
-    /// only handoff can bring the write to the dead node.
+    /// The writes that were made while all other nodes knew that a node was down. The coordinator sent a hint to a
+    /// fallback and did not die, so only handoff can bring the write to the dead node.
     hinted: BTreeSet<usize>,
 }
 
@@ -113,7 +113,7 @@ async fn write_until_done(run: Arc<Run>, bucket: Bucket) -> Written {
                     written.hinted.insert(number);
                 }
             }
-            // Expected when a node dies.
+            // These errors are expected when a node dies.
             Err(
                 ClientError::WriteQuorumNotMet { .. }
                 | ClientError::DeadlinePassed { .. }
@@ -134,8 +134,8 @@ async fn write_until_done(run: Arc<Run>, bucket: Bucket) -> Written {
     written
 }
 
-/// Kills the nodes in turn, evenly spread over the writes. Every other node stays down until its peers hold hints for it;
-/// the rest are restarted at once.
+/// Kills the nodes in turn, evenly spread over the writes. Every second victim stays down until its peers hold hints
+/// for it; the rest are restarted at once.
 async fn kill_nodes_in_turn(cluster: &mut Cluster, run: &Run) {
     let client = cluster.client().await;
     for kill in 0..run.kills {
@@ -159,7 +159,7 @@ async fn wait_for_hints(cluster: &Cluster, run: &Run, client: &Client, victim: u
     cluster.wait_noticed_dead(victim).await;
     run.phase.fetch_add(1, Ordering::SeqCst);
     let target = cluster.id_of(client, victim);
-    // Writes that timed out on the dead node have left hints already.
+    // Count from the current number, because writes that timed out on the dead node have already left hints.
     let enough = cluster.hints_for(target).await + MIN_HINTS;
     eventually("the fallbacks hold hints", || async {
         let held = cluster.hints_for(target).await;

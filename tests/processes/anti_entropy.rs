@@ -97,7 +97,8 @@ async fn the_repair_command_finds_and_repairs_all_differences() {
     assert_eq!(report["comparisons"], 3, "three nodes form three pairs: {report}");
 }
 
-/// The third node lacks 30 keys. It differs from both others, unless the first comparison has already repaired a key.
+/// Checks the report of a repair in which the third node lacked 30 keys. Each key counts as a difference once for each
+/// of the two peers, unless the first comparison has already repaired it.
 fn assert_repaired(report: &serde_json::Value) {
     let differences = report["differences"].as_u64().unwrap();
     assert!((30..=60).contains(&differences), "{report}");

@@ -37,7 +37,7 @@ async fn a_change_on_one_node_reaches_all_others_even_if_that_node_is_killed() {
     assert!(list(&answer["settings"]).iter().all(|setting| setting["set_on"] == "n1"), "{answer}");
     let expected = json!({"r": "one", "w": "one", "ttl": "1000", "max_siblings": "2"});
     wait_for_settings(&starling, &cluster, &[1, 2], &expected).await;
-    // n3 was down during the change, and n1 cannot tell it any more.
+    // n3 was down during the change, and n1 is now killed, so n3 has to learn the change from another node.
     cluster.kill(1);
     cluster.restart(3).await;
     wait_for_settings(&starling, &cluster, &[3], &expected).await;

@@ -1,4 +1,4 @@
-//! `starling chaos` finds broken promises in faulty builds, and none in the correct one.
+//! `starling chaos` finds broken promises in faulty builds, and none in the correct build.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ async fn no_data_is_lost_when_disks_are_lost_one_after_another() {
     let starling = Starling::without_cluster();
     let report_dir = starling.home().join("report");
     let report_dir = report_dir.to_str().unwrap();
-    // The test interrupts it after both faults.
+    // The duration is only an upper limit: the test interrupts the run after both faults.
     let run = ["chaos", "run", "--seed", "29", "--duration", "10m", "--rate", "200", "--faults", "wipe,replace"];
     let mut experiment = RunningExperiment::start(&starling, &[&run[..], &["--report", report_dir]].concat());
     for fault in ["loses its disk", "is lost for good"] {
@@ -64,8 +64,8 @@ async fn no_data_is_lost_when_disks_are_lost_one_after_another() {
     assert!(outcome["faults"].as_u64() >= Some(2), "{outcome}");
 }
 
-/// Each client shares the side of one node. Requests with `pr=quorum` and `pw=quorum` wait while that side has too few primaries
-/// of the key.
+/// Each client is on the same side of the partition as one node. Requests with `pr=quorum` and `pw=quorum` wait while
+/// that side has too few primaries of the key.
 #[test]
 fn clients_on_both_sides_of_a_partition_complete_fewer_strict_requests() {
     let starling = Starling::without_cluster();
@@ -116,8 +116,8 @@ fn a_build_that_loses_writes_of_the_same_batch_is_caught() {
     assert_caught("batch-from-one-base", 1000, &["acknowledged write lost"]);
 }
 
-/// Runs nodes with a deliberate fault, and expects the checker to find one of these assertions broken. A busy machine that is
-/// asked for too much answers little, so a second run sends the same number of requests in more time.
+/// Runs nodes with a deliberate fault, and expects the checker to find one of these assertions broken. An overloaded
+/// machine answers too few requests, so a second attempt sends the same number of requests at a lower rate.
 fn assert_caught(fault: &str, rate: u32, assertions: &[&str]) {
     let starling = Starling::without_cluster();
     let run = |(rate, duration): (u32, &str)| {
@@ -175,7 +175,8 @@ fn an_experiment_leaves_an_existing_cluster_as_it_was() {
     assert!(Path::new(local.dir()).exists());
 }
 
-/// Three of four nodes lose their disks in turn. If one did not recover its data first, some carts would lose all replicas.
+/// Three of four nodes lose their disks in turn. If the experiment did not wait for each rebuild, some carts would lose
+/// all replicas.
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_data_survives_an_experiment_that_wipes_disks() {
     let starling = Starling::without_cluster();
@@ -248,7 +249,7 @@ async fn a_second_interrupt_skips_the_verdict_and_still_removes_all_nodes() {
 struct RunningExperiment {
     process: Child,
     log: PathBuf,
-    /// The temporary directory, in which its nodes have their data.
+    /// The temporary directory in which the experiment's nodes keep their data.
     temp_dir: PathBuf,
 }
 
@@ -265,7 +266,8 @@ impl RunningExperiment {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits until the log contains `text`. Earlier faults may delay it, so the time limit starts again with each new line.
+    /// Waits until the log contains `text`. Earlier faults may delay the text, so the time limit starts again with each
+    /// new line.
     async fn wait_for_log(&self, text: &str) {
         let mut log = self.log();
         while !log.contains(text) {
@@ -286,7 +288,7 @@ impl RunningExperiment {
     }
 }
 
-/// The nodes end with the process.
+/// Kills the experiment, whose nodes end with it.
 impl Drop for RunningExperiment {
     fn drop(&mut self) {
         drop(self.process.kill());

@@ -45,12 +45,13 @@ async fn a_value_that_no_recorded_write_explains_is_noticed() {
 #[should_panic(expected = "never checked: [\"stale read\"]")]
 async fn a_verdict_fails_if_it_never_checked_an_assertion_of_the_test() {
     let mut recorded = recorded_cart().await;
-    // Without pr, a read may be stale.
+    // A read without `pr` is allowed to be stale, so it does not test the assertion `StaleRead`.
     recorded.carts.get("alice").await.unwrap();
     recorded.recorder.judge_without_read_repair(&mut recorded.cluster, &[AcknowledgedWriteLost, StaleRead]).await;
 }
 
-/// Two operations would make the history invalid, because they write the same value.
+/// If the retry counted as a second operation, the history would be invalid, because two operations would write the
+/// same value.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_repeated_by_another_session_counts_as_one_operation() {
     let mut recorded = recorded_cart().await;
@@ -81,7 +82,8 @@ async fn a_cancelled_write_is_recorded_as_unknown() {
     assert_eq!((verdict.counts.acknowledged, verdict.counts.unknown), (1, 1));
 }
 
-/// A node that is down can have the only copy of a hint. A test must not destroy another disk before that is delivered.
+/// A node that is down can hold the only copy of a write, as a hint. A test must not destroy another disk before that
+/// hint is delivered.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_recovery_check_passes_only_while_every_node_answers() {
     let mut cluster = Cluster::start(4).await;

@@ -40,7 +40,7 @@ async fn two_concurrent_inits_create_at_most_one_cluster() {
     }
 }
 
-/// The test plays the node that runs the first init. It stops after one member has adopted the layout.
+/// The test acts as the node that runs the first `init`, and stops after one member has adopted the layout.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_init_is_completed_by_the_next_one() {
     let cluster = Cluster::start_uninitialised(3).await;

@@ -1,5 +1,5 @@
-//! The command line `starling` on a real cluster: its exit codes and its JSON. The golden tests of the crate `cli` check the
-//! text for humans.
+//! The CLI on a real cluster: its exit codes and its JSON. The golden tests of the crate `cli` check the text for
+//! humans.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -14,9 +14,10 @@ use starling_tests::{
 
 const REQUIRED: [Assertion; 3] = [AcknowledgedWriteLost, FailedWriteVisible, ReplicasDiffer];
 
-/// False if the condition was not met.
+/// Whether a conditional write succeeded. Returns false if its condition was not met.
 ///
 /// # Panics
+///
 /// On any other error.
 fn succeeded(outcome: Result<Stored, ClientError>, condition: Condition) -> bool {
     match outcome {
@@ -26,7 +27,8 @@ fn succeeded(outcome: Result<Stored, ClientError>, condition: Condition) -> bool
     }
 }
 
-/// Conditions are checked by the first primary. If nodes gave up on a slow one, two of them could check at the same time.
+/// Starts nodes with long timeouts. The first primary checks the condition, and if nodes gave up on a slow primary, two
+/// primaries could check it at the same time.
 async fn start_patient(nodes: usize) -> Cluster {
     Cluster::start_with_flags(nodes, &PATIENT_NODES).await
 }
@@ -132,7 +134,7 @@ async fn conditional_writes_work_while_the_first_primary_is_down() {
     before.put("alice", "1").request(request).w(level("all")).if_absent().await.unwrap();
     let first = cluster.primaries(&client, "names", "alice")[0];
     cluster.kill(first);
-    // A new client has no connection to the dead node, so none of its attempts can have reached it.
+    // A new client has no connection to the dead node, so none of its attempts can have reached that node.
     let names = recorder.session(&cluster.patient_client().await).bucket("names");
     assert!(!succeeded(names.put("alice", "2").if_absent().await, Condition::Absent));
     let repeated = names.put("alice", "1").request(request).if_absent().await.unwrap();

@@ -109,8 +109,8 @@ async fn levels_one_and_all_apply_to_replicas_and_to_primaries() {
     assert!(matches!(missed, ClientError::WriteQuorumNotMet { .. }), "{missed}");
 }
 
-/// A cluster that goes through the columns of a table: in each, more primaries of [`KEY`] are down. It has six nodes, so that
-/// three fallbacks remain in the last one.
+/// A cluster that steps through the columns of a table, with more primaries of [`KEY`] down in each. It has six nodes,
+/// so that three fallbacks remain in the last column.
 struct TableTest {
     cluster: Cluster,
     client: Client,
@@ -183,7 +183,7 @@ async fn check_writes(w: &str, pw: &str, row: [Promise; 3]) {
     assert_eq!(verdict.counts.acknowledged, durable as u64);
 }
 
-/// A write is acknowledged before all its copies are stored.
+/// Waits until three nodes hold the value. A write is acknowledged before all its copies are stored.
 async fn wait_for_three_copies(test: &TableTest, value: &str) {
     eventually("three nodes hold the write", || async {
         let holders = test.holders(value).await;
@@ -254,7 +254,8 @@ async fn r_one_can_return_a_stale_value() {
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// The new value is on one disk only. The first read copies it to a second one, so it stays readable without the first disk.
+/// The new value is on one disk only. The first read copies it to a second disk, so it stays readable without the first
+/// disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_after_wait_repair_return_nothing_older_when_another_node_is_down() {
     let mut cluster = Cluster::start_without_anti_entropy(3).await;
@@ -303,7 +304,8 @@ async fn buckets_can_use_last_write_wins_or_fewer_replicas() {
     check_two_replicas(&mut cluster).await;
 }
 
-/// Each of two nodes accepts a write while the other is down. The writes are concurrent, and the later one wins everywhere.
+/// Each of two nodes accepts a write while the other is down. The writes are concurrent, and the later write wins
+/// everywhere.
 async fn check_last_write_wins(cluster: &mut Cluster) {
     let client = cluster.client().await;
     let recorder = Recorder::default();

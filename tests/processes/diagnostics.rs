@@ -51,7 +51,7 @@ async fn the_doctor_tells_nodes_that_were_never_seen_from_dead_ones() {
     eventually("n3 is up and has seen nobody", || async {
         let report = starling.run(&["doctor", "-o", "json"]).json();
         let gossip = findings(&report, "gossip");
-        // The first sentence is for the seconds after a start, the other one for later.
+        // The first wording appears in the seconds after a start, and the second wording later.
         let is_found = gossip.contains("n3 has not seen n1, n2 yet since its start")
             || gossip.contains("n1 is up, but has not been seen since the start of n3");
         assert!(!gossip.contains("dead by n3"), "{report}");
@@ -93,7 +93,7 @@ async fn a_key_with_too_many_siblings_is_found_by_its_operator() {
     let starling = Starling::of(&cluster);
     let carts = cluster.client().await.bucket("carts").unwrap();
     starling.json(0, &["bucket", "set", "carts", "--max-siblings", "2"]);
-    // The setting reaches the other nodes a moment later.
+    // Retry, because the setting takes a moment to reach the other nodes.
     eventually("a write is refused", || async {
         match carts.put("alice", "apples").await {
             Err(ClientError::Invalid(reason)) if reason.contains("over the limit of 2") => Ok(()),

@@ -10,7 +10,7 @@ use starling_core::change::Change;
 use starling_proto::control::NodeStanding;
 use starling_tests::{Bucket, Cluster, Load, RecordedCluster, eventually, level, short_or_soak};
 
-/// Concurrent requests.
+/// The number of concurrent requests.
 const CONCURRENCY: usize = 32;
 
 /// An entry of the layout log registers the new directory. Without a majority there is no entry, and the peers do not accept
@@ -39,7 +39,7 @@ async fn a_wiped_node_counts_in_no_quorum_until_a_majority_has_registered_its_di
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_rebuilds_all_its_data_under_load() {
-    // Slow enough to kill the node during its rebuild.
+    // The handoff rate is low enough that the test can kill the node during its rebuild.
     let RecordedCluster { mut cluster, client, recorder, carts } =
         RecordedCluster::of(Cluster::start_with_flags(3, &["--handoff-rate", "6KiB"]).await).await;
     let keys = 500;
@@ -92,7 +92,7 @@ async fn an_old_copy_of_a_directory_counts_in_no_quorum_and_is_rebuilt() {
     assert!(reason.contains("old copy"), "{reason}");
     let refused = cluster.own_copy(&client, 3, "carts", "alice").await.unwrap_err().to_string();
     assert!(refused.contains("old copy"), "{refused}");
-    // A restart does not change this while there is no majority.
+    // The node stays excluded after a restart, because there is still no majority.
     cluster.kill(3);
     cluster.launch(3);
     cluster.wait_excluded(3).await;
@@ -107,7 +107,8 @@ async fn an_old_copy_of_a_directory_counts_in_no_quorum_and_is_rebuilt() {
     cluster.verify(3).await;
 }
 
-/// The old copy was started once without its peers. So the run counter of its next start is higher than the one they know.
+/// The old copy was started once without its peers. So the run counter of its next start is higher than the counter
+/// that they know.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_is_detected_even_after_a_start_without_its_peers() {
     let RecordedCluster { mut cluster, client, recorder, carts } = RecordedCluster::of(Cluster::start(3).await).await;
@@ -128,7 +129,7 @@ async fn an_old_copy_is_detected_even_after_a_start_without_its_peers() {
     recorder.judge(&mut cluster, &[StaleRead, AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// All peers that the old copy knows have left. It has to ask those that have joined since.
+/// All peers that the old copy knows have left. It has to ask the members that have joined since.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_is_rebuilt_although_all_peers_that_it_knows_have_left() {
     let RecordedCluster { mut cluster, recorder, carts, .. } =
@@ -179,7 +180,7 @@ pub fn restore_directory(cluster: &Cluster, index: usize, saved: &Path) {
     std::fs::rename(saved, &live).unwrap();
 }
 
-/// Checks that n3 does not count. With n2 down, only n1 is left.
+/// Checks that n3 counts in no quorum. With n2 down, only n1 is left to acknowledge.
 async fn check_counts_in_no_quorum(carts: &Bucket) {
     match carts.put("alice", "plums").w(level("2")).await.unwrap_err() {
         ClientError::WriteQuorumNotMet { acknowledged, .. } => assert_eq!(acknowledged.primaries, 1),
@@ -201,7 +202,7 @@ async fn wait_rebuilt_in_new_database(cluster: &mut Cluster, index: usize) {
     cluster.wait_rebuilt(index).await;
 }
 
-/// One byte of a table file changes. Most records can still be read.
+/// One byte of an SST file changes. Most records can still be read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_disk_is_detected_and_lost_records_are_copied_from_peers() {
     let RecordedCluster { mut cluster, client, recorder, carts } =
@@ -209,7 +210,7 @@ async fn a_damaged_disk_is_detected_and_lost_records_are_copied_from_peers() {
     let keys = short_or_soak(2_000, 50_000);
     write_all(&carts, keys).await;
     let load = Load::on(&cluster, &recorder).await;
-    // A restart moves the log into table files.
+    // A restart flushes the WAL to SST files.
     cluster.kill(3);
     cluster.restart(3).await;
     cluster.kill(3);
@@ -229,8 +230,8 @@ async fn a_damaged_disk_is_detected_and_lost_records_are_copied_from_peers() {
     }
 }
 
-/// A truncated log looks like the torn tail that a crash leaves. But it contained acknowledged writes, and perhaps votes, so the
-/// directory is treated as an old copy.
+/// A truncated WAL looks like the torn tail that a crash leaves. But the lost part contained acknowledged writes, and
+/// perhaps votes, so the directory is treated as an old copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncated_log_is_detected_and_lost_records_are_copied_from_peers() {
     let RecordedCluster { mut cluster, client, recorder, carts } = RecordedCluster::of(Cluster::start(3).await).await;
@@ -265,7 +266,7 @@ async fn a_removed_node_that_comes_back_reports_how_it_can_rejoin() {
     cluster.launch(4);
     let reason = cluster.wait_excluded_because(4, "was removed").await;
     assert!(reason.contains("needs an empty data directory"), "{reason}");
-    // With an empty directory it can join again.
+    // With an empty directory the node can join again.
     cluster.kill(4);
     cluster.wipe(4);
     cluster.launch(4);

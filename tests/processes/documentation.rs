@@ -1,4 +1,4 @@
-//! The documentation matches the programs.
+//! The documentation matches the binaries.
 
 use std::process::Command;
 
@@ -29,7 +29,7 @@ fn the_manual_page_and_the_systemd_unit_of_a_node_are_valid() {
 
     let dir = tempfile::tempdir().unwrap();
     let unit = dir.path().join("starling-node.service");
-    // The program and its manual need not be installed on this machine.
+    // Replace the paths, because the binary and its man page need not be installed on this machine.
     let text = include_str!("../../deploy/starling-node.service")
         .replace("/usr/local/bin/starling-node", node.to_str().unwrap())
         .replace("Documentation=man:starling-node(1)\n", "");
@@ -65,7 +65,7 @@ fn every_test_that_the_security_guide_cites_exists() {
     assert_cited_tests_exist(attempts, "security");
 }
 
-/// A guide cites tests as `module::name`.
+/// Checks that every test that a guide cites as `module::name` exists.
 fn assert_cited_tests_exist(guide: &str, folder: &str) {
     let quoted = guide.split('`').skip(1).step_by(2);
     let cited: Vec<(&str, &str)> = quoted.filter_map(|text| text.rsplit_once("::")).collect();
@@ -77,7 +77,7 @@ fn assert_cited_tests_exist(guide: &str, folder: &str) {
     }
 }
 
-/// They are repeated with `test(NAME)`, which stands for all tests with this part in their names.
+/// The docs repeat a measurement with the filter `test(NAME)`, which selects all tests whose names contain NAME.
 #[test]
 fn every_test_that_repeats_a_measurement_exists() {
     let folders = ["", "/../../core/tests"].map(|folder| format!("{}{folder}", env!("CARGO_MANIFEST_DIR")));

@@ -1,4 +1,4 @@
-//! Values with a time to live: every node returns them until they expire, and none afterwards. In the end they are deleted on
+//! Values with a TTL: every node returns them until they expire, and none afterwards. In the end they are deleted on
 //! all nodes, even if nodes crash meanwhile (R12).
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use starling_tests::{Cluster, Starling, eventually, level, list, put_request, sh
 const CARTS: &str = "carts";
 /// A bucket with last-write-wins.
 const SESSIONS: &str = "sessions";
-/// Expired values are deleted after a few seconds.
+/// With these flags, expired values are deleted after a few seconds.
 const FLAGS: [&str; 6] = ["--expiry-margin", "2s", "--reap-after", "3s", "--anti-entropy-interval", "1s"];
 const TTL: Duration = Duration::from_secs(8);
 
@@ -51,7 +51,7 @@ async fn values_are_readable_until_they_expire_and_then_deleted_everywhere_despi
             expiry_times.insert((name, n), until);
         }
     }
-    // No listing is complete without a node that holds hints.
+    // Wait for handoff before killing a node, because a listing is refused while a node that holds hints is down.
     eventually("all hints are delivered", || cluster.hints_are_delivered()).await;
     // This value expires before n4, which is down, has received it.
     cluster.kill(4);
@@ -149,7 +149,7 @@ async fn an_expired_key_can_be_written_again_before_and_after_its_deletion() {
         if got.clock().is_empty() { Ok(()) } else { Err(got.clock().to_string()) }
     })
     .await;
-    // The replicas have forgotten this context. It does no harm.
+    // A context from before the GC does no harm, although the replicas have forgotten its clock.
     carts.put("bob", "new").context(bob.context()).await.unwrap();
     assert_eq!(texts(&carts.get("bob").r(level("all")).await.unwrap()), ["new"]);
     assert_eq!(
@@ -159,7 +159,7 @@ async fn an_expired_key_can_be_written_again_before_and_after_its_deletion() {
     );
 }
 
-/// A client sends only a time to live: its clock may differ from those of the nodes.
+/// A client sends only a TTL, because its clock may differ from the nodes' clocks.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_cannot_set_the_expiry_time_itself() {
     let cluster = start(1).await;
@@ -192,7 +192,7 @@ async fn a_node_whose_clock_is_ahead_hides_no_value_and_lets_no_write_replace_on
             assert!(matches!(refused, RequestError::ConditionNotMet(_)), "{key} through n{index}: {refused}");
         }
     }
-    // Whichever node takes the write.
+    // The expiry time is right whichever node takes the write.
     for key in &keys {
         let before = now();
         carts.put(key.clone(), "new").context(carts.get(key.clone()).await.unwrap().context()).ttl(TTL).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_node_whose_clock_is_ahead_hides_no_value_and_lets_no_write_replace_on
     }
 }
 
-/// Like a lock that is taken again whenever it has expired.
+/// The key is used like a lock that is acquired again whenever it has expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_taken_again_after_each_expiry_collects_no_siblings() {
     let cluster = Cluster::start_with_flags(3, &["--max-siblings", "3"]).await;

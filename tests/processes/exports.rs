@@ -10,7 +10,7 @@ use starling_client::{Bucket, ClientError, Stored};
 use starling_proto::data::RequestError;
 use starling_tests::{Cluster, Starling, eventually, list, text, texts};
 
-/// Enough keys to kill their export before it ends.
+/// Enough keys that the test can kill an export before it ends.
 const MANY: usize = 5_000;
 
 fn unwrap_all(outcomes: Vec<Result<Stored, ClientError>>) {
@@ -96,7 +96,7 @@ async fn an_import_from_a_machine_whose_clock_is_a_day_behind_restores_expiry_ti
     assert!(difference < 60_000, "the expiry times differ by {difference} ms");
 }
 
-/// Two of three primaries have missed the writes, and the third is down. Only the fallbacks have them.
+/// Two of three primaries have missed the writes, and the third is down. Only the fallbacks have the keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_contains_keys_that_fallbacks_have_not_handed_off_yet() {
     let flags = ["--handoff-rate", "1", "--anti-entropy-interval", "1day"];

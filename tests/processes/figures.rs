@@ -160,7 +160,7 @@ async fn anti_entropy_between_equal_replicas_is_cheap() {
 /// The activity of three idle nodes.
 struct IdleCost {
     partitions_compared: u64,
-    /// Bytes per second on the loopback device. They include gossip and the requests of this test.
+    /// Bytes per second on the loopback device, including gossip and the requests of this test.
     traffic: f64,
     /// The share of one core that each node uses.
     cpu: f64,

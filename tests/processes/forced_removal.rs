@@ -88,7 +88,7 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
         "the refused commands have changed nothing"
     );
 
-    // n2 is killed right after it has agreed. It may not know yet that all survivors have.
+    // n2 is killed right after it has agreed. It may not know yet that all survivors have agreed.
     let done = starling.json(0, &force_remove_args(&all, &["--cluster", &before.to_string()]));
     cluster.kill(2);
     assert_eq!((&done["version"], text(&done["cluster_before"])), (&2.into(), before.to_string().as_str()));
@@ -99,14 +99,14 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
         cluster.wait_settled(index, LayoutVersion(2)).await;
         assert_eq!(cluster_id(&cluster, index).await, after);
     }
-    // An operator who has missed the answer repeats the command and gets the same one.
+    // An operator who has missed the answer repeats the command and gets the same answer.
     let again = starling.json(0, &force_remove_args(&all, &["--cluster", &before.to_string()]));
     assert_eq!((&again["version"], &again["cluster"]), (&done["version"], &done["cluster"]));
     let fewer = starling.error(1, &force_remove_args(&["n3", "n4"], &["--cluster", &before.to_string()]));
     assert!(text(&fewer["message"]).contains(&format!("this is cluster {after}")), "{fewer}");
     assert_eq!(text(&starling.json(0, &["cluster", "status"])["cluster"]), after.to_string());
 
-    // Both survivors have all data that one of them had. The client from before still works.
+    // Every key that either survivor had is now on both. A client from before the removal still works.
     let fresh = Client::connect(SURVIVORS.map(|index| cluster.address(index))).await.unwrap();
     for key in &keys {
         let read = fresh.bucket("carts").unwrap().get(key.clone()).r(level("all")).await.unwrap();
@@ -162,7 +162,8 @@ async fn a_forced_removal_that_was_interrupted_is_finished_by_the_same_command()
     }
     wait_seen(&cluster, &SURVIVORS, &LOST, false).await;
 
-    // Each attempt kills the node that coordinates it. The last one kills the other node, which restarts before the deadline.
+    // Each attempt kills the node that coordinates it. The last attempt kills the other node, which restarts before the
+    // deadline.
     let (mut unfinished, attempts) = (0, short_or_soak(5, 40));
     for attempt in 0..attempts {
         let coordinator = SURVIVORS[attempt % 2];
@@ -171,7 +172,7 @@ async fn a_forced_removal_that_was_interrupted_is_finished_by_the_same_command()
         let request = ForceRemove { dead: LOST.map(Cluster::name).into(), cluster: before };
         let forced = tokio::spawn(async move { control.force(request, FORCE_TIMEOUT).await });
         let delay = Duration::from_micros(RandomState::new().hash_one(attempt) % MAX_DELAY_US);
-        // The timers of tokio are too coarse.
+        // Sleep on the thread, because tokio's timers are too coarse for delays of microseconds.
         blocking(|| std::thread::sleep(delay));
         cluster.kill(killed);
         cluster.restart(killed).await;
@@ -210,7 +211,7 @@ async fn a_forced_removal_is_possible_during_a_layout_change() {
         cluster.kill(index);
     }
     wait_seen(&cluster, &[1, 2, 6], &LOST, false).await;
-    // n6 may not know yet that it joins.
+    // Wait for n6, which may not know yet that it is joining.
     cluster.wait_serving(6).await;
     let entries = starling.json(0, &["cluster", "history"]);
     assert_eq!(list(&entries["entries"]).len(), 2, "the change has already settled: {entries}");
@@ -219,7 +220,7 @@ async fn a_forced_removal_is_possible_during_a_layout_change() {
     let done = starling.json(0, &force_remove_args(&["n3", "n4", "n5"], &["--cluster", &id, "--wait"]));
     assert_eq!((&done["version"], &done["settled"]), (&3.into(), &true.into()));
     let carts = Client::connect([cluster.address(1), cluster.address(6)]).await.unwrap().bucket("carts").unwrap();
-    // Other keys may be there too, if n6 had already copied them from a lost node.
+    // Check only the keys that must survive. Other keys may exist too, if n6 had already copied them from a lost node.
     for key in surviving_keys {
         assert!(carts.get(key.clone()).r(level("all")).await.unwrap().is_found(), "{key}");
     }
@@ -309,7 +310,7 @@ async fn removed_nodes_that_have_changed_their_own_layout_stay_a_separate_cluste
     cluster.heal();
     wait_seen(&cluster, &SURVIVORS, &LOST, true).await;
     wait_seen(&cluster, &LOST, &SURVIVORS, true).await;
-    // The sides see each other, and refuse each other's log.
+    // The sides see each other, and refuse each other's layout log.
     eventually("a removed node refuses the log of the survivors", || {
         let logs = LOST.map(|index| cluster.log_of(index)).concat();
         async move { logs.contains("belongs to another log").then_some(()).ok_or("not yet".to_owned()) }

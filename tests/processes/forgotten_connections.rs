@@ -1,5 +1,5 @@
-//! The network forgets connections: no packet arrives any more, no reset comes, and new connections work. Requests go on
-//! within seconds.
+//! The network silently drops open connections: no packet arrives any more and no reset is sent, but new connections
+//! work. Requests must recover within seconds.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,11 @@ use futures::future::join_all;
 use starling_client::Bucket;
 use starling_tests::{Cluster, Connections, Forgotten, Starling, Ways, eventually, list, text};
 
-/// Much more than it takes, for a busy machine. TCP needs a quarter of an hour.
+/// The time limit for the recovery. It is generous, for a busy machine, but far below the 15 minutes that TCP would
+/// need.
 const LIMIT: Duration = Duration::from_secs(20);
 const WORKERS: usize = 8;
-/// Successful requests in a row after which a worker is content.
+/// A worker counts as recovered after this many successful requests in a row.
 const IN_A_ROW: usize = 20;
 
 /// Writes and reads until everything succeeds promptly again.

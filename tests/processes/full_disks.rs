@@ -9,18 +9,20 @@ use starling_tests::{Cluster, Http, PATIENT_NODES, SmallDisk, eventually, level}
 
 const MIB: usize = 1 << 20;
 const DISK: usize = 72 * MIB;
-/// What is left of a disk beside the reserve of [`FLAGS`].
+/// The usable space of a disk, after the reserve in [`FLAGS`].
 const ROOM: usize = 52 * MIB;
 const FLAGS: [&str; 6] = ["--disk-reserve", "20MiB", "--write-buffer", "512KiB", "--expiry-margin", "1s"];
 const VALUE: usize = 128 << 10;
-/// Fewer values are refused only until compactions have caught up. RocksDB's other files take some of the room.
+/// The number of values that must fit on a disk, allowing for RocksDB's other files. A refusal before that number only
+/// means that compactions are behind.
 const MIN_VALUES: usize = (ROOM - 12 * MIB) / VALUE;
 
 fn flags(reap_after: &'static str) -> Vec<&'static str> {
     [&FLAGS[..], &PATIENT_NODES, &["--reap-after", reap_after]].concat()
 }
 
-/// Each member has a small disk, and the other nodes have the usual one. None where mounts are not permitted.
+/// Starts a cluster whose members have small disks, while the spare nodes use the normal disk. Returns `None` where
+/// mounting is not permitted.
 async fn start(members: usize, nodes: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
     let disks: Vec<SmallDisk> = (0..members).map(|_| SmallDisk::mount(DISK as u64)).collect::<Option<_>>()?;
     let mut cluster = Cluster::builder(nodes).members(members).flags(&flags("1h")).create();
@@ -51,7 +53,7 @@ impl Writer {
         Writer { node: cluster.http(1), ttl, value: value.into(), written: AtomicUsize::new(0) }
     }
 
-    /// Writes until a value is refused, and returns the number of all values.
+    /// Writes until a value is refused, and returns the total number of values written.
     async fn fill(&self) -> usize {
         eventually("the disks are full", || async {
             let refusal = self.write_up_to(usize::MAX).await.unwrap_err();

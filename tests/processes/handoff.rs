@@ -52,7 +52,7 @@ async fn a_fallback_can_coordinate_a_key_again_after_it_has_handed_off_its_copy(
 
     for round in 1..=short_or_soak(3, 60) {
         primaries.iter().for_each(|primary| cluster.kill(*primary));
-        // All primaries are down, so the fallback coordinates. It has no copy from the round before.
+        // All primaries are down, so the fallback coordinates. It has no copy left from the previous round.
         let through_fallback = Client::connect([cluster.address(fallback)]).await.unwrap();
         let value = format!("round {round:02}");
         let bucket = recorder.session(&through_fallback).bucket("carts");

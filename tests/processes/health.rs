@@ -11,7 +11,7 @@ use starling_proto::control::InjectedFaults;
 use starling_tests::{Cluster, Http, PATIENT_NODES, Starling, eventually, first_release, program};
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// It fails unless its coordinator reaches all three primaries.
+/// A put that fails unless its coordinator reaches all three primaries.
 const STRICT_PUT: &str = "/buckets/carts/keys/alice?pw=all";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +89,7 @@ async fn a_full_disk_and_a_wrong_clock_fail_the_doctor_and_leave_the_node_ready(
         (InjectedFaults { disk_full: true, ..InjectedFaults::default() }, "disk_full", "no room even for deletes"),
         (InjectedFaults { clock_ms: 8000, ..InjectedFaults::default() }, "clock_skew", "exceeds `max_clock_drift`"),
     ] {
-        // A node ends faults that are not confirmed.
+        // Inject the faults again at each attempt, because a node drops faults that are not renewed.
         eventually("the metric and the doctor show the problem", || async {
             control.inject_faults(Some(faults.clone()), MINUTE).await.unwrap();
             has_problem(&cluster, 2, problem, true).await?;
@@ -192,7 +192,7 @@ async fn a_node_that_has_nearly_used_up_its_descriptors_fails_the_doctor() {
 async fn a_certificate_warns_then_fails_the_doctor_then_takes_its_node_out_of_service() {
     let cluster = Cluster::start_secure(1).await;
     wait_ready(cluster.http(1)).await;
-    // Each is valid since an hour ago, which counts for its lifetime.
+    // Each certificate is backdated by an hour, which counts towards its lifetime.
     for (left, code, problem) in [
         (24 * 60 * MINUTE, 0, None),
         (15 * MINUTE, 0, Some("certificate_overdue")),
@@ -210,13 +210,14 @@ async fn a_certificate_warns_then_fails_the_doctor_then_takes_its_node_out_of_se
         cluster.http(1).get("/readyz").await.expect(200);
     }
 
-    // A probe does not verify the certificate. This connection was verified before the end.
+    // Open the connection while the certificate is still valid, and keep it. That mimics a real probe, which does not
+    // verify the certificate.
     let probe = tokio::sync::Mutex::new(cluster.http(1).connect().await.unwrap());
     let get = async |path| probe.lock().await.send("GET", path, &[], "").await.unwrap();
     let renew = || cluster.certs().renew("node-n1", Duration::from_secs(3)).unwrap();
     renew();
     eventually("the certificate has expired", || async {
-        // A slow node has missed the three seconds, and refuses the file.
+        // A slow node may load the certificate only after its three seconds, and then refuses the file. Renew it again.
         if get("/metrics").await.text().contains("problem=\"certificate_files_unusable\"} 1") {
             renew();
         }
@@ -243,7 +244,7 @@ async fn the_doctor_shows_a_key_rotation_that_has_stopped_before_the_switch() {
     has_problem(&cluster, 1, "key_rotation_unfinished", false).await.unwrap();
 }
 
-/// Killed on drop.
+/// A process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -253,7 +254,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns the report.
+/// Runs `starling doctor`, checks its exit code and that it reports `finding`, and returns the report.
 #[track_caller]
 fn assert_doctor(cluster: &Cluster, code: i32, finding: &str) -> String {
     let report = Starling::of(cluster).json(code, &["doctor"]).to_string();
@@ -275,7 +276,7 @@ pub async fn wait_ready(http: Http) {
     wait_for_probe(http, |status, _| status == 200).await;
 }
 
-/// Returns the text of `/readyz`.
+/// Waits until `/readyz` answers as expected, and returns its text.
 async fn wait_for_probe(http: Http, is_expected: impl Fn(u16, &str) -> bool) -> String {
     eventually("/readyz answers as expected", || async {
         let reply = http.connect().await?.send("GET", "/readyz", &[], "").await?;

@@ -1,4 +1,4 @@
-//! Listings pass over deleted keys, however many there are.
+//! Listings skip deleted keys, however many there are.
 
 use starling_client::{Delete, Many};
 use starling_tests::{Cluster, Starling, list, short_or_soak, text};

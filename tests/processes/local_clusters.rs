@@ -18,7 +18,7 @@ fn without_its_cluster_file_the_data_of_running_nodes_is_not_overwritten() {
 
     let refused = local.run(&["up", "--nodes", "4", "--base-port", "19001"]);
     assert!(refused.code == Some(1) && refused.stderr.contains("n1, n2, n3, n4 are at work"), "{}", refused.stderr);
-    // A cluster file with wrong process ids does not help either.
+    // A `cluster.toml` with wrong process ids does not allow a wipe either.
     fs::write(&file, String::from_utf8(kept.clone()).unwrap().replace("pid = ", "pid = 9")).unwrap();
     let refused = local.run(&["wipe", "-y"]);
     assert!(refused.code == Some(1) && refused.stderr.contains("n1, n2, n3, n4 are at work"), "{}", refused.stderr);
@@ -37,7 +37,7 @@ fn a_cluster_starts_after_one_of_its_nodes_was_wiped() {
     }
 }
 
-/// For example, ctrl-C has ended `starling local down` before the nodes have stopped.
+/// This happens if ctrl-C ends `starling local down` before the nodes have stopped.
 #[test]
 fn a_cluster_starts_although_its_nodes_are_still_stopping() {
     let starling = Starling::without_cluster();

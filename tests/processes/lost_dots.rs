@@ -12,7 +12,8 @@ use starling_tests::{Cluster, eventually, level, put_request, texts};
 async fn a_coordinator_that_is_killed_during_its_sync_keeps_its_directory_and_mints_no_dot_twice() {
     let mut cluster = Cluster::start_with_flags(3, &["--chaos"]).await;
     let directory = cluster.status(1).await.unwrap().run.directory;
-    // After the restart, the first key gets a new write before the lost one returns, and the second key after it.
+    // After the restart, `alice` gets a new write before the lost write comes back from a peer, and `bob` gets it
+    // afterwards.
     for (key, is_written_first) in [("alice", true), ("bob", false)] {
         let put = |value, request| Put { w: level("all"), ..put_request("carts", key, value, RequestId(request)) };
         write(&cluster, put("apples", 1)).await;
@@ -26,7 +27,7 @@ async fn a_coordinator_that_is_killed_during_its_sync_keeps_its_directory_and_mi
         drop(writing.await);
         cluster.restart(1).await;
         if !is_written_first {
-            // The repetition sends the whole object to all replicas.
+            // Retrying the lost write sends the whole object to all replicas.
             eventually("the lost write returns", || try_write(&cluster, 2, put("lost", 2))).await;
         }
         write(&cluster, put("pears", 3)).await;

@@ -1,4 +1,4 @@
-//! All process tests. They are one program, so that they are linked only once.
+//! All process tests. They are one binary, so that they are linked only once.
 
 mod acknowledged_writes;
 mod anti_entropy;

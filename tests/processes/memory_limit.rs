@@ -10,7 +10,7 @@ use starling_tests::{Cluster, eventually, put_request};
 
 const LIMIT_MIB: u64 = 256;
 const VALUE_BYTES: usize = 4 << 20;
-/// Their values together are larger than the limit.
+/// The number of concurrent requests. Their values together are larger than the memory limit.
 const AT_ONCE: u128 = 96;
 
 fn peak_mib(cluster: &Cluster, index: usize) -> u64 {

@@ -1,4 +1,5 @@
-//! Two clusters with the same `cluster_name` whose nodes have the same names, because a seed leads from one to the other.
+//! Two clusters that have the same `cluster_name` and the same node names, and that see each other through a wrong
+//! seed.
 
 use serde_json::Value;
 use starling_tests::{Cluster, Starling, eventually, list, text};
@@ -40,7 +41,8 @@ async fn a_command_reaches_the_node_of_its_own_cluster_if_another_cluster_has_th
     wait_sees(&staging, &production).await;
     wait_sees(&production, &staging).await;
 
-    // In both directions, because one of the two nodes named n2 has the lower address.
+    // Test from both clusters, so that the result cannot depend on which of the two nodes named n2 has the lower
+    // address.
     for (own, other) in [(&staging, &production), (&production, &staging)] {
         let starling = Starling::of_node(own, 1);
         assert_eq!(starling.json(0, &["node", "drain", "n2"])["safe_to_stop"], true);

@@ -67,7 +67,7 @@ async fn both_sides_of_a_partition_serve_data_and_only_the_majority_changes_the_
     wait_seen(&cluster, &MINORITY, &MAJORITY, false).await;
     wait_seen(&cluster, &MAJORITY, &MINORITY, false).await;
 
-    // The minority cannot commit its change, and the error names the missing members. The majority can.
+    // The minority cannot commit its change, and the error names the missing members. The majority can commit.
     let minority = control(&cluster, 1).await;
     let plan = minority.stage(weigh(1), CALL_TIMEOUT).await.unwrap();
     match minority.commit(plan.after.checksum(), COMMIT_TIMEOUT).await {
@@ -90,7 +90,7 @@ async fn both_sides_of_a_partition_serve_data_and_only_the_majority_changes_the_
     for index in MINORITY.into_iter().chain(MAJORITY) {
         cluster.wait_settled(index, chosen.after.version()).await;
     }
-    // The change of the minority is still staged. On the new layout it results in another plan.
+    // The change of the minority is still staged. Applied to the new layout, it gives a different plan.
     let again = staged(&cluster, 1).await.expect("the change is still staged");
     assert_eq!((again.changes, again.after.version().0), (weigh(1), chosen.after.version().0 + 1));
     let stale = minority.commit(plan.after.checksum(), COMMIT_TIMEOUT).await;

@@ -16,10 +16,10 @@ async fn the_connection_limit_for_clients_does_not_block_peers_or_status_request
     let mut cluster = Cluster::start_with_flags(3, &["--max-connections", &limit]).await;
     let mut clients = Vec::new();
     while clients.len() < MAX_CONNECTIONS {
-        // Connections from the start of the cluster may still be open.
+        // Retry, because connections from the setup of the cluster may still be open.
         clients.push(eventually("the node accepts a connection", || cluster.try_direct(1)).await);
     }
-    // The node closes no connection that was used recently.
+    // Use each connection, because the node does not evict a connection that was used recently.
     for client in &clients {
         client.buckets().await.unwrap();
     }
@@ -45,7 +45,7 @@ async fn the_connection_limit_for_clients_does_not_block_peers_or_status_request
     drop(clients);
 }
 
-/// Requests that a node coordinates at the same time.
+/// How many requests a node may coordinate at the same time.
 const MAX_REQUESTS: usize = 8;
 const WRITERS_PER_CLIENT: usize = 8;
 const WINDOW: Duration = Duration::from_secs(2);
@@ -119,7 +119,7 @@ async fn acknowledged_writes(cluster: &Cluster, writers: usize) -> usize {
     tasks.join_all().await.into_iter().sum()
 }
 
-/// With the default limits, the peers must accept all replica requests that follow from the requests of one coordinator.
+/// With the default limits, the peers must accept all replica requests that one fully loaded coordinator sends.
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_can_serve_all_requests_that_a_coordinator_accepts() {
     const REQUESTS_PER_CLIENT: usize = 250;

@@ -7,8 +7,9 @@ use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer, Resurre
 use starling_client::ClientError;
 use starling_tests::{Cluster, Recorder, level, short_or_soak, texts};
 
-/// The bound of docs/reference/consistency.md. A client leaves a silent coordinator after 750 ms. The next coordinator asks fallbacks
-/// once a replica has exceeded its usual delay, after at most 750 ms. The rest is for busy machines.
+/// The latency bound in docs/reference/consistency.md. A client fails over from a silent coordinator after 750 ms. The
+/// next coordinator asks fallbacks once a replica is slower than usual, after at most 750 ms. The rest is slack for
+/// busy machines.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
 /// How long after its deadline a request may fail.
 const GRACE: Duration = Duration::from_millis(500);
@@ -49,7 +50,8 @@ async fn requests_meet_their_latency_bound_while_a_replica_is_paused() {
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// On a busy machine gossip can notice before the request ends. Then the measurement is void, and is repeated.
+/// Measures the latency of one request. Repeats the measurement if gossip noticed the pause before the request ended,
+/// as can happen on a busy machine.
 async fn measure_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, operation: Operation) -> Duration {
     for _ in 0..10 {
         if let Some(took) = try_measure_latency(cluster, recorder, key, operation).await {
@@ -60,14 +62,14 @@ async fn measure_latency(cluster: &mut Cluster, recorder: &Recorder, key: &str, 
     panic!("gossip always notices before a {operation:?} ends");
 }
 
-/// None if gossip has noticed before the end of the request.
+/// Measures the latency once. Returns `None` if gossip noticed the pause before the request ended.
 async fn try_measure_latency(
     cluster: &mut Cluster,
     recorder: &Recorder,
     key: &str,
     operation: Operation,
 ) -> Option<Duration> {
-    // With a new client, because an old one avoids nodes that were slow recently.
+    // Use a new client, because an old client avoids nodes that were slow recently.
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
     let before = bucket.get(key.to_owned()).await.unwrap();
     // The checker needs a different value in each write.

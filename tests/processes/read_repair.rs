@@ -27,7 +27,7 @@ async fn a_replica_that_missed_a_write_is_repaired_by_a_read_that_asks_it() {
         assert_eq!(own_copy(&cluster, &client, 2, key).await, Ok(vec!["apples".to_owned()]), "n2 is behind");
         assert_eq!(texts(&bucket.get(key.clone()).r(level("all")).await.unwrap()), ["pears"]);
     }
-    // Without further reads.
+    // The replicas must be equal without any further reads.
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 

@@ -1,5 +1,5 @@
-//! Another node under the name of a member: it replaces the member only after a long time or at an operator's word, and a member
-//! that was replaced by mistake gets its place back with its data.
+//! A different node starts under the name of a member. It replaces the member only after a long time or when an
+//! operator confirms it. A member that was replaced by mistake gets its place back, with its data.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -16,7 +16,7 @@ const AS_IN_PRODUCTION: [&str; 2] = ["--replace-disk-after", "30min"];
 pub struct NodeByHand(Child);
 
 impl NodeByHand {
-    /// Takes the port of node `at`, which has to be down.
+    /// Starts a node on the port of node `at`, which has to be down.
     pub fn start(cluster: &Cluster, at: usize, name: &str, zone: &str, data_dir: &Path) -> NodeByHand {
         NodeByHand::spawn(&mut NodeByHand::command(cluster, at, name, zone, data_dir))
     }
@@ -34,7 +34,7 @@ impl NodeByHand {
         NodeByHand(blocking(|| command.spawn().unwrap()))
     }
 
-    /// With a copy of n2's configuration, but in another zone, and at the address of node 4.
+    /// Starts a stranger under the name n2, in another zone and at the address of node 4.
     fn stranger(cluster: &Cluster) -> NodeByHand {
         NodeByHand::start(cluster, 4, "n2", "elsewhere", &cluster.data_dir(4).with_extension("stranger"))
     }
@@ -47,7 +47,7 @@ impl Drop for NodeByHand {
     }
 }
 
-/// Three members with data, and a free port at number 4.
+/// Starts three members with data, and leaves the port of node 4 free.
 async fn start_with_data(recorder: &Recorder) -> (Cluster, Bucket) {
     let mut cluster = Cluster::start_with_spares_and_flags(3, 4, &AS_IN_PRODUCTION).await;
     cluster.kill(4);

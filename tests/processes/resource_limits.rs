@@ -17,14 +17,15 @@ use starling_core::token::PartitionCount;
 use starling_proto::control::Init;
 use starling_tests::{Cluster, DirectClient, SmallDisk, Starling, eventually, level, list, program, texts};
 
-/// A user without rights.
+/// The id of an unprivileged user.
 const NOBODY: u32 = 65534;
 
-/// A node that a shell starts after this setup, for example `ulimit -n 600;`.
+/// A command that starts a node from a shell, after the shell has run `setup`, for example `ulimit -n 600;`.
 fn node(setup: &str, data: &Path) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("{setup} exec \"$0\" \"$@\""), program("starling-node").to_str().unwrap()]);
-    // These ports are above those of the test clusters and below the ephemeral ones. Each test has its own process id.
+    // Derive the port from the process id, which differs for each test. The range lies above the ports of test clusters
+    // and below the ephemeral ports.
     let port = 32_000 + std::process::id() % 700;
     shell.args(["--name", "n1", "--listen", &format!("127.0.0.1:{port}"), "--data-dir", data.to_str().unwrap()]);
     shell.stdin(Stdio::null());
@@ -155,7 +156,7 @@ async fn a_node_with_a_full_disk_refuses_writes_and_serves_reads_until_there_is_
     .await;
 }
 
-/// Something else than the node fills its disk, to the last byte.
+/// Another program fills the node's disk to the last byte.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_killed_on_a_full_disk_starts_again_and_serves_reads() {
     let Some(disk) = SmallDisk::mount(256 << 20) else { return };
@@ -188,7 +189,7 @@ async fn a_node_that_was_killed_on_a_full_disk_starts_again_and_serves_reads() {
     .await;
 }
 
-/// For example if the log is a file on a full disk.
+/// This happens if the log is a file on a full disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_cannot_write_its_log_still_runs() {
     let dir = tempfile::tempdir().unwrap();

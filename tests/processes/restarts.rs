@@ -12,7 +12,7 @@ use starling_proto::control::InjectedFaults;
 use starling_proto::data::Put;
 use starling_tests::{Bucket, Cluster, Recorder, level, program, put_request, short_or_soak, texts};
 
-/// Concurrent requests.
+/// The number of concurrent requests.
 const CONCURRENCY: usize = 32;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,7 @@ async fn no_acknowledged_write_is_lost_when_all_nodes_are_killed_at_once() {
         acknowledged.extend(write_until_all_are_killed(&mut cluster, &bucket, round).await);
         cluster.restart_all().await;
     }
-    // Strict reads, before the replicas are repaired.
+    // Read with strict quorums before the replicas are repaired.
     let bucket = &recorder.session(&cluster.client().await).bucket("ledger");
     let read = |key: String| async move { bucket.get(key).r(level("quorum")).pr(level("quorum")).await.unwrap() };
     let reads = stream::iter(acknowledged).map(read).buffer_unordered(CONCURRENCY).count().await;
@@ -34,7 +34,7 @@ async fn no_acknowledged_write_is_lost_when_all_nodes_are_killed_at_once() {
     assert_eq!(verdict.of(StaleRead).times, reads as u64, "{verdict}");
 }
 
-/// Returns the keys whose writes were acknowledged.
+/// Writes continuously while all nodes are killed. Returns the keys whose writes were acknowledged.
 async fn write_until_all_are_killed(cluster: &mut Cluster, bucket: &Bucket, round: usize) -> Vec<String> {
     let write = |number: usize| {
         let bucket = bucket.clone();
@@ -66,7 +66,7 @@ async fn a_cleanly_stopped_node_continues_its_history() {
     let (rounds, writes) = (short_or_soak(4, 100), 5);
     let mut context = None;
     for round in 0..rounds {
-        // Sent directly to one primary, so that only this one coordinates.
+        // Send the writes directly to one primary, so that it is the only coordinator.
         for number in 1..=writes {
             let visit: u64 = round * writes + number;
             let put = put_request("counters", "visits", &visit.to_string(), RequestId(visit.into()));
@@ -84,7 +84,7 @@ async fn a_cleanly_stopped_node_continues_its_history() {
     recorder.judge_without_read_repair(&mut cluster, &[AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// A commit that takes an hour stands for a disk that does not answer.
+/// A commit that takes an hour simulates a hung disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_stops_and_says_what_it_waited_for() {
     let mut cluster = Cluster::start_with_flags(1, &["--chaos"]).await;
@@ -99,7 +99,7 @@ async fn a_node_whose_disk_hangs_stops_and_says_what_it_waited_for() {
     assert!(log.contains("its disk has not finished the last writes within 10 s"), "{log}");
 }
 
-/// A package manager replaces the file of the program while the old one runs.
+/// A package manager replaces the binary while the old version runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_restarts_itself_after_an_upgrade_runs_the_new_program() {
     let dir = tempfile::tempdir().unwrap();

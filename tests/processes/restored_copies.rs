@@ -1,5 +1,5 @@
-//! A cold backup of a whole cluster: the copies refuse to serve as the cluster that they were, and continue as a new one at an
-//! operator's word.
+//! Restoring a cold backup of a whole cluster. The copies refuse to serve as the old cluster, and continue as a new
+//! cluster once an operator confirms it.
 
 use std::path::PathBuf;
 
@@ -36,7 +36,7 @@ async fn restore_copies_of(mut cluster: Cluster) -> Cluster {
     let mut kept = Vec::new();
     for index in 1..=NODES {
         saved.push(save_directory(&mut cluster, index).await);
-        // A key is sure to be in a copy only if one of its primaries is copied after this write.
+        // A key is certain to be in the backup only if one of its primaries is copied after this write.
         for n in 0..5 {
             let key = format!("after {index}, {n}");
             carts.put(key.clone(), "pears").w(level("all")).pw(level("all")).await.unwrap();
@@ -61,7 +61,7 @@ async fn restore_copies_of(mut cluster: Cluster) -> Cluster {
     })
     .await;
 
-    // Every message leads to the same command, which does nothing without the word of the operator.
+    // Every message recommends the same command, which does nothing unless the operator confirms it.
     let id = before.cluster.unwrap().to_string();
     let doctor = starling.json(1, &["doctor"]);
     let advice = |finding: &serde_json::Value| {

@@ -92,7 +92,7 @@ async fn a_client_learns_a_new_layout_without_a_failed_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joining_node_that_crashes_repeatedly_resumes_its_copy() {
     const BYTES: usize = 2048;
-    // Slow enough that only about half a mebibyte is copied while a killed node restarts.
+    // The handoff rate is so low that only about 0.5 MiB is copied while a killed node restarts.
     let (keys, kills) = short_or_soak((1500, 3), (20_000, 20));
     let mut cluster = Cluster::start_with_spares_and_flags(3, 4, &["--handoff-rate", "512KiB"]).await;
     let client = cluster.client().await;
@@ -107,7 +107,8 @@ async fn a_joining_node_that_crashes_repeatedly_resumes_its_copy() {
     cluster.mark_joined(4);
     let mut moved = 0;
     for kill in 0..kills {
-        // All these delays together are at most a fifth of the data, so every kill happens during the copy.
+        // Let the copy advance by a random amount. These amounts add up to at most a fifth of the data, so every kill
+        // happens during the copy.
         let more = RandomState::new().hash_one(kill) % (keys * BYTES / 5 / kills) as u64;
         let target = copied(&cluster).await + more;
         eventually("the copy continues", || async {
@@ -117,7 +118,7 @@ async fn a_joining_node_that_crashes_repeatedly_resumes_its_copy() {
         .await;
         let victim = if kill % 2 == 0 { 4 } else { 1 + kill % 3 };
         if victim == 4 {
-            // The counter restarts with the process.
+            // Save the count now, because the node's counter restarts at zero with its process.
             moved += copied(&cluster).await;
         }
         cluster.kill(victim);

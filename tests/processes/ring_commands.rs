@@ -185,7 +185,7 @@ async fn of_two_concurrent_commits_one_is_chosen_and_the_other_stays_staged() {
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
 }
 
-/// No read depends on the new node yet.
+/// The removal is safe, because no read depends on the new node yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joining_node_that_fails_for_good_can_be_removed_during_the_change() {
     let mut cluster = Cluster::start_with_spares_and_flags(3, 4, &["--handoff-rate", "8KiB"]).await;
@@ -221,7 +221,7 @@ fn member(plan: &Value, name: &str) -> Value {
     found.unwrap_or_else(|| panic!("{name} is in neither layout: {plan}")).clone()
 }
 
-/// The requests go directly to the nodes, because a client would retry at another one.
+/// The requests go directly to the nodes, because a client would retry at another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn listings_are_complete_while_the_layout_changes() {
     let mut cluster = Cluster::start_with_spares(3, 5).await;

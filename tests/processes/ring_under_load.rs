@@ -16,7 +16,7 @@ use starling_core::name::NodeName;
 use starling_tests::{Bucket, Cluster, Recorder, eventually, level, short_or_soak};
 use tokio::task::JoinSet;
 
-/// Clients with their own connections, and the concurrent requests of each.
+/// The number of clients, each with its own connections, and the concurrent requests per client.
 const CLIENTS: usize = 3;
 const REQUESTS_PER_CLIENT: usize = 3;
 const KEYS: usize = 500;
@@ -29,7 +29,7 @@ struct Load {
     acknowledged: AtomicUsize,
     failed: AtomicUsize,
     is_over: AtomicBool,
-    /// The time of the last acknowledged write, and the longest time between two.
+    /// The time of the last acknowledged write, and the longest time between two acknowledged writes.
     pause: Mutex<(Instant, Duration)>,
     /// The longest time that one writer had to wait for its next acknowledged write.
     longest_pause_of_one: Mutex<Duration>,
@@ -180,9 +180,9 @@ async fn layout_changes_under_load_lose_no_acknowledged_write_although_nodes_cra
         "{acknowledged} writes acknowledged, {failed} failed; the longest pause was {longest:?}, and {longest_of_one:?} for one writer"
     );
     assert!(longest < TIMEOUT, "no write was acknowledged for {longest:?}");
-    // Time for two attempts, each with a read and a write that reach their deadlines.
+    // Allow time for two attempts, each with a read and a write that reach their deadlines.
     assert!(longest_of_one < TIMEOUT * 4, "one writer had no acknowledged write for {longest_of_one:?}");
-    // Keys with two dead primaries cannot be written for a while.
+    // Some failures are expected, because keys with two dead primaries cannot be written for a while.
     assert!(failed < acknowledged / 5, "{failed} writes failed");
 
     let about = [AcknowledgedWriteLost, DeleteUndone, HintsLeft, ReplicasDiffer, Resurrected, StaleRead];

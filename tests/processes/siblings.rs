@@ -17,7 +17,7 @@ async fn two_concurrent_writes_create_two_siblings_and_a_merge_leaves_one() {
     bucket.put("alice", "apples").w(level("all")).await.unwrap();
     let seen = bucket.get("alice").await.unwrap().context();
 
-    // Concurrently, through two primaries of the key.
+    // Write concurrently, through two primaries of the key.
     let primaries = cluster.primaries(&client, "carts", "alice");
     let other_session = recorder.session(&client);
     let write = |value: &str, request: u128| Put {
@@ -41,7 +41,7 @@ async fn two_concurrent_writes_create_two_siblings_and_a_merge_leaves_one() {
     assert_eq!(texts(&bucket.get("alice").await.unwrap()), ["apples, pears, plums"]);
 }
 
-/// One history for each primary.
+/// A clock may have one entry for each primary.
 const MAX_CLOCK_ENTRIES: usize = 3;
 
 /// A clock has one entry for each history, not for each write or client. While all nodes stay up, each of the three primaries

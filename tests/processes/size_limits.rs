@@ -7,7 +7,7 @@ use starling_core::coordinate::MAX_OBJECT_BYTES;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, payload_of};
 use starling_tests::{Cluster, level};
 
-/// Large objects take long with debug builds and slow disks.
+/// A long timeout, because large objects are slow with debug builds and slow disks.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start_with(nodes: usize, flags: &[&str]) -> (Cluster, Client) {
@@ -35,7 +35,7 @@ async fn an_object_larger_than_a_message_can_be_written_read_handed_off_and_copi
     let held = carts.get("big").await.unwrap();
     assert_eq!(held.siblings().len(), SIBLINGS);
 
-    // The object reaches a node that was down, and one that has lost its disk.
+    // The object reaches a node that was down, and a node that has lost its disk.
     cluster.restart(3).await;
     carts.get("big").r(level("all")).wait_for_repair(true).await.unwrap();
     let own = cluster.own_copy(&client, 3, "carts", "big").await.unwrap();

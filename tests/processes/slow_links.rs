@@ -1,4 +1,4 @@
-//! A client on a slow link: the transfer of a large value takes longer than its patience with a silent node.
+//! A client on a slow link: the transfer of a large value takes longer than the client would wait for a silent node.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// The link carries one chunk in each tick.
 const CHUNK_BYTES: usize = 16 << 10;
 const TICK: Duration = Duration::from_millis(50);
-/// Takes four seconds or more.
+/// A value of this size takes at least four seconds to transfer.
 const VALUE_BYTES: usize = 80 * CHUNK_BYTES;
 
 struct SlowLink;

@@ -10,8 +10,8 @@ use starling_tests::{Bucket, Cluster, Recorder, Starling, eventually, level, lis
 use tokio::task::JoinSet;
 
 const BUCKET: &str = "carts";
-/// Handoff cannot help, anti-entropy runs often, and tombstone GC starts early, but not before clients have stopped retrying
-/// their deletes.
+/// With these flags, handoff is almost disabled, anti-entropy runs often, and tombstone GC starts early, though not
+/// before clients have stopped retrying their deletes.
 const FLAGS: [&str; 6] = ["--max-hints-per-node", "1", "--reap-after", "6s", "--anti-entropy-interval", "1s"];
 
 fn key(n: usize) -> String {

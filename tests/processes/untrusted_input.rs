@@ -11,7 +11,7 @@ use starling_tests::{Bucket, Cluster, Recorder, eventually, level};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// A node closes a silent connection after five seconds. The machine may be slow.
+/// A node closes a silent connection after five seconds. The rest is slack for a slow machine.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much the memory of a node may grow in one of these tests.
 const MAX_GROWTH: u64 = 64 << 20;
@@ -63,7 +63,7 @@ async fn malformed_input_closes_its_connection_and_does_not_affect_others() {
     ];
     join_all(without_hello.iter().map(|bytes| async { check_is_closed(connect(&cluster).await, bytes).await })).await;
 
-    // These follow a valid hello.
+    // Malformed frames that are sent after a valid hello.
     let after_hello = [
         frame(u32::MAX, &[]),
         frame(33 << 20, &random_bytes(100)),
@@ -126,7 +126,7 @@ async fn hundreds_of_silent_connections_do_not_keep_clients_out() {
     let recorder = Recorder::default();
     let bucket = recorder.session(&cluster.client().await).bucket("carts");
     let before = resident_bytes(&cluster).await;
-    // Below the usual limit of file descriptors of a process.
+    // Open 900 connections, which stays below the usual limit of 1,024 file descriptors.
     let silent = join_all((0..900).map(|_| connect(&cluster))).await;
     check_serves(&bucket, 0).await;
     let after = resident_bytes(&cluster).await;
@@ -178,7 +178,7 @@ async fn forged_gossip(cluster: &Cluster, node: NodeId, name: &str, timing: Timi
     let settings = Settings {
         cluster_name: "starling".to_owned(),
         node,
-        // Gossip prefers the highest generation.
+        // Use a high generation, because gossip prefers the highest.
         generation: u64::MAX / 2,
         listen: "127.0.0.1:0".parse().unwrap(),
         advertise: "127.0.0.1:0".parse().unwrap(),
@@ -199,7 +199,7 @@ async fn forged_gossip_does_not_separate_a_member_from_its_peers() {
 
     let member = cluster.id_of(&client, 3);
     let mut forged = vec![forged_gossip(&cluster, member, "n3", Timing::default()).await];
-    // All strangers run in this process, which would take a whole core for gossip as frequent as that of nodes.
+    // Gossip slowly. All strangers run in this process, and at the rate of real nodes they would need a whole core.
     let timing = Timing { interval: Duration::from_secs(1), patience: Duration::from_secs(8), ..Timing::default() };
     for stranger in 0..50 {
         let name = format!("stranger-{stranger}");
@@ -212,7 +212,7 @@ async fn forged_gossip_does_not_separate_a_member_from_its_peers() {
     .await;
     check_serves(&bucket, 1).await;
 
-    // Its peers have to connect to the member again.
+    // Restart the member, so that its peers have to find its real address again despite the forged gossip.
     cluster.kill(3);
     cluster.launch(3);
     for other in [1, 2] {

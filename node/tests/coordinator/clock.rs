@@ -1,4 +1,4 @@
-//! Measuring and passing paused time.
+//! Helpers that measure and advance tokio's paused clock.
 
 use std::time::{Duration, Instant};
 

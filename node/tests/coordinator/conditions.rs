@@ -1,4 +1,4 @@
-//! Writes that read first: conditional ones, and deletes without a context.
+//! Writes that read first: conditional writes, and deletes without a context.
 
 use futures::future::join;
 use starling_core::condition::Condition;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::clock::{ms, settle};
 use crate::test_node::{TestNode, key, live, object, overwritten};
 
-/// A node whose disk has been fast so far.
+/// A node that batches many reads, because its disk has been fast so far.
 async fn with_large_batches() -> TestNode {
     let node = TestNode::of_three().await;
     for _ in 0..5 {

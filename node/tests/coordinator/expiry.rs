@@ -1,4 +1,4 @@
-//! Lifetimes, and what a wrong clock may not do (R6, R12).
+//! TTLs, and the limits on what a wrong clock can do (R6, R12).
 
 use starling_core::object::{Object, Value};
 use starling_core::report::Refusal;

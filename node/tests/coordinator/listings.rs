@@ -22,7 +22,7 @@ async fn list(node: &TestNode, limit: usize) -> Result<KeysPage, RequestError> {
     node.coordinator().list_keys(node.request(), keys(limit)).await
 }
 
-/// Has the live keys `a`, `x`, `y` and `z`, and some deleted ones behind `a`.
+/// A node with the live keys `a`, `x`, `y` and `z`, and `count` deleted keys after `a`.
 async fn with_deleted_keys(count: usize) -> TestNode {
     let (node, apples) = (TestNode::start().await, object("apples"));
     let tombstone = overwritten(&apples, Value::Tombstone);

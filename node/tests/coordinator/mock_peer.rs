@@ -26,7 +26,7 @@ use starling_proto::{CallContext, calls};
 
 use crate::test_node::{RUN, partitions};
 
-/// As a delay: longer than any timeout.
+/// A delay that is longer than any timeout.
 pub const SILENT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,18 +50,18 @@ pub struct MockPeer {
 #[derive(Default)]
 pub struct Script {
     pub objects: BTreeMap<ObjectKey, Object>,
-    /// Before each answer.
+    /// The delay before each answer.
     pub delay: Duration,
-    /// The answer to every request for data.
+    /// If set, every request for data is refused with this reason.
     pub refusal: Option<Refusal>,
     /// Requests of earlier epochs are refused.
     pub epoch: u64,
     /// Objects that were read before this round of tombstone GC are refused.
     pub gc_round: u64,
-    /// In milliseconds since the Unix epoch.
+    /// The peer's wall clock, in milliseconds since the Unix epoch.
     pub clock: u64,
     pub calls: Vec<Call>,
-    /// Of the last call.
+    /// The deadline of the last call.
     pub deadline: Option<Instant>,
     pub listings: Vec<List>,
 }
@@ -158,7 +158,7 @@ impl Script {
         Ok(PutReply { siblings: 1, context: None, repeated: false, quorum, acknowledged, replicas: Vec::new() })
     }
 
-    /// Deleted keys count towards the limit, as in the first release.
+    /// Answers a listing. Deleted keys count towards the limit.
     fn list(&mut self, list: List) -> Result<ListReply, PeerError> {
         self.accept(Call::List, list.epoch)?;
         let is_wanted = |key: &ObjectKey| {

@@ -1,4 +1,4 @@
-//! Requests that meet a newer ring, or a round of tombstone GC that this node has missed (R11, R16).
+//! Requests that run into a newer ring, or a round of tombstone GC that this node has missed (R11, R16).
 
 use futures::future::join;
 use starling_core::ids::DirectoryId;

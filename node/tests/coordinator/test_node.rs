@@ -145,12 +145,13 @@ impl TestNode {
         self.key_at("carts", Some(0))
     }
 
-    /// A key for which this node is no primary.
+    /// A key for which this node is not a primary.
     pub fn foreign_key(&self) -> Placed {
         self.key_at("carts", None)
     }
 
-    /// `place`: that of this node among the primaries. The key ends in an even byte, so reading it needs the disk.
+    /// A key for which this node has the position `place` among the primaries. The key ends in an even byte, which
+    /// makes reading it go to the disk.
     pub fn key_at(&self, bucket: &str, place: Option<usize>) -> Placed {
         let ring = self.ring();
         let is_placed = |key: &ObjectKey| ring.read().primaries_of(key).iter().position(|node| *node == OWN) == place;
@@ -195,7 +196,7 @@ impl TestNode {
         self.node.cluster.links.get(peer.id, Class::Peer).unwrap()
     }
 
-    /// Each read and each sync takes this long.
+    /// Makes each read and each sync take this long.
     pub fn slow_down_disk(&self, delay: Duration) {
         *self.machine.disk_delay.lock().unwrap() = delay;
     }
@@ -213,7 +214,7 @@ impl TestNode {
         self.gossip(holder, |peer| Arc::make_mut(&mut peer.announcement).hints_for = targets.into_iter().collect());
     }
 
-    /// The peer answers nothing from now on, and its circuit breaker is open.
+    /// Makes the peer stop answering, until its circuit breaker is open.
     pub async fn open_breaker(&self, peer: &MockPeer) {
         peer.script().delay = SILENT;
         let link = self.link(peer);
@@ -328,7 +329,7 @@ fn all_alive(own: &Announcement) -> View {
     View { peers: (1..=5).map(member).map(peer).collect(), ..View::default() }
 }
 
-/// The clock and the disk of the node. It can open no connections.
+/// The node's environment: a clock and a disk, but no network.
 struct Machine {
     started: Instant,
     disk_delay: Mutex<Duration>,

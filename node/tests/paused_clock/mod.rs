@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy)]
 enum Source {
     System,
-    /// Only to learn which `Instant` stands for a reading of zero.
+    /// The clock reads zero. This is used once, to learn which `Instant` corresponds to that reading.
     Zero,
     Tokio {
         zero: Instant,
@@ -17,7 +17,7 @@ thread_local! {
     static SOURCE: Cell<Source> = const { Cell::new(Source::System) };
 }
 
-/// While it exists, this thread sees the time of its runtime.
+/// While this guard exists, `std::time::Instant` on this thread follows the tokio runtime's clock.
 pub struct PausedClock;
 
 impl PausedClock {

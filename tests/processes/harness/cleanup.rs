@@ -14,7 +14,7 @@ pub(crate) fn remove_old_clusters() {
     let ours = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("starling-"));
     for folder in ours.map(|entry| entry.path()).filter(|folder| is_old(folder)) {
         if LocalCluster::open(&folder).and_then(LocalCluster::wipe).is_ok() {
-            // Another test may remove it at the same time.
+            // Ignore errors, because another test may be removing the directory at the same time.
             let _ = fs::remove_dir_all(folder);
         }
     }

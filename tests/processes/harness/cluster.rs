@@ -31,7 +31,7 @@ use crate::{BUILD_FIRST, blocking};
 
 /// Flags for nodes that wait long for slow peers.
 pub const PATIENT_NODES: [&str; 4] = ["--replica-timeout", "30s", "--request-timeout", "60s"];
-/// A client that never leaves a slow node for another one, so it always learns the outcome of its request.
+/// Options for a client that never fails over from a slow node, so it always learns the outcome of its request.
 const PATIENT_CLIENT: ClientOptions =
     ClientOptions { timeout: Duration::from_secs(60), patience: Duration::from_secs(60) };
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,13 +44,13 @@ pub struct Cluster {
     up: BTreeSet<usize>,
     /// Nodes that have left the ring.
     left: BTreeSet<usize>,
-    /// Forwards the traffic between the nodes, if the test can interrupt it.
+    /// The relay between the nodes, in tests that interrupt the network.
     relay: Option<Relay>,
     dialer: Arc<Dialer>,
     certs: OnceLock<Folder>,
-    /// Program and flags for nodes that start from now on.
+    /// The binary and flags for nodes that start from now on.
     launch: Launch,
-    /// Their variables, which stay when the flags change.
+    /// Environment variables for the nodes. They are kept when the flags change.
     variables: BTreeMap<String, String>,
 }
 
@@ -119,7 +119,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a cluster on copies of its data directories: `n1`, `n2` and so on in this folder.
+    /// Starts a cluster on copies of its data directories: `n1`, `n2` and so on in the given directory.
     pub async fn start_on_copy_of(folder: &Path, nodes: usize) -> Cluster {
         let mut cluster = Cluster::create(nodes, &[]);
         blocking(|| {
@@ -176,7 +176,8 @@ impl Cluster {
         self
     }
 
-    /// Cargo does not rebuild the nodes for a test, so they may be of an older build.
+    /// Checks that the nodes run the current build. Cargo does not rebuild `starling-node` for a test, so the binary
+    /// may be stale.
     async fn check_build(&self) {
         for index in 1..=self.size() {
             let build = self.status(index).await.unwrap().build;
@@ -193,7 +194,7 @@ impl Cluster {
         self.relay().heal();
     }
 
-    /// Has the network forget connections that are open, as a firewall does when it restarts.
+    /// Makes the network silently drop the open connections, as a firewall does when it restarts.
     pub fn forget_connections(&self, forgotten: Forgotten) {
         self.relay().forget(forgotten);
     }
@@ -203,7 +204,8 @@ impl Cluster {
         self.relay().lose_requests_to(index);
     }
 
-    /// Closes the new connections that the first node opens to the second. Gossip and the other way still work.
+    /// Closes the new connections that the first node opens to the second. Gossip and the opposite direction still
+    /// work.
     pub fn refuse_connections(&self, way: Option<(usize, usize)>) {
         self.relay().refuse_connections(way);
     }
@@ -313,7 +315,7 @@ impl Cluster {
         self.set_launch(Launch { args, ..Launch::default() });
     }
 
-    /// Sets the program for nodes that start from now on. None stands for the program of this build.
+    /// Sets the binary for nodes that start from now on. `None` means the binary of this build.
     pub fn set_build(&mut self, program: Option<PathBuf>) {
         self.set_launch(Launch { binary: program, ..Launch::default() });
     }

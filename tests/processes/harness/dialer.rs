@@ -1,4 +1,4 @@
-//! The network of the harness and of its clients: plain TCP at first, and TLS from some moment on.
+//! The network of the harness and its clients. It uses plain TCP until a test switches it to TLS.
 
 use std::io;
 use std::sync::OnceLock;

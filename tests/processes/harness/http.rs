@@ -30,22 +30,22 @@ pub struct Reply {
 }
 
 impl Cluster {
-    /// HTTPS as root, if the harness uses TLS.
+    /// The HTTP port of a node. If the harness uses TLS, requests use HTTPS as root.
     pub fn http(&self, index: usize) -> Http {
         let node = self.listen_address(index);
         let http = Http::at(SocketAddr::new(node.ip(), node.port() + HTTP_PORT_OFFSET));
         self.own_tls().map_or(http, |tls| http.over(tls.clone()))
     }
 
-    /// HTTPS for requests that have a header `Authorization`, or no login.
+    /// HTTPS without a client certificate, for requests that use the `Authorization` header or no credentials.
     pub fn https_without_certificate(&self, index: usize) -> Http {
-        // Only the native protocol sends this login.
+        // The token is a placeholder: only the native protocol would send it.
         self.http(index).over(self.tls_with(Login::Token(Secret::new("unused"))))
     }
 }
 
 impl Http {
-    /// Without TLS.
+    /// The HTTP port at this address, without TLS.
     pub fn at(address: SocketAddr) -> Http {
         Http(address, None)
     }
@@ -57,7 +57,8 @@ impl Http {
 
     /// The same port with TLS, and with the certificate of this client if it has one.
     pub fn over(self, tls: ClientTls) -> Http {
-        // Leaked, so that `Http` stays `Copy`. A test is a process of its own.
+        // Leak the TLS settings so that `Http` stays `Copy`. That is harmless, because each test runs in its own
+        // process.
         Http(self.0, Some(Box::leak(Box::new(tls))))
     }
 
@@ -92,7 +93,7 @@ impl Http {
         read_all(stream).await
     }
 
-    /// Like [`Http::raw`], and says that nothing more will be sent.
+    /// Like [`Http::raw`], but closes the sending side after the bytes.
     pub async fn raw_and_close(self, bytes: &[u8]) -> String {
         let mut stream = self.stream().await.unwrap();
         stream.write_all(bytes).await.unwrap();
@@ -145,7 +146,7 @@ impl Reply {
         self
     }
 
-    /// Checks the status, and that the text says this.
+    /// Checks the status, and that the body contains `part`.
     #[track_caller]
     pub fn expect_saying(self, status: u16, part: &str) -> Reply {
         assert!(self.text().contains(part), "no `{part}` in {self:?}");

@@ -1,9 +1,9 @@
 //! Helpers for tests with real `starling-node` processes.
 //!
 //! A [`Cluster`] runs on free ports in a temporary directory, and is killed when its test ends. Tests wait for events,
-//! never for a fixed time: see [`eventually`]. A [`Recorder`] records the operations of clients, and checks the promises
-//! at the end. A [`DirectClient`] sends requests to one node, and never retries on another. [`Starling`] runs the command
-//! line, and [`Http`] sends HTTP requests. On a [secure](Builder::secure) cluster, all of them act as root.
+//! never for a fixed time: see [`eventually`]. A [`Recorder`] records the operations of clients, and checks the
+//! promises at the end. A [`DirectClient`] sends requests to one node, and never retries on another. [`Starling`] runs
+//! the CLI, and [`Http`] sends HTTP requests. On a [secure](Builder::secure) cluster, all of them act as root.
 
 mod cleanup;
 mod cluster;

@@ -37,7 +37,7 @@ impl Recorder {
     }
 
     /// Restarts the nodes that are down, reads each key to repair it, waits until all replicas are equal, and checks
-    /// the history. Nodes with a lost disk stay down. Paused nodes must be resumed before.
+    /// the history. Nodes with a lost disk stay down. Paused nodes must be resumed first.
     ///
     /// # Panics
     /// If a promise was broken, or one of the assertions in `required` was never checked.

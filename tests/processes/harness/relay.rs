@@ -1,4 +1,5 @@
-//! A relay between the nodes, with which a test can partition the network, or have it forget connections.
+//! A relay between the nodes, with which a test can partition the network, or silently drop (*forget*) open
+//! connections.
 //!
 //! Each node advertises a port of the relay, which forwards TCP and UDP to the node. The relay knows the sender: nodes
 //! identify themselves in the handshake, and gossip from their own port. During a partition, the relay holds back bytes of
@@ -27,7 +28,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// Ports are tried until one is free for both TCP and UDP.
+/// How many ports are tried to find one that is free for both TCP and UDP.
 const TRIES: usize = 100;
 
 /// One in this many requests to a lossy node arrives.
@@ -36,7 +37,7 @@ const ARRIVES: usize = 10;
 /// The nodes on one side of the partition; all others are on the other side. Empty if there is no partition.
 type Side = BTreeSet<usize>;
 
-/// What the relay forgets of all connections that are open.
+/// Which open connections the relay forgets, and in which directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forgotten {
     pub connections: Connections,
@@ -61,11 +62,11 @@ pub(crate) struct Relay {
     addresses: Vec<SocketAddr>,
     side: watch::Sender<Side>,
     forgotten: watch::Sender<Option<Forgotten>>,
-    /// The node to which most requests of other nodes are lost.
+    /// The node that loses most requests from other nodes.
     lossy: watch::Sender<Option<usize>>,
-    /// The node that dials, and the node that it cannot connect to.
+    /// A pair of nodes: the first node's connections to the second are refused.
     refused: watch::Sender<Option<(usize, usize)>>,
-    /// Stopped on drop.
+    /// The relay's tasks, which stop when it is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -169,7 +170,7 @@ impl Link {
         }
     }
 
-    /// Returns when the relay forgets this way of the connection.
+    /// Returns when the relay forgets this direction of the connection.
     async fn forgotten(&mut self, is_answer: bool) {
         let from_node = self.from.is_some();
         while self.forgotten.changed().await.is_ok() {
@@ -213,7 +214,7 @@ async fn accept(listener: TcpListener, node: SocketAddr, link: Link) {
 }
 
 async fn pass_connection(mut dialler: TcpStream, node: SocketAddr, mut link: Link) -> io::Result<()> {
-    // What was forgotten before does not concern this connection.
+    // Only later orders to forget connections apply to this new connection.
     link.forgotten.mark_unchanged();
     let mut copied = Copied { stream: &mut dialler, bytes: Vec::new() };
     let Ok(hello) = hello::accept(&mut copied).await else { return Ok(()) };
@@ -242,7 +243,7 @@ async fn until_forgotten(
     mut link: Link,
     is_answer: bool,
 ) -> io::Result<()> {
-    // Pinned, because dropping the pump would close the connection.
+    // Pin the pump here so that it outlives the `select!`, because dropping it would close the connection.
     let mut pump = pin!(pump);
     tokio::select! {
         biased;
@@ -291,7 +292,7 @@ async fn pass_datagrams(nodes: Arc<[SocketAddr]>, sockets: Arc<[UdpSocket]>, lin
         let Ok((count, from)) = sockets[link.to - 1].recv_from(&mut buffer).await else { continue };
         let Some(index) = nodes.iter().position(|node| *node == from) else { continue };
         if (Link { from: Some(index + 1), ..link.clone() }).is_open() {
-            // Fails if the node is down.
+            // Ignore the error, which occurs if the node is down.
             drop(sockets[index].send_to(&buffer[..count], nodes[link.to - 1]).await);
         }
     }

@@ -1,4 +1,4 @@
-//! Runs the command line `starling`.
+//! Runs the CLI.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,13 +10,13 @@ use tempfile::TempDir;
 
 use crate::{BUILD_FIRST, Cluster, blocking};
 
-/// The command line, connected to one cluster. It ignores the settings of this machine.
+/// The CLI, configured for one cluster. It ignores the settings of this machine.
 pub struct Starling {
     program: PathBuf,
     nodes: String,
-    /// With this folder it logs in as root.
+    /// If set, the CLI logs in as root with the certificates in this directory.
     certs: Option<PathBuf>,
-    /// Inside the directory of the cluster, so that it is kept when the test fails.
+    /// The CLI's home directory. It is inside the cluster's directory, so that it is kept when the test fails.
     home: PathBuf,
     _own_home: Option<TempDir>,
 }
@@ -38,7 +38,7 @@ impl Starling {
         Starling::with_nodes(cluster, cluster.address(index).to_owned())
     }
 
-    /// For commands that start their own cluster.
+    /// A CLI without a cluster, for commands that start their own.
     pub fn without_cluster() -> Starling {
         let home = tempfile::tempdir().unwrap();
         Starling::in_home(home.path().to_owned(), String::new(), Some(home))
@@ -51,7 +51,7 @@ impl Starling {
         Starling { certs, ..Starling::in_home(home, nodes, None) }
     }
 
-    /// Without the certificates of a secure cluster.
+    /// The same CLI, without the certificates of a secure cluster.
     pub fn without_login(self) -> Starling {
         Starling { certs: None, ..self }
     }
@@ -99,7 +99,7 @@ impl Starling {
     pub fn import_progress(&self) -> Vec<String> {
         let files = fs::read_dir(self.home.join(".cache/starling/import")).into_iter().flatten().flatten();
         let files = files.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|end| end == "toml"));
-        // An import deletes its file when it ends.
+        // Skip files that have vanished, because an import deletes its file when it ends.
         files.filter_map(|path| fs::read_to_string(path).ok()).collect()
     }
 
@@ -149,7 +149,7 @@ pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("not a string: {value}"))
 }
 
-/// The path of a program of this workspace. Cargo builds it into the directory of the test, or its parent.
+/// The path of a binary of this workspace. Cargo builds it into the directory of the test, or its parent.
 pub fn program(name: &str) -> PathBuf {
     let test = env::current_exe().unwrap();
     let mut folders = test.ancestors().skip(1).take(2);

@@ -1,4 +1,5 @@
-//! One connection of a user to one secure node. It never retries and never dials again, so it shows each verdict of the node.
+//! One connection of a user to one secure node. It never retries or reconnects, so a test sees every admission and
+//! denial.
 
 use starling_client::ClientTls;
 use starling_core::ids::RequestId;
@@ -16,7 +17,7 @@ pub struct UserConnection(DirectClient);
 /// What a node has done with a login or a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
-    /// It has passed the check of rights. The request itself may have failed.
+    /// The call passed the permission check. The request itself may still have failed.
     Admitted,
     Denied(Denied),
     NoAnswer(String),
@@ -31,7 +32,7 @@ impl Admission {
         }
     }
 
-    /// None unless it is a denial.
+    /// The kind of the denial, or `None` if there was no denial.
     pub fn kind(&self) -> Option<DeniedKind> {
         match self {
             Admission::Denied(denied) => Some(denied.kind),
@@ -56,7 +57,7 @@ impl Admission {
 }
 
 impl Cluster {
-    /// Tries once.
+    /// Tries to log in once.
     pub async fn try_log_in(&self, index: usize, tls: &ClientTls) -> Result<UserConnection, Admission> {
         DirectClient::dial_over(tls, self.address(index)).await.map(UserConnection).map_err(|error| match error {
             HelloError::Denied(denied) => Admission::Denied(denied),

@@ -15,7 +15,7 @@ where
     held.unwrap_or_else(|reason| panic!("timed out waiting until {what}: {reason}"))
 }
 
-/// Long enough that only a hang exceeds it.
+/// The timeout of [`eventually`]. Only a hang exceeds it.
 pub(crate) fn wait_limit() -> Duration {
     short_or_soak(Duration::from_secs(90), Duration::from_secs(300))
 }

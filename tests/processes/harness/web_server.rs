@@ -21,10 +21,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-/// A name of the server for which a node uses its proxy. It does not for `127.0.0.1` and `localhost`.
+/// A host name of the server that a node reaches through its proxy. A node bypasses the proxy for `127.0.0.1` and
+/// `localhost`.
 pub const PROXIED_HOST: &str = "server.localhost";
 
-/// Stops when it is dropped.
+/// A web server, which stops when it is dropped.
 pub struct WebServer {
     pub address: SocketAddr,
     state: Arc<State>,
@@ -33,7 +34,7 @@ pub struct WebServer {
 
 #[derive(Debug, Clone)]
 pub struct Received {
-    /// Counts from 0.
+    /// The number of the connection, counted from 0.
     pub connection: usize,
     pub at: Instant,
     pub method: Method,
@@ -45,12 +46,12 @@ pub struct Received {
 /// A private CA.
 pub struct WebAuthority(CertifiedIssuer<'static, KeyPair>);
 
-/// Gets a request, and the number of earlier ones.
+/// Answers a request. The second argument is the number of earlier requests.
 type Handler = dyn Fn(&Received, usize) -> Response<String> + Send + Sync;
 
 struct State {
     handler: Box<Handler>,
-    /// Where `CONNECT` leads, whatever host it names.
+    /// The address to which `CONNECT` is tunnelled, whatever host the request names.
     tunnel: Option<SocketAddr>,
     received: Mutex<Vec<Received>>,
 }
@@ -133,7 +134,7 @@ impl State {
 }
 
 impl Received {
-    /// Empty if it is missing.
+    /// The value of a header, or an empty string if it is missing.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }

@@ -8,10 +8,10 @@ use tokio::task::JoinHandle;
 use crate::{Cluster, eventually};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node ends faults that are not confirmed for ten seconds.
+/// How often the fault is renewed. A node drops its faults after ten seconds without a renewal.
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
-/// The clock of a node is wrong until this is dropped, and for some seconds after that.
+/// A guard that keeps a node's clock wrong. The fault ends a few seconds after the guard is dropped.
 pub struct WrongClock(JoinHandle<()>);
 
 impl Drop for WrongClock {
@@ -21,8 +21,8 @@ impl Drop for WrongClock {
 }
 
 impl Cluster {
-    /// Sets the clock of a node ahead. The node has to be started with `--chaos`, and to know the clocks of its peers if
-    /// it has any.
+    /// Sets the clock of a node ahead. The node must run with `--chaos`. This first waits until the node has compared
+    /// its clock with its peers, if it has any.
     pub async fn set_clock_ahead(&self, index: usize, by: Duration) -> WrongClock {
         let control = self.control(index).await.unwrap();
         eventually("the node has compared its clock with its peers'", || async {

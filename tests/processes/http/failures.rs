@@ -50,7 +50,7 @@ async fn a_delete_that_is_repeated_on_a_stale_node_leaves_a_later_value() {
         cluster.http(2).put(path, "nuts").await.expect(204);
     }
     cluster.restart(1).await;
-    // Read repair waits for n3, so n1 still lacks the first attempt when it coordinates the second.
+    // Pause n3 to hold up read repair. So n1 still lacks the first attempt when it coordinates the retry.
     cluster.pause(3);
     for path in &paths {
         cluster.http(1).send("DELETE", path, &once, "").await.expect(204);
@@ -76,7 +76,7 @@ async fn without_notfound_ok_a_replica_that_missed_the_write_is_not_believed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_timeout_of_a_request_ends_the_wait_for_paused_replicas() {
-    // Without the parameter, the request would outlast the test.
+    // The timeouts are so long that only the request's own `timeout` parameter can end it in time.
     let mut cluster = Cluster::start_with_flags(3, &["--replica-timeout", "1h", "--request-timeout", "1h"]).await;
     let http = cluster.http(1);
     cluster.pause(2);
@@ -121,7 +121,7 @@ async fn a_node_is_ready_only_while_it_serves_and_live_in_any_case() {
     http.get("/livez").await.expect(200);
 }
 
-/// Keeps a connection to each node, and sends a failed request once more, to the next node.
+/// A client that keeps a connection to each node, and retries a failed request once, at the next node.
 struct OneRetry {
     nodes: Vec<(Http, Option<HttpConnection>)>,
 }
@@ -173,7 +173,7 @@ async fn during_a_rolling_restart_of_drained_nodes_one_retry_is_enough() {
         })
     };
     let clients: Vec<_> = rounds.iter().enumerate().map(client).collect();
-    // Each client has then used every node.
+    // Waits for ten more rounds, in which each client uses every node.
     let ten_rounds = async || {
         let before: Vec<usize> = rounds.iter().map(|rounds| rounds.load(Ordering::Relaxed)).collect();
         let is_done =

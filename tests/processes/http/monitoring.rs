@@ -10,7 +10,7 @@ use super::trace_export::spans_of;
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CLIENT_SPAN: &str = "b7ad6b7169203331";
 
-/// Takes traces as an OpenTelemetry collector does.
+/// A fake OpenTelemetry collector.
 struct Collector {
     url: String,
     server: WebServer,
@@ -22,7 +22,7 @@ impl Collector {
         Collector { url: format!("http://{}", server.address), server }
     }
 
-    /// Each span, with the name of its node.
+    /// Waits for `count` spans, and returns each with the name of its node.
     async fn wait_for(&self, count: usize) -> Vec<(String, Value)> {
         eventually("the spans have arrived", || async {
             let requests = self.server.received();
@@ -50,7 +50,8 @@ async fn a_collector_gets_one_trace_from_the_client_to_every_replica() {
         .await
         .expect(204);
 
-    // The put and its forwarding, the coordinator with three legs, and the two other replicas.
+    // Expect eight spans: the put, its forwarding, the coordinator, its three replica calls, and the two other
+    // replicas.
     let spans = collector.wait_for(8).await;
     assert!(spans.iter().all(|(_, span)| span["traceId"] == TRACE), "only that request was sampled: {spans:?}");
     let below = |parent: &Value| spans.iter().filter(|(_, span)| span["parentSpanId"] == *parent).collect::<Vec<_>>();

@@ -11,7 +11,8 @@ async fn set(http: Http, path: &str, props: Value) -> Reply {
     http.put(path, json!({ "props": props }).to_string()).await
 }
 
-/// New rules need a change of the ring, which a slow machine may not finish within the request.
+/// Waits until new properties are in effect. New rules need a ring change, which a slow machine may not finish within
+/// the request.
 async fn wait_in_effect(http: Http, reply: Reply) {
     assert!([202, 204].contains(&reply.status), "{reply:?}");
     let is_settled = async || http.get("/v1/transfers").await.json()["phase"] == "settled";

@@ -9,7 +9,7 @@ fn crc(text: &str) -> String {
     format!("{:08x}", crc32fast::hash(text.as_bytes()))
 }
 
-/// The names that the answer's check covers.
+/// Verifies the check header of a reply, and returns the names that it covers.
 #[track_caller]
 fn verify(reply: &Reply, id: &str) -> Vec<String> {
     let words: Vec<&str> = reply.header(CHECK).split(' ').collect();

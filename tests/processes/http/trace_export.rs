@@ -43,7 +43,7 @@ async fn spans(cluster: &Cluster, outcome: &str) -> usize {
     cluster.http(1).metric(&format!("starling_spans_total{{outcome=\"{outcome}\"}}")).await as usize
 }
 
-/// Makes spans until the collector has got a request that fits.
+/// Produces spans until the collector has received a request that satisfies `fits`.
 async fn export_where(cluster: &Cluster, collector: &WebServer, fits: impl Fn(&Received) -> bool) -> Received {
     eventually("the collector has got the request", || async {
         traced_read(cluster, &[]).await;

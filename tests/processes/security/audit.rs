@@ -9,7 +9,7 @@ use starling_tests::{Cluster, Starling, eventually, text};
 
 use crate::security::WITHIN;
 
-/// Waits for the first line whose action begins so.
+/// Waits for the first line whose action begins with `action`.
 async fn line_of(cluster: &Cluster, action: &str) -> Value {
     eventually(&format!("`{action}` is in the audit log"), || async {
         let lines = cluster.audit_lines(1);

@@ -1,4 +1,4 @@
-//! A node's certificates: those of other tools, their renewal while it serves, their end, and their files.
+//! A node's certificates: certificates from other tools, renewal while the node serves, expiry, and file permissions.
 
 #[path = "../../../security/tests/tls/openssl.rs"]
 pub(super) mod openssl;
@@ -109,7 +109,8 @@ async fn the_authority_of_nodes_is_rotated_while_the_cluster_serves() {
         wait_expiry(&cluster, index, renewed.expires).await;
         load.wait_for_rounds(10).await;
         if index == 1 {
-            // Standing connections prove nothing: new ones have to work between old and new certificates.
+            // Restart a node to force new connections between old and new certificates. Connections that are already
+            // open would prove nothing.
             cluster.stop(2);
             cluster.restart(2).await;
             assert_all_replicas_serve(&cluster, "mixed").await;
@@ -140,7 +141,7 @@ async fn an_expiring_certificate_is_warned_of_until_it_is_renewed() {
     let cluster = Cluster::start_secure(3).await;
     let starling = Starling::of(&cluster);
     let reports = || [&["doctor"][..], &["cluster", "status"]].map(|command| words(&starling.run(command).text()));
-    // A new certificate is valid since an hour ago, so this is less than a quarter of its lifetime.
+    // A new certificate is backdated by an hour, so 15 minutes are less than a quarter of its lifetime.
     let overdue = Duration::from_secs(15 * 60);
 
     let expires = cluster.certs().renew("node-n2", overdue).unwrap().expires;
@@ -201,10 +202,10 @@ async fn a_secure_node_cannot_dump_core() {
 
     let cluster = Cluster::start_secure(1).await;
     let file = format!("/proc/{}/limits", cluster.pid(1));
-    // The hard limit too, which the process cannot raise again.
+    // The hard limit is zero too, so the process cannot raise it again.
     let limits = words(&fs::read_to_string(&file).unwrap());
     assert!(limits.contains("Max core file size 0 0 bytes"), "{limits}");
-    // Linux gives the files of a process that it will not dump to root.
+    // Linux makes root the owner of the `/proc` files of a process that is not dumpable.
     assert_eq!(fs::metadata(&file).unwrap().uid(), 0);
 }
 

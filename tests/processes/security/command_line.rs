@@ -1,4 +1,4 @@
-//! The command line with secure clusters.
+//! The CLI with secure clusters.
 
 mod certs;
 mod local;

@@ -1,4 +1,4 @@
-//! A secure cluster takes only contexts that it has signed.
+//! A secure cluster accepts only contexts that it has signed.
 
 use starling_client::{Bucket, Context};
 use starling_core::context::Context as Unsigned;
@@ -8,7 +8,7 @@ use starling_core::quorum::Level;
 use starling_core::token::Token;
 use starling_tests::{Cluster, Starling, eventually, put_request, texts};
 
-/// The mark, the generation of the key, and the tag.
+/// The size of a context's signature: a marker byte, the generation of the key, and the tag.
 const SIGNATURE_BYTES: usize = 21;
 
 async fn carts_of(cluster: &Cluster) -> Bucket {
@@ -27,7 +27,8 @@ async fn a_context_that_covers_unseen_writes_is_refused_with_and_without_a_signa
     let read = carts.get("alice").await.unwrap();
     let signed = read.context().unwrap();
 
-    // Such a counter also makes its node take its own directory for an old copy.
+    // Forge a counter that is too high. If it were accepted, the counter's node would mistake its own directory for an
+    // old copy.
     let clock = read.clock().entries().map(|(history, counter)| (*history, counter + 1000)).collect();
     let key = put_request("carts", "alice", "", RequestId(1)).key;
     let seen = CausalContext { clock, ..CausalContext::default() };

@@ -46,7 +46,7 @@ async fn replayed_gossip_is_counted_and_changes_nothing_even_after_a_restart() {
     let recorded = spreads(&cluster, &mut guest, "ghost").await;
     is_rejected(&cluster, &guest, &recorded, "replayed").await;
 
-    // Now no node knows the ghost, or which datagrams it has received.
+    // After a restart of all nodes, no node remembers the ghost, or which datagrams it has already received.
     cluster.kill_all();
     cluster.restart_all().await;
     is_rejected(&cluster, &guest, &introduction, "replayed").await;
@@ -131,8 +131,8 @@ async fn is_rejected(cluster: &Cluster, guest: &Guest, datagram: &[u8], reason: 
     .await;
 }
 
-/// Tells n1 of a node with this name, waits until all nodes know it, and returns the datagram. By then n1 has handled
-/// all earlier datagrams, and it is shown that such news does change the view.
+/// Tells n1 about a node with this name, waits until all nodes know it, and returns the datagram. This proves that such
+/// a datagram does change the view, and that n1 has handled all earlier datagrams.
 async fn spreads(cluster: &Cluster, guest: &mut Guest, name: &str) -> Vec<u8> {
     let news = guest.news_of(name).await;
     let datagram = guest.seal(&news);
@@ -151,7 +151,7 @@ async fn names_in_view(cluster: &Cluster, index: usize) -> BTreeSet<String> {
     cluster.view(index).await.unwrap().peers.iter().map(|peer| peer.name.to_string()).collect()
 }
 
-/// The names of the nodes, and these.
+/// The names of the cluster's nodes, plus `others`.
 fn names(others: &[&str]) -> BTreeSet<String> {
     let nodes = (1..=NODES).map(|index| Cluster::name(index).to_string());
     nodes.chain(others.iter().map(|name| (*name).to_owned())).collect()

@@ -1,4 +1,4 @@
-//! HTTP on a secure cluster: who gets in, and what each right opens.
+//! HTTP on a secure cluster: who is authenticated, and what each permission allows.
 
 mod accounts;
 mod connections;
@@ -32,17 +32,17 @@ enum Sender {
 }
 
 impl Session {
-    /// With the user's certificate.
+    /// A session with the user's certificate.
     pub async fn of(cluster: &Cluster, user: &str) -> Session {
         Session::open(cluster, 1, &cluster.tls_of(user), "h2").await
     }
 
-    /// Without a certificate.
+    /// A session without a certificate.
     pub async fn anonymous(cluster: &Cluster) -> Session {
         Session::open(cluster, 1, &cluster.tls_with(Login::Certificate), "h2").await
     }
 
-    /// Of a new user with these grants.
+    /// A session of a new user with these grants.
     async fn with_grants(cluster: &Cluster, user: &str, grants: &[&str]) -> Session {
         cluster.add_user(user, grants, None).await;
         Session::of(cluster, user).await
@@ -96,7 +96,7 @@ impl Session {
     }
 }
 
-/// A new node serves root a moment before it serves other users.
+/// Waits until n1 is ready. A new node serves root a moment before it serves other users.
 pub async fn wait_until_ready(cluster: &Cluster) {
     eventually("n1 is ready", async || {
         let reply = cluster.http(1).get("/readyz").await;

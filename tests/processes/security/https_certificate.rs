@@ -9,7 +9,7 @@ use starling_tests::{Cluster, Starling, blocking, eventually};
 use super::certificates::openssl::{EC_SEC1, Openssl};
 use super::certificates::{refused_start, wait_expiry, wait_logged, words};
 
-/// As a public CA issues it: without `clientAuth`, and without a node's name.
+/// Extensions as a public CA issues them: without `clientAuth`, and without a node name.
 const PUBLIC: &str = "extendedKeyUsage=serverAuth\nsubjectAltName=DNS:db.example.com";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +37,7 @@ async fn https_shows_a_public_certificate_and_reloads_it_apart_from_the_nodes() 
         if said.contains("\"root\"") { Ok(()) } else { Err(said) }
     };
     whoami("db.example.com", openssl.file("public.crt")).unwrap();
-    // Clients that know only the private CA go on: by a host of the node's certificate, and in Rust.
+    // Clients that know only the private CA still work: curl with a host of the node certificate, and the Rust client.
     whoami("n1", cluster.certs().client_files(None).authority).unwrap();
     assert_eq!(cluster.http(1).get("/metrics").await.status, 200);
     // The certificates of `Openssl` last 90 days, and the node's own a year.

@@ -17,11 +17,12 @@ use starling_tests::{Admission, Cluster, UserConnection, eventually, password_lo
 use crate::security::WITHIN;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Of a login that ends during its test. If the machine is too slow to use it in time, the test takes a new one.
+/// The lifetime of a credential that expires during its test. If the machine is too slow to use it in time, the test
+/// creates a new credential.
 const MOMENT: Duration = Duration::from_secs(3);
 const PASSWORD: &str = "correct horse battery";
 
-/// Over this network a client does not replace a connection that the node has closed.
+/// A network over which a client does not reconnect after the node has closed its connection.
 struct OneLogin(ClientTls);
 
 impl Network for OneLogin {
@@ -34,7 +35,7 @@ impl Network for OneLogin {
     }
 }
 
-/// Alice may read and write `carts`, and has [`PASSWORD`].
+/// A secure cluster in which alice may read and write `carts`, and has the password [`PASSWORD`].
 async fn cluster_with_alice(nodes: usize) -> Cluster {
     let cluster = Cluster::start_secure(nodes).await;
     cluster.add_user("alice", &["read:carts", "write:carts"], Some(PASSWORD)).await;
@@ -129,7 +130,7 @@ async fn a_thousand_wrong_passwords_are_throttled_and_hold_up_no_other_user() {
         }
     };
     let guesses = async {
-        // They go on until bob is in, so he gets in during them.
+        // The guesses continue until bob has logged in, so his login succeeds during the attack.
         let numbers = (0..).take_while(|number| *number < 1000 || !is_bob_in.get());
         stream::iter(numbers).for_each_concurrent(8, guess).await;
         is_over.set(true);
@@ -151,7 +152,7 @@ async fn a_thousand_wrong_passwords_are_throttled_and_hold_up_no_other_user() {
 
     let (hashed, throttled) = (hashed.get(), throttled.get());
     println!("{hashed} hashed and {throttled} throttled in {:.1?}", began.elapsed());
-    // A burst of five, and then one a second.
+    // The throttle allows a burst of five hashes, and then one per second.
     assert!(hashed <= 5 + began.elapsed().as_secs() + 1 && throttled > 500, "{hashed} hashed, {throttled} throttled");
     cluster.log_in(1, &by_password(&cluster, "alice", PASSWORD)).await.expect("the throttle ends");
 }
@@ -260,7 +261,8 @@ async fn a_new_user_with_the_name_of_a_removed_one_inherits_neither_its_connecti
     cluster.change_access(AccessRequest::RemoveUser("alice".parse().unwrap())).await;
     cluster.add_user("alice", &["read:carts"], Some(PASSWORD)).await;
     refusal_of(&cluster, &token).await;
-    // The certificate names only the user, so it logs in again.
+    // The old token and password logins have ended. The certificate is not checked here: it names only the user, so it
+    // is valid for the new alice too.
     for connection in &open[..2] {
         assert_eq!(reads(connection).await, Err(DeniedKind::Unauthenticated));
     }
@@ -283,7 +285,7 @@ async fn no_file_of_a_node_contains_a_password_or_a_token() {
         refusal_of(&cluster, &tls).await;
     }
 
-    // The id of a token is no secret.
+    // Search only for the random part of the token, because its id is not secret.
     let random_part = token.expose().splitn(3, '_').last().unwrap();
     for index in 1..=2 {
         cluster.stop(index);

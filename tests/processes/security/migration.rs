@@ -1,4 +1,4 @@
-//! An open cluster becomes a secure one without a stop, stays secure, and tells clients that were left behind why.
+//! An open cluster becomes secure without downtime, stays secure, and tells clients without TLS why they are refused.
 
 use std::process::Command;
 
@@ -29,7 +29,7 @@ async fn a_cluster_of_the_first_release_is_upgraded_and_secured_in_the_same_rest
     secure_under_load(cluster).await;
 }
 
-/// The steps of the runbook.
+/// Follows the runbook's steps to secure a cluster, under load.
 async fn secure_under_load(mut cluster: Cluster) {
     let recorder = Recorder::default();
     let load = Load::on(&cluster, &recorder).await;
@@ -79,7 +79,7 @@ async fn while_plain_text_is_taken_it_cannot_add_a_user() {
     plain.status(WITHIN).await.unwrap();
 }
 
-/// A client of the first release begins with `layout`, and prints its error.
+/// A client of the first release calls `layout` first, and prints the error of that call.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_from_before_tls_is_told_what_it_needs_and_nothing_else() {
     let cluster = Cluster::start_secure(1).await;

@@ -20,5 +20,5 @@ mod transport;
 
 use std::time::Duration;
 
-/// Long enough for any call that can succeed.
+/// A timeout that is long enough for any call that can succeed.
 const WITHIN: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::certificates::{wait_expiry, words};
 use crate::replaced_directories::NodeByHand;
 
-/// A user without a name. Its supplementary group is the pod's `fsGroup`.
+/// Runs a command as a user that has no name. Its supplementary group is the pod's `fsGroup`.
 const AS_POD_USER: &str = "setpriv --reuid 54321 --regid 0 --groups 2000";
 const READ_ONLY_SECRET: &str = "mount --bind -o ro tls tls";
 /// What the kubelet does to a volume at each start of a pod with `fsGroup`.
@@ -97,7 +97,8 @@ impl Pod {
         self.0.path()
     }
 
-    /// As the kubelet does: the files go into a new directory, and the link `..data` is swapped in one step.
+    /// Updates the secret as the kubelet does: the files go into a new directory, and the link `..data` is swapped
+    /// atomically.
     fn write_secret(&self, cluster: &Cluster, version: &str) {
         let directory = self.path().join("tls").join(version);
         fs::create_dir(&directory).unwrap();

@@ -29,7 +29,7 @@ fn now() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 
-/// Those of a good token for alice, with these changes.
+/// The claims of a valid token for alice, with these changes applied.
 fn claims(issuer: &Issuer, changes: Value) -> Value {
     let mut claims = json!({ "iss": issuer.url, "aud": "starling", "sub": "alice", "exp": now() + 3600 });
     claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());

@@ -1,6 +1,6 @@
-//! The Rust client and the CLI outlive their first token, password and certificate.
+//! The Rust client and the CLI keep working when their token, password or certificate is renewed.
 //!
-//! Most of these tests revoke a token in place of waiting for its expiry. A node treats both alike.
+//! Most of these tests revoke a token instead of waiting for its expiry. A node treats both alike.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
@@ -21,14 +21,14 @@ use crate::security::WITHIN;
 const HOUR: Duration = Duration::from_secs(3600);
 const PASSWORD: &str = "correct horse battery";
 
-/// A node, and the file with the present token of its user alice.
+/// A node, and the file with the current token of its user alice.
 struct Setup {
     cluster: Cluster,
     file: PathBuf,
     token: NewToken,
 }
 
-/// Connections of both kinds that have been used.
+/// A data connection and a control connection, both of which have been used.
 struct Open {
     client: Client,
     control: ControlClient,
@@ -109,7 +109,7 @@ async fn open_connections_follow_a_token_file_and_say_why_it_cannot_be_read() {
     setup.renew_token().await;
     open.assert_works().await;
 
-    // A tool that writes the file in place empties it first.
+    // Empty the file, as a tool does for a moment when it rewrites the file in place.
     write_secret(&setup.file, b"").unwrap();
     setup.open(tls).await.expect("the last token stays in use").assert_works().await;
     setup.cluster.change_access(AccessRequest::RevokeToken(setup.token.id)).await;
@@ -160,7 +160,8 @@ async fn a_connection_for_administration_outlives_its_certificate() {
     open.assert_works().await;
 }
 
-/// A node closes a connection whose login has ended, while its command waits for the user to confirm a plan.
+/// A node closes a connection whose login has ended. That can happen while a command waits for the user to confirm a
+/// plan.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_for_administration_is_opened_again_but_not_to_a_restarted_node() {
     let mut setup = Setup::start().await;
@@ -178,7 +179,7 @@ async fn a_closed_connection_for_administration_is_opened_again_but_not_to_a_res
     let control = ControlClient::connect_over(&setup.cluster.tls_of("root"), &address).await.unwrap();
     let whoami = || async { control.whoami(WITHIN).await.map_err(|error| error.to_string()) };
     close.send(()).await.unwrap();
-    // There is room again once the relay has taken the message.
+    // Wait until the relay has taken the message, which frees the channel's capacity.
     drop(close.reserve().await);
     eventually("it has connected again", whoami).await;
 
@@ -200,7 +201,8 @@ async fn the_shell_and_top_outlive_their_first_token() {
         blocking(|| looks.next()).expect("top goes on").unwrap();
         setup.renew_token().await;
     }
-    // `top` ends when no node answers. Some of its lines may be older than the renewal.
+    // `top` must keep running; it would exit if no node answered. Read several lines, because some may date from before
+    // the renewal.
     assert_eq!(blocking(|| looks.take(8).count()), 8);
     assert!(top.0.try_wait().unwrap().is_none());
 }
@@ -211,7 +213,7 @@ async fn an_export_outlives_its_first_token() {
     let mut setup = Setup::start().await;
     let carts = setup.cluster.patient_client().await.bucket("carts").unwrap();
     for key in 0..KEYS {
-        // Longer than a pipe holds, so that the export waits for its reader.
+        // The values are larger than a pipe's buffer, so the export blocks until the test reads.
         carts.put(key.to_string(), "v".repeat(100_000)).await.unwrap();
     }
     let mut export = setup.spawn(&["export", "carts", "--concurrency", "1"]);
@@ -231,7 +233,7 @@ async fn an_import_outlives_its_first_token() {
     let _import = setup.spawn(&["import", "carts", &rows, "--key", "id", "--concurrency", "1"]);
     setup.wait_for_more_writes("native", 0.0).await;
     setup.renew_token().await;
-    // One write may have been under way.
+    // Wait for more than one further write, because one may already have been in flight.
     setup.wait_for_more_writes("native", setup.writes("native").await + 1.0).await;
 }
 

@@ -1,4 +1,4 @@
-//! Users, roles and keys reach every node, and a node that was away serves nobody by what it knew before.
+//! Users, roles and keys reach every node, and a node that was away does not serve users from its stale state.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use starling_tests::{Admission, Cluster, eventually, password_login};
 use crate::security::WITHIN;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// A node takes 5 s without a tick for a pause.
+/// A pause that a node notices. It considers itself paused after 5 s without a timer tick.
 const LONG_PAUSE: Duration = Duration::from_secs(6);
 const PASSWORD: &str = "correct horse battery";
 
@@ -37,14 +37,14 @@ async fn attempt(cluster: &Cluster, index: usize, tls: &ClientTls) -> Admission 
     }
 }
 
-/// The first verdict of the node that is not "later" has to be an admission.
+/// Checks that each login is admitted, once the node stops answering "try later".
 async fn assert_served(cluster: &Cluster, index: usize, logins: &[ClientTls]) {
     for tls in logins {
         assert_eq!(Admission::settled(|| attempt(cluster, index, tls)).await, Ok(()), "n{index}, {:?}", tls.login());
     }
 }
 
-/// Tries without a break until the node denies it in this way. It must not be admitted even once.
+/// Repeats the attempt without pauses until the node denies it with `kind`. Fails if the attempt is admitted even once.
 async fn never_admitted_until<F: Future<Output = Admission>>(kind: DeniedKind, mut attempt: impl FnMut() -> F) {
     eventually("the node denies it", || {
         let admission = attempt();
@@ -62,7 +62,8 @@ async fn assert_never_served(cluster: &Cluster, index: usize, logins: &[ClientTl
     futures::future::join_all(each).await;
 }
 
-/// A member that is killed before it has ever caught up does not count for the others after its restart.
+/// Waits until all members have caught up. A member that is killed before its first catch-up cannot help the others
+/// catch up after its restart.
 async fn wait_all_caught_up(cluster: &Cluster, logins: &[ClientTls]) {
     for index in 1..=cluster.size() {
         assert_served(cluster, index, logins).await;
@@ -96,7 +97,7 @@ async fn changes_made_while_a_minority_is_down_are_heeded_there_from_the_first_a
     assert!(missing.ends_with(&[Cluster::name(4), Cluster::name(5)]), "{missing:?}");
     let bob = add_reader(&cluster, "bob").await;
 
-    // The two could confirm each other's old state.
+    // Start both stale nodes together. They must not catch up by confirming each other's old state.
     cluster.launch(4);
     cluster.launch(5);
     let denied = |index| assert_never_served(&cluster, index, &alice, DeniedKind::Unauthenticated);
@@ -114,7 +115,7 @@ async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_
     cluster.launch(3);
     assert_never_served(&cluster, 3, &alice, DeniedKind::NotReady).await;
     assert_served(&cluster, 3, &[cluster.tls_of("root")]).await;
-    // Not the node that took the change.
+    // Any member that knows the change will do: n2 is not the node that took it.
     cluster.launch(2);
     assert_never_served(&cluster, 3, &alice, DeniedKind::Unauthenticated).await;
     assert_served(&cluster, 3, &bob).await;
@@ -152,7 +153,8 @@ async fn a_node_that_was_paused_never_serves_a_user_who_was_removed_meanwhile() 
     cluster.pause(3);
     let (changed, ()) = tokio::join!(cluster.change_access(remove("alice")), tokio::time::sleep(LONG_PAUSE));
     assert_eq!(changed.missing, [Cluster::name(3)]);
-    // Nobody can tell n3 of the change when it wakes, and a call already waits in its socket.
+    // Kill the other nodes, so that none can tell n3 of the change when it resumes. A call is already waiting in its
+    // socket.
     cluster.kill(1);
     cluster.kill(2);
     let mut waiting = Box::pin(open.read("carts"));
@@ -211,7 +213,7 @@ async fn a_change_without_a_majority_says_so_and_spreads_when_the_others_are_bac
     cluster.launch(2);
     cluster.launch(3);
     for index in [2, 3] {
-        // It was not acknowledged, so the two may serve alice for a moment.
+        // The change was not acknowledged, so these two nodes may serve alice for a moment.
         eventually("the change has spread", || async {
             let admission = attempt(&cluster, index, &alice[0]).await;
             if admission.kind() == Some(DeniedKind::Unauthenticated) { Ok(()) } else { Err(format!("{admission:?}")) }

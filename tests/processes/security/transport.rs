@@ -1,4 +1,4 @@
-//! Who gets through the handshake of a node, and what the others are told.
+//! Who passes the TLS handshake of a node, and what refused callers are told.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ async fn a_clients_certificate_does_not_pass_for_a_nodes() {
     }
     let control = ControlClient::connect_over(&cluster.tls_of("n2"), cluster.address(1)).await.unwrap();
     assert_eq!(control.whoami(WITHIN).await.unwrap().method.as_str(), "certificate");
-    // Only the certificate was wrong with those hellos.
+    // The same hello succeeds with n2's certificate, so only the certificate caused the refusals above.
     let hello = claiming(&n2, Class::Peer, n2.node.clone());
     assert!(network_of(&cluster, 2).open(cluster.address(1), &hello).await.is_ok());
 }
@@ -141,7 +141,7 @@ async fn a_node_that_is_no_member_can_neither_dial_nor_answer_with_the_id_of_a_m
 async fn a_shared_certificate_may_take_any_name_that_fits_the_id_and_frees_no_other_certificate() {
     let cluster = Cluster::start_secure(3).await;
     cluster.certs().create_shared(&[], CERTIFICATE_LIFETIME).unwrap();
-    // The folder has no certificate of n9.
+    // n9 has no certificate of its own, so it uses the shared certificate.
     let (n2, shared) = (hello_of(&cluster, 2).await, network_of(&cluster, 9));
     let as_n2 = claiming(&n2, Class::Peer, n2.node.clone());
     assert!(shared.open(cluster.address(1), &as_n2).await.is_ok());
@@ -211,7 +211,7 @@ async fn assert_denied(cluster: &Cluster, tls: ClientTls, part: &str) {
     assert!(error.is_denied() && error.to_string().contains(part), "{error}");
 }
 
-/// The node ends the connection with an alert, before any request.
+/// Checks that the node ends the connection with a TLS alert, before any request.
 async fn assert_no_https(cluster: &Cluster, tls: ClientTls) {
     let mut stream = tls.https(&cluster.http(1).0.to_string(), b"http/1.1").await.unwrap();
     let error = stream.read_u8().await.unwrap_err();
@@ -253,8 +253,8 @@ fn network_of(cluster: &Cluster, index: usize) -> Arc<dyn Network> {
     tls_of_node(cluster, index).network(Arc::new(Tcp), PlainText::Refused)
 }
 
-/// Listens at the address of n2 with the certificate of `holder`, and answers with this hello. Reports for each peer
-/// connection of n1 whether n1 has sent a call over it.
+/// Listens at the address of n2 with the certificate of `holder`, and answers with this hello. For each peer connection
+/// from n1, reports whether n1 has sent a call over it.
 fn impersonate(cluster: &Cluster, holder: usize, answer: ServerHello) -> mpsc::Receiver<bool> {
     let (tls, listener) = (tls_of_node(cluster, holder), Tcp::listen(cluster.address(2).parse().unwrap()).unwrap());
     let (report, calls) = mpsc::channel(1);

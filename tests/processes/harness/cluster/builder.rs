@@ -46,7 +46,7 @@ impl Builder {
         Builder { flags: flags.iter().map(|flag| (*flag).to_owned()).collect(), ..self }
     }
 
-    /// Variables of the environment for each node.
+    /// Environment variables for each node.
     pub fn variables(self, variables: &[(&str, String)]) -> Builder {
         Builder {
             variables: variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect(),
@@ -78,7 +78,7 @@ impl Builder {
         cluster
     }
 
-    /// Starts no node.
+    /// Creates the cluster without starting any node.
     pub fn create(self) -> Cluster {
         let mut cluster = Cluster::create(self.nodes, &self.flags.iter().map(String::as_str).collect::<Vec<_>>());
         cluster.up = (1..=self.members).collect();

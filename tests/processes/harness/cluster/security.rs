@@ -14,7 +14,7 @@ use starling_security::{AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, Folder};
 use super::{CALL_TIMEOUT, Cluster};
 use crate::eventually;
 
-/// A node hashes a password, and waits for the other members.
+/// The timeout of a change of users or roles, for which a node may hash a password and wait for the other members.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn password_login(user: &str, password: &str) -> Login {
@@ -22,7 +22,7 @@ pub fn password_login(user: &str, password: &str) -> Login {
 }
 
 impl Cluster {
-    /// The certificates of both authorities, of all nodes and of root. They are made at the first call.
+    /// The certificates of both CAs, of all nodes and of root. They are created at the first call.
     pub fn certs(&self) -> &Folder {
         self.certs.get_or_init(|| {
             let folder = Folder::new(self.dir().join("test-certs"));
@@ -35,7 +35,8 @@ impl Cluster {
         })
     }
 
-    /// Sets `tls` and `certs_dir` for nodes that start from now on. They are variables, so a flag overrides them.
+    /// Sets `tls` and `certs_dir` for nodes that start from now on. They are set as environment variables, so a flag
+    /// overrides them.
     pub fn set_tls(&mut self, mode: &str) {
         let folder = self.certs().path().to_str().unwrap().to_owned();
         self.variables
@@ -43,7 +44,8 @@ impl Cluster {
         self.set_launch(self.launch.clone());
     }
 
-    /// From now on the harness opens its connections with TLS, as root. So do the clients that it has made before.
+    /// Makes the harness open all new connections with TLS, as root. This also applies to clients that were created
+    /// earlier.
     pub fn use_tls(&self) {
         self.dialer.tls.get_or_init(|| self.tls_of("root"));
     }
@@ -53,7 +55,8 @@ impl Cluster {
         self.dialer.tls.get()
     }
 
-    /// The login with the certificate of this user, which is made if it is missing. The user need not exist.
+    /// TLS settings that log in with this user's certificate, which is created if it is missing. The user need not
+    /// exist.
     pub fn tls_of(&self, user: &str) -> ClientTls {
         if !self.certs().path().join(format!("client-{user}.crt")).exists() {
             self.certs().create_client(&user.parse().unwrap(), CERTIFICATE_LIFETIME).unwrap();
@@ -80,7 +83,7 @@ impl Cluster {
         format!("of-{}", user.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-")).parse().unwrap()
     }
 
-    /// Adds a user, with a role of its own if there are grants. Returns when every running member serves it.
+    /// Adds a user, with a role of its own if there are grants. Returns when every running member serves the user.
     pub async fn add_user(&self, name: &str, grants: &[&str], password: Option<&str>) {
         let roles: BTreeSet<RoleName> = (!grants.is_empty()).then(|| Cluster::role_of(name)).into_iter().collect();
         for role in roles.iter().cloned() {
@@ -131,15 +134,15 @@ impl Cluster {
         self.control(index).await?.change_access(request, CHANGE_TIMEOUT).await
     }
 
-    /// The complete lines of a node's present audit file.
+    /// The complete lines of a node's current audit file.
     pub fn audit_lines(&self, index: usize) -> Vec<Value> {
         let text = fs::read_to_string(self.data_dir(index).join("audit.log")).unwrap_or_default();
         let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
         lines.map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
     }
 
-    /// Logs in at every running member. A certificate that is made for this is removed: with it, the command line would not
-    /// use the password.
+    /// Waits until the user can log in at every running member. If a certificate had to be created for that, it is
+    /// removed again, because the CLI would prefer it to a password.
     async fn wait_known(&self, user: &str) {
         let (certificate, key) = self.certs().client_files(Some(&user.parse().unwrap())).identity.unwrap();
         let (had_certificate, tls) = (certificate.exists(), self.tls_of(user));

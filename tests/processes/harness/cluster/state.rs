@@ -10,7 +10,7 @@ use starling_proto::control::{ClusterView, NodeStanding, NodeStatus, Transfers};
 use super::{CALL_TIMEOUT, Cluster};
 use crate::eventually;
 
-/// For one page of partitions.
+/// The timeout for verifying one page of partitions.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
@@ -95,7 +95,7 @@ impl Cluster {
         .await
     }
 
-    /// Like [`Cluster::wait_excluded`], until `why` is a part of the reason.
+    /// Like [`Cluster::wait_excluded`], but waits until the reason contains `why`.
     pub async fn wait_excluded_because(&self, index: usize, why: &str) -> String {
         eventually("the node reports this reason", || async move {
             let reason = self.wait_excluded(index).await;

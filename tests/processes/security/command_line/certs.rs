@@ -10,7 +10,7 @@ use starling_tests::{Starling, list, text};
 
 use super::mode;
 
-/// A folder with both authorities, n1 and alice.
+/// A certificate directory with both CAs, the node n1 and the user alice.
 struct Certs {
     starling: Starling,
     dir: String,
@@ -21,7 +21,7 @@ impl Certs {
         let starling = Starling::without_cluster();
         let certs = Certs { dir: starling.home().join("certs").to_str().unwrap().to_owned(), starling };
         certs.run(&["authority"]);
-        // It is valid since an hour ago, so its renewal is overdue.
+        // The certificate is backdated by an hour, so with 15 minutes left its renewal is overdue.
         certs.run(&["node", "n1", "--host", "db1.example.com", "--lifetime", "15m"]);
         certs.run(&["client", "alice"]);
         certs

@@ -28,7 +28,8 @@ fn run_script(starling: &Starling, local: &Local, lines: &[(&str, i32)]) -> Stri
     printed
 }
 
-/// A command of the tutorial with its exit code, which a comment names unless it is 0.
+/// Parses a line of the tutorial into a command and its expected exit code. The code is 0 unless a comment names
+/// another.
 fn command_of(line: &str) -> Option<(&str, i32)> {
     let line = line.strip_prefix("    ")?;
     let is_command = ["starling ", "for n ", "printf ", "certs=", "curl "].iter().any(|start| line.starts_with(start));
@@ -64,7 +65,7 @@ fn an_open_local_cluster_becomes_secure_with_its_data_and_stays_so() {
             ("starling local up --secure", 2),
             ("starling local down", 0),
             ("starling local up --secure -- --chaos", 2),
-            // The variables of a client reach neither the nodes nor the login of `local`.
+            // A client's TLS variables affect neither the nodes nor the login that `starling local` uses.
             ("STARLING_CERTS_DIR=/nowhere STARLING_TLS_KEY_FILE=/nowhere starling local up --secure", 0),
             ("starling get carts bob --raw | grep -x apples", 0),
             ("starling local up -- --chaos", 2),

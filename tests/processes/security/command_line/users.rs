@@ -7,7 +7,7 @@ use starling_tests::{Cluster, Starling, eventually, list, text};
 
 use super::{mode, secret_file};
 
-/// Repeats a command until all nodes heed an earlier change.
+/// Repeats a command until it exits with `code`, because an earlier change takes a moment to reach all nodes.
 async fn until_code(starling: &Starling, code: i32, args: &[&str]) -> String {
     eventually(&format!("{args:?} ends with {code}"), || async {
         let ran = starling.run(args);
@@ -86,7 +86,7 @@ async fn a_token_is_shown_once_and_works_until_it_is_revoked() {
     let save = |user| ["token", "create", user, "--lifetime", "1h", "--file", file.as_str()];
     assert!(text(&root.error(2, &save("shop"))["message"]).ends_with("exists already"));
     fs::remove_file(&file).unwrap();
-    // It leaves no empty file behind, which the next command would refuse.
+    // A failed command must leave no empty file behind, because the next command would refuse to overwrite it.
     root.error(1, &save("nobody"));
     assert!(!root.json(0, &save("shop")).to_string().contains("stl_"));
     assert_eq!(mode(&file), 0o600);

@@ -44,7 +44,7 @@ impl Guest {
 
     /// Makes n1 challenge this guest, and answers. Returns the proof.
     pub async fn introduce(&mut self) -> Vec<u8> {
-        // Earlier challenges are left unanswered, because their proofs might repeat earlier news.
+        // Discard earlier challenges, because a proof for one of them might repeat an earlier message.
         let discard = async { while self.socket.recv(&mut [0]).await.is_ok() {} };
         assert!(timeout(REPEAT_AFTER, discard).await.is_err(), "n1 is not running");
         let guest = &Mutex::new(self);
@@ -100,7 +100,7 @@ impl Guest {
         }
     }
 
-    /// Decades behind the clocks of the nodes.
+    /// The guest's clock, which is decades behind the clocks of the nodes.
     fn now(&self) -> WallTime {
         WallTime(1_000_000).after(self.started.elapsed())
     }

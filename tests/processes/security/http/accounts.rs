@@ -5,7 +5,7 @@ use starling_tests::{Cluster, eventually};
 
 use super::{ALICE, PASSWORD, Session, basic, bearer};
 
-/// An answer that no cache may store.
+/// Sends a request, checks its status and that caches may not store the answer, and returns the answer.
 async fn ask(session: &mut Session, request: &str, body: Value, status: u16) -> Value {
     let (method, path) = request.split_once(' ').unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -64,7 +64,7 @@ async fn a_token_is_shown_once_and_works_until_it_is_revoked() {
     let listed = json!({ "id": new["id"], "user": "alice", "expires": new["expires"], "label": "laptop" });
     assert_eq!(done(&mut root, "GET /v1/tokens").await, json!({ "tokens": [listed] }));
 
-    // The header counts, also beside the certificate of root.
+    // The `Authorization` header takes precedence, even over the certificate of root.
     let token = new["token"].as_str().unwrap();
     let mut alice = Session::of(&cluster, "root").await.authorized_by(bearer(token));
     let whoami = done(&mut alice, "GET /v1/whoami").await;

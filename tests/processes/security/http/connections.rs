@@ -1,4 +1,4 @@
-//! TLS and plain text on the HTTP port, standing connections, and browsers.
+//! TLS and plain text on the HTTP port, long-lived connections, and browsers.
 
 use std::time::Duration;
 
@@ -93,7 +93,7 @@ async fn an_open_node_closes_tls_and_has_no_users() {
 async fn stalled_handshakes_keep_no_client_out_and_are_closed() {
     let cluster = Cluster::start_secure(1).await;
     let mut stalled = Vec::new();
-    // More than the node takes at once.
+    // Stall more handshakes than the node runs at once.
     for _ in 0..300 {
         let mut stream = TcpStream::connect(cluster.http(1).0).await.unwrap();
         stream.write_all(&[0x16, 0x03, 0x01]).await.unwrap();

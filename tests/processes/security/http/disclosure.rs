@@ -1,4 +1,4 @@
-//! What callers learn of data and of the node that their rights do not cover: nothing.
+//! Callers learn nothing about data, or about the node, beyond what their permissions cover.
 
 use serde_json::{Value, json};
 use starling_client::ClientError;
@@ -10,7 +10,7 @@ use super::{ALICE, Session};
 
 const ABSENT: &str = "/buckets/carts/keys/absent";
 
-/// All of a reply but its date.
+/// The whole reply as text, except for its date.
 fn content(mut reply: Reply) -> String {
     reply.headers.remove("Date");
     format!("{reply:?}")

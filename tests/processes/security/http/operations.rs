@@ -1,4 +1,5 @@
-//! Each operation of `openapi.json` against each right. A unit test of the node shows that the document has all its routes.
+//! Tests each operation of `openapi.json` against each permission. A unit test in `node` checks that the document lists
+//! all routes.
 
 use serde_json::Value;
 use starling_tests::Cluster;
@@ -8,7 +9,7 @@ use super::{Session, wait_until_ready};
 const DOCUMENT: &str = include_str!("../../../../node/src/http/openapi.json");
 
 const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
-/// They show nothing, or only what the user's rights cover.
+/// Operations that any user may call. They show nothing, or only what the user's permissions cover.
 const FOR_ANY_USER: [&str; 6] = [
     "GET /buckets",
     "GET /types/default/buckets",
@@ -18,7 +19,7 @@ const FOR_ANY_USER: [&str; 6] = [
     "GET /v1/whoami",
 ];
 
-/// Users with these grants, and the rights of operations that they have on the bucket `carts`.
+/// Test users: the grants of each, and the permissions that these give on the bucket `carts`.
 const USERS: [(&[&str], &[&str]); 9] = [
     (&[], &[]),
     (&["read:cart", "write:carts2", "list:other*", "settings:Carts"], &[]),
@@ -32,7 +33,7 @@ const USERS: [(&[&str], &[&str]); 9] = [
 ];
 
 struct Operation {
-    /// `GET /buckets/{bucket}/props`.
+    /// For example `GET /buckets/{bucket}/props`.
     name: String,
     method: String,
     url: String,

@@ -65,7 +65,7 @@ async fn a_client_with_an_old_password_locks_out_nobody_at_its_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_a_trusted_proxy_only_the_guesser_is_throttled_and_audited() {
     let cluster = cluster_with_alice(&["--http-trusted-proxies", "127.0.0.0/8"]).await;
-    // The guesser writes the first address, and the proxy the second.
+    // The attacker forges the first address, and the proxy appends the second.
     let forwarded_for = |number| format!("2001:db8:{number:x}::1, 192.0.2.1");
     for _ in 0..3 {
         guess_until_throttled(&cluster, forwarded_for).await;

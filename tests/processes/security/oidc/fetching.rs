@@ -23,7 +23,7 @@ fn token(key: &Key, issuer: &str) -> String {
     key.sign(&json!({ "iss": issuer, "aud": "starling", "sub": "alice", "exp": now() + 3600 }))
 }
 
-/// As in Kubernetes, the keys are at another address than the issuer, and both need the token of a service account.
+/// As in Kubernetes, the keys are at a different address from the issuer, and both need the token of a service account.
 #[tokio::test(flavor = "multi_thread")]
 async fn discovery_sends_the_present_token_of_a_file_and_a_refusal_shows_until_it_is_renewed() {
     let (key, authority, folder) = (Key::ecdsa("k"), WebAuthority::generate(), tempfile::tempdir().unwrap());

@@ -23,17 +23,17 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-/// Stops when it is dropped.
+/// An issuer, which stops when it is dropped.
 pub struct Issuer {
     pub url: String,
-    /// In PEM. Empty without TLS.
+    /// The issuer's CA certificate in PEM. Empty without TLS.
     pub authority: String,
-    /// None while it fails.
+    /// The published key set. `None` while the issuer is failing.
     keys: Arc<Mutex<Option<Value>>>,
     _server: JoinSet<()>,
 }
 
-/// With its id.
+/// A signing key, with its key id.
 pub enum Key {
     Rsa(&'static str, RsaKeyPair),
     Ecdsa(&'static str, EcdsaKeyPair),
@@ -44,7 +44,7 @@ impl Issuer {
         Issuer::serve(keys, None, String::new()).await
     }
 
-    /// With a certificate of an authority of its own.
+    /// Starts an issuer that uses TLS, with a certificate from its own CA.
     pub async fn start_with_tls(keys: &[&Key]) -> Issuer {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -65,7 +65,7 @@ impl Issuer {
         *self.keys.lock().unwrap() = Some(json!({ "keys": keys.iter().map(|key| key.jwk()).collect::<Vec<_>>() }));
     }
 
-    /// It keeps its port, so that the node asks no other program there.
+    /// Makes the issuer fail. It keeps its port, so that the node cannot reach another program there.
     pub fn fail(&self) {
         *self.keys.lock().unwrap() = None;
     }
@@ -144,7 +144,7 @@ impl Key {
         self.sign_as("JWT", claims)
     }
 
-    /// With this `typ` in the header.
+    /// Signs a token with this `typ` in its header.
     pub fn sign_as(&self, media_type: &str, claims: &Value) -> String {
         let (algorithm, id) = match self {
             Key::Rsa(id, _) => ("RS256", id),
@@ -164,7 +164,7 @@ impl Key {
     }
 }
 
-/// A part of a token.
+/// Encodes the header or the claims of a token.
 pub fn encoded(part: &Value) -> String {
     URL_SAFE_NO_PAD.encode(part.to_string())
 }

@@ -1,4 +1,4 @@
-//! The subjects and roles of usual issuers, which are not valid names in Starling.
+//! The subjects and roles of common issuers, which are not valid names in Starling.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
