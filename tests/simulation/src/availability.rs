@@ -12,7 +12,7 @@ use starling_core::quorum::Level;
 use crate::kernel::network::{HostId, Link};
 use crate::kernel::time::SimTime;
 use crate::names;
-use crate::plan::{InjectedFault, Plan, ScheduledFault};
+use crate::scenario::{InjectedFault, Scenario, ScheduledFault};
 use crate::workload::{ClientOperation, OperationKind, RequestMode, WriteResult};
 
 /// The time after the end of a fault by which all nodes must have started, found each other and reconnected.
@@ -48,19 +48,19 @@ impl Expectation {
     ];
 
     /// `None` if the operation may fail.
-    pub fn of(plan: &Plan, operation: &ClientOperation) -> Option<Expectation> {
+    pub fn of(scenario: &Scenario, operation: &ClientOperation) -> Option<Expectation> {
         if operation.mode == RequestMode::ForeignContext {
             return Some(Expectation::Rejection);
         }
-        let may_exceed_siblings = plan.max_siblings < 100 && matches!(operation.kind, OperationKind::Write { .. });
-        if may_exceed_siblings || plan.link_quality.loss > 0.0 {
+        let may_exceed_siblings = scenario.max_siblings < 100 && matches!(operation.kind, OperationKind::Write { .. });
+        if may_exceed_siblings || scenario.link_quality.loss > 0.0 {
             return None;
         }
-        let mut faulty = faulty_nodes(plan, operation)?.into_iter();
+        let mut faulty = faulty_nodes(scenario, operation)?.into_iter();
         match (faulty.next(), faulty.next()) {
             (None, _) => Some(Expectation::Success),
             (Some(node), None) => {
-                let replicas = *plan.replica_counts(&operation.key).start();
+                let replicas = *scenario.replica_counts(&operation.key).start();
                 let has_time = operation.timeout >= FAILOVER;
                 (has_time && is_possible_without(node, replicas, operation))
                     .then_some(Expectation::SuccessWithout(node))
@@ -80,7 +80,7 @@ impl Expectation {
     }
 
     /// Describes how the operation violates the expectation. `None` if it does not.
-    pub fn violation(self, plan: &Plan, operation: &ClientOperation) -> Option<String> {
+    pub fn violation(self, scenario: &Scenario, operation: &ClientOperation) -> Option<String> {
         let kind = match operation.kind {
             OperationKind::Read { .. } => "a read",
             OperationKind::Write { .. } => "a write",
@@ -91,7 +91,7 @@ impl Expectation {
             (Expectation::Success | Expectation::SuccessWithout(_), true) | (Expectation::Rejection, false) => None,
             (Expectation::Success, false) => Some(format!("{request} failed, although there was no fault")),
             (Expectation::SuccessWithout(host), false) => {
-                let faulty = names::host(host, plan.nodes, plan.clients);
+                let faulty = names::host(host, scenario.nodes, scenario.clients);
                 Some(format!("{request} failed, although only {faulty} was faulty"))
             }
             (Expectation::Rejection, true) => Some(format!("{request} succeeded with the context of another key")),
@@ -101,13 +101,13 @@ impl Expectation {
 
 /// All nodes that may have been faulty during the operation, plus its client if the client's connections were silenced.
 /// `None` if the affected nodes are unknown.
-fn faulty_nodes(plan: &Plan, operation: &ClientOperation) -> Option<BTreeSet<HostId>> {
+fn faulty_nodes(scenario: &Scenario, operation: &ClientOperation) -> Option<BTreeSet<HostId>> {
     let mut faulty = BTreeSet::new();
-    for ScheduledFault { start, duration, fault, .. } in &plan.faults {
+    for ScheduledFault { start, duration, fault, .. } in &scenario.faults {
         let recovered = match fault {
             InjectedFault::ConnectionResets { .. } => *start + RECONNECT,
-            InjectedFault::SilentConnections { links, .. } => match client_of(plan, links) {
-                Some(client) if client != plan.client_host(operation.session) => continue,
+            InjectedFault::SilentConnections { links, .. } => match client_of(scenario, links) {
+                Some(client) if client != scenario.client_host(operation.session) => continue,
                 Some(_) => *start + SILENT_FOR,
                 None => *start + RECONNECT,
             },
@@ -116,14 +116,14 @@ fn faulty_nodes(plan: &Plan, operation: &ClientOperation) -> Option<BTreeSet<Hos
         // A fault that loses data never counts as over, because the node may stay out of service.
         let is_over = recovered.0 < operation.invoked && !fault.loses_data();
         if !is_over && operation.ended >= start.0 {
-            faulty.extend(affected_nodes(plan, fault)?);
+            faulty.extend(affected_nodes(scenario, fault)?);
         }
     }
     Some(faulty)
 }
 
 /// The nodes that a fault affects. `None` if they are unknown, or if the fault also affects healthy nodes.
-fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>> {
+fn affected_nodes(scenario: &Scenario, fault: &InjectedFault) -> Option<BTreeSet<HostId>> {
     match fault {
         InjectedFault::Kill { node }
         | InjectedFault::Pause { node }
@@ -138,9 +138,11 @@ fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>
         | InjectedFault::DiskRollback { node, .. } => Some(BTreeSet::from([*node])),
         InjectedFault::PowerLoss { nodes, .. } => Some(nodes.clone()),
         InjectedFault::Partition { cuts: links, .. } | InjectedFault::DegradedLinks { links, .. } => {
-            common_node(plan, links).map(|node| BTreeSet::from([node]))
+            common_node(scenario, links).map(|node| BTreeSet::from([node]))
         }
-        InjectedFault::SilentConnections { links, .. } => client_of(plan, links).map(|client| BTreeSet::from([client])),
+        InjectedFault::SilentConnections { links, .. } => {
+            client_of(scenario, links).map(|client| BTreeSet::from([client]))
+        }
         // A DNS outage affects no node, because nodes fall back to their peers' last known addresses.
         InjectedFault::NameOutage { .. } | InjectedFault::SettingChange { .. } => Some(BTreeSet::new()),
         // During a change of the ring, clients may ask nodes that are not members.
@@ -153,14 +155,14 @@ fn affected_nodes(plan: &Plan, fault: &InjectedFault) -> Option<BTreeSet<HostId>
 }
 
 /// The client at one end of the links, or `None` if all links are between nodes.
-fn client_of(plan: &Plan, links: &BTreeSet<Link>) -> Option<HostId> {
-    links.iter().flat_map(|(from, to)| [*from, *to]).find(|host| host.0 >= plan.nodes)
+fn client_of(scenario: &Scenario, links: &BTreeSet<Link>) -> Option<HostId> {
+    links.iter().flat_map(|(from, to)| [*from, *to]).find(|host| host.0 >= scenario.nodes)
 }
 
 /// The only node that is an end of every link.
-fn common_node(plan: &Plan, links: &BTreeSet<Link>) -> Option<HostId> {
+fn common_node(scenario: &Scenario, links: &BTreeSet<Link>) -> Option<HostId> {
     let is_on_all = |node: &HostId| links.iter().all(|(from, to)| from == node || to == node);
-    let mut nodes = (0..plan.nodes).map(HostId).filter(is_on_all);
+    let mut nodes = (0..scenario.nodes).map(HostId).filter(is_on_all);
     match (nodes.next(), nodes.next()) {
         (Some(node), None) => Some(node),
         _ => None,
@@ -216,20 +218,20 @@ mod tests {
 
     use super::*;
     use crate::kernel::network::LinkQuality;
-    use crate::plan::PartitionShape;
+    use crate::scenario::PartitionShape;
     use crate::workload::{self, Levels};
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// A plan with these faults, each given with its start and end in seconds.
-    fn plan(faults: impl IntoIterator<Item = (u64, u64, InjectedFault)>) -> Plan {
+    /// A scenario with these faults, each given with its start and end in seconds.
+    fn scenario(faults: impl IntoIterator<Item = (u64, u64, InjectedFault)>) -> Scenario {
         let schedule = |(number, (start, end, fault)): (usize, (u64, u64, InjectedFault))| ScheduledFault {
             number,
             start: SimTime(start * SECOND),
             duration: Duration::from_secs(end - start),
             fault,
         };
-        Plan {
+        Scenario {
             seed: 1,
             nodes: 5,
             members: 5,
@@ -285,40 +287,40 @@ mod tests {
 
     #[test]
     fn without_faults_every_request_must_succeed() {
-        let plan = plan([pause(10, 12, 1), pause(10, 12, 2)]);
-        assert_eq!(Expectation::of(&plan, &read(5)), Some(Expectation::Success));
-        assert_eq!(Expectation::of(&plan, &read(11)), None);
-        assert_eq!(Expectation::of(&plan, &read(23)), None, "the nodes still recover");
-        assert_eq!(Expectation::of(&plan, &read(25)), Some(Expectation::Success));
-        let lossy = Plan { link_quality: LinkQuality { loss: 0.02, ..LinkQuality::HEALTHY }, ..plan };
+        let scenario = scenario([pause(10, 12, 1), pause(10, 12, 2)]);
+        assert_eq!(Expectation::of(&scenario, &read(5)), Some(Expectation::Success));
+        assert_eq!(Expectation::of(&scenario, &read(11)), None);
+        assert_eq!(Expectation::of(&scenario, &read(23)), None, "the nodes still recover");
+        assert_eq!(Expectation::of(&scenario, &read(25)), Some(Expectation::Success));
+        let lossy = Scenario { link_quality: LinkQuality { loss: 0.02, ..LinkQuality::HEALTHY }, ..scenario };
         assert_eq!(Expectation::of(&lossy, &read(5)), None);
     }
 
     #[test]
     fn with_one_faulty_node_the_others_must_answer() {
         let faults = || [pause(10, 12, 3), (11, 20, InjectedFault::SlowDisk { node: node(3), factor: 100 })];
-        let one = plan(faults());
+        let one = scenario(faults());
         let expected = Some(Expectation::SuccessWithout(node(3)));
         assert_eq!(Expectation::of(&one, &read(11)), expected);
         assert_eq!(Expectation::of(&one, &write(11)), expected);
         let short = ClientOperation { timeout: Duration::from_secs(1), ..read(11) };
         assert_eq!(Expectation::of(&one, &short), None, "there is no time to ask another node");
-        let two = plan(faults().into_iter().chain([pause(15, 16, 4)]));
+        let two = scenario(faults().into_iter().chain([pause(15, 16, 4)]));
         assert_eq!(Expectation::of(&two, &read(15)), None);
         assert_eq!(Expectation::of(&two, &read(11)), expected);
     }
 
     #[test]
     fn a_node_that_lost_its_disk_stays_faulty() {
-        let wiped = plan([(10, 11, InjectedFault::DiskWipe { node: node(2) }), pause(40, 41, 3)]);
+        let wiped = scenario([(10, 11, InjectedFault::DiskWipe { node: node(2) }), pause(40, 41, 3)]);
         assert_eq!(Expectation::of(&wiped, &read(35)), Some(Expectation::SuccessWithout(node(2))));
         assert_eq!(Expectation::of(&wiped, &read(40)), None);
     }
 
     #[test]
     fn a_request_that_needs_the_faulty_node_may_fail() {
-        let plan = plan([pause(10, 12, 3)]);
-        let must_succeed = |operation: ClientOperation| Expectation::of(&plan, &operation).is_some();
+        let scenario = scenario([pause(10, 12, 3)]);
+        let must_succeed = |operation: ClientOperation| Expectation::of(&scenario, &operation).is_some();
         let all = Levels { replicas: Level::All, primaries: Level::Default };
         assert!(!must_succeed(ClientOperation { levels: all, ..read(11) }));
         assert!(!must_succeed(ClientOperation { levels: all, ..write(11) }));
@@ -336,9 +338,9 @@ mod tests {
         let cut = |pairs: &[(usize, usize)]| {
             let cuts = pairs.iter().map(|(from, to)| (node(*from), node(*to))).collect();
             let shape = PartitionShape::OneNode;
-            plan([(10, 12, InjectedFault::Partition { shape, cuts, period: None })])
+            scenario([(10, 12, InjectedFault::Partition { shape, cuts, period: None })])
         };
-        let expectation = |plan: Plan| Expectation::of(&plan, &read(11));
+        let expectation = |scenario: Scenario| Expectation::of(&scenario, &read(11));
         assert_eq!(expectation(cut(&[(1, 2), (2, 1), (3, 2)])), Some(Expectation::SuccessWithout(node(2))));
         assert_eq!(expectation(cut(&[(1, 2), (3, 4)])), None);
         assert_eq!(expectation(cut(&[(1, 2), (2, 1)])), None, "it can be either node");
@@ -348,7 +350,7 @@ mod tests {
     fn silent_connections_concern_their_client_or_last_until_nodes_have_new_ones() {
         let silent = |one: HostId, other: HostId| {
             let fault = InjectedFault::SilentConnections { links: [(one, other), (other, one)].into(), only: None };
-            plan([(10, 10, fault)])
+            scenario([(10, 10, fault)])
         };
         let between_nodes = silent(node(1), node(2));
         assert_eq!(Expectation::of(&between_nodes, &read(11)), None);
@@ -362,15 +364,15 @@ mod tests {
 
     #[test]
     fn a_failed_request_violates_only_the_expectation_of_success() {
-        let plan = plan([]);
-        assert!(Expectation::Success.violation(&plan, &read(5)).is_some());
-        assert!(Expectation::Rejection.violation(&plan, &read(5)).is_none());
+        let scenario = scenario([]);
+        assert!(Expectation::Success.violation(&scenario, &read(5)).is_some());
+        assert!(Expectation::Rejection.violation(&scenario, &read(5)).is_none());
     }
 
     #[test]
     fn a_foreign_context_must_be_rejected_despite_faults() {
         let foreign = ClientOperation { mode: RequestMode::ForeignContext, ..write(5) };
-        let plan = plan([pause(4, 6, 1), pause(4, 6, 2)]);
-        assert_eq!(Expectation::of(&plan, &foreign), Some(Expectation::Rejection));
+        let scenario = scenario([pause(4, 6, 1), pause(4, 6, 2)]);
+        assert_eq!(Expectation::of(&scenario, &foreign), Some(Expectation::Rejection));
     }
 }

@@ -4,7 +4,7 @@
 //! look for broken promises. The witness sees every disk and every message at each step, and the checker sees only what
 //! clients saw. `docs/reference/simulator.md` lists what they check.
 //!
-//! Where to read next: [`plan`] (which faults happen, and when), [`run`] (the steps of a run), [`workload`] (the clients),
+//! Where to read next: [`scenario`] (which faults happen, and when), [`run`] (the steps of a run), [`workload`] (the clients),
 //! [`availability`] (which requests must succeed), [`witness`] (the invariants), `kernel` (simulated time, network and
 //! processes). [`campaign`] runs many seeds, [`shrink`] reduces a failing run, and [`trial`] checks that the simulator finds
 //! deliberate faults in the product.
@@ -20,8 +20,8 @@ mod name_service;
 mod names;
 mod observer;
 mod panics;
-mod plan;
 mod run;
+mod scenario;
 mod server;
 mod shrink;
 mod single;

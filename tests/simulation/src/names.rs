@@ -14,7 +14,7 @@ use starling_storage::Identity;
 use crate::kernel::network::HostId;
 use crate::kernel::rng::rng_for;
 use crate::kernel::time::SimTime;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 
 /// For a value longer than this, only its length is printed.
 const MAX_PRINTED_BYTES: usize = 64;
@@ -30,15 +30,15 @@ pub struct Names {
 }
 
 impl Names {
-    pub fn new(plan: &Plan) -> Names {
-        let mut rng = rng_for(plan.seed, "identities");
+    pub fn new(scenario: &Scenario) -> Names {
+        let mut rng = rng_for(scenario.seed, "identities");
         let mut identity = |index: usize| Identity {
             name: format!("n{}", index + 1).parse().expect("a valid name"),
             node: NodeId(rng.random()),
             directory: DirectoryId(rng.random()),
         };
-        let initial: Vec<Identity> = (0..plan.nodes).map(&mut identity).collect();
-        let after_wipe: Vec<Identity> = (0..plan.nodes).map(&mut identity).collect();
+        let initial: Vec<Identity> = (0..scenario.nodes).map(&mut identity).collect();
+        let after_wipe: Vec<Identity> = (0..scenario.nodes).map(&mut identity).collect();
         let (mut nodes, mut directories) = (BTreeMap::new(), BTreeMap::new());
         for (identities, suffix) in [(&initial, ""), (&after_wipe, "'")] {
             for Identity { name, node, directory } in identities {
@@ -46,7 +46,7 @@ impl Names {
                 directories.insert(*directory, format!("{name}{suffix}"));
             }
         }
-        Names { initial, after_wipe, clients: plan.clients, nodes, directories: RwLock::new(directories) }
+        Names { initial, after_wipe, clients: scenario.clients, nodes, directories: RwLock::new(directories) }
     }
 
     pub fn initial_identities(&self) -> &[Identity] {

@@ -27,7 +27,7 @@ use crate::name_service::NameService;
 use crate::names::Names;
 use crate::observer::MessageObserver;
 use crate::panics;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::server::Server;
 use crate::transcript::Transcript;
 use crate::verdict::{RunOutcome, Verdict};
@@ -42,7 +42,7 @@ const LAST_OPERATIONS: Duration = Duration::from_secs(30);
 
 /// A cluster with its clients, its operator and the faults that are injected.
 pub struct Simulation {
-    plan: Arc<Plan>,
+    scenario: Arc<Scenario>,
     names: Arc<Names>,
     now: SimTime,
     network: Network,
@@ -57,7 +57,7 @@ pub struct Simulation {
     transcript: Transcript,
     /// The next event is the last element.
     schedule: Vec<FaultEvent>,
-    /// Indexes in `plan.faults`.
+    /// Indexes in `scenario.faults`.
     active_faults: BTreeSet<usize>,
     /// The names of the faults that had an effect, with one entry for each injection.
     injected: Vec<&'static str>,
@@ -88,7 +88,7 @@ struct SharedState {
 struct FaultEvent {
     at: SimTime,
     is_start: bool,
-    /// Index in `plan.faults`.
+    /// Index in `scenario.faults`.
     fault: usize,
 }
 
@@ -104,33 +104,35 @@ pub struct DiskLoss {
 }
 
 impl Simulation {
-    pub fn new(plan: Plan, transcript: Transcript) -> Simulation {
+    pub fn new(scenario: Scenario, transcript: Transcript) -> Simulation {
         panics::install_hook();
-        rng::seed_system_rng(plan.seed);
+        rng::seed_system_rng(scenario.seed);
         time::start_simulation();
-        let names = Arc::new(Names::new(&plan));
-        let witness = Arc::new(Mutex::new(Witness::new(Arc::clone(&names), plan.clock_errors(), transcript.clone())));
+        let names = Arc::new(Names::new(&scenario));
+        let witness =
+            Arc::new(Mutex::new(Witness::new(Arc::clone(&names), scenario.clock_errors(), transcript.clone())));
         let observer = MessageObserver::new(Arc::clone(&names), Arc::clone(&witness), transcript.clone());
-        let network = Network::new(plan.host_count(), rng_for(plan.seed, "network"), Box::new(observer));
-        network.set_default_quality(plan.link_quality);
+        let network = Network::new(scenario.host_count(), rng_for(scenario.seed, "network"), Box::new(observer));
+        network.set_default_quality(scenario.link_quality);
         let name_service = NameService::default();
-        let server = |index| Server::new(HostId(index), names.identity(HostId(index)).clone(), &plan, &name_service);
+        let server =
+            |index| Server::new(HostId(index), names.identity(HostId(index)).clone(), &scenario, &name_service);
         let mut simulation = Simulation {
             now: SimTime::default(),
-            servers: (0..plan.nodes).map(server).collect(),
-            supervision: vec![Supervision::default(); plan.nodes],
+            servers: (0..scenario.nodes).map(server).collect(),
+            supervision: vec![Supervision::default(); scenario.nodes],
             clients: Vec::new(),
             operator: None,
             shared: Arc::default(),
             operations: OperationLog::default(),
-            schedule: schedule(&plan),
+            schedule: schedule(&scenario),
             active_faults: BTreeSet::new(),
             injected: Vec::new(),
             disk_copies: BTreeMap::new(),
             disk_losses: BTreeMap::new(),
             dead_members: BTreeSet::new(),
             final_checks_passed: false,
-            plan: Arc::new(plan),
+            scenario: Arc::new(scenario),
             names,
             network,
             name_service,
@@ -150,7 +152,7 @@ impl Simulation {
         }
         self.start_operator();
         self.start_clients();
-        self.run_until(self.plan.load_end());
+        self.run_until(self.scenario.load_end());
         self.heal();
         let failure = self
             .wait_for_clients()
@@ -163,13 +165,13 @@ impl Simulation {
     }
 
     fn start_clients(&mut self) {
-        for client in 0..self.plan.active_clients {
-            let network = self.network.attach_process(self.plan.client_host(client));
-            let (plan, operations) = (Arc::clone(&self.plan), self.operations.clone());
+        for client in 0..self.scenario.active_clients {
+            let network = self.network.attach_process(self.scenario.client_host(client));
+            let (scenario, operations) = (Arc::clone(&self.scenario), self.operations.clone());
             let (transcript, shared) = (self.transcript.clone(), Arc::clone(&self.shared));
             let process = Process::start(format!("c{}", client + 1));
             process.spawn(async move {
-                if let Some(client) = WorkloadClient::connect(client, plan, network, operations, transcript).await {
+                if let Some(client) = WorkloadClient::connect(client, scenario, network, operations, transcript).await {
                     client.run().await;
                 }
                 lock(&shared).finished_clients += 1;
@@ -195,10 +197,10 @@ impl Simulation {
             server.run_until(begin, end, self.network.is_idle(server.host, begin));
         }
         for (client, process) in self.clients.iter_mut().enumerate() {
-            process.run_until(begin, end, self.network.is_idle(self.plan.client_host(client), begin));
+            process.run_until(begin, end, self.network.is_idle(self.scenario.client_host(client), begin));
         }
         if let Some(operator) = &mut self.operator {
-            operator.run_until(begin, end, self.network.is_idle(self.plan.operator_host(), begin));
+            operator.run_until(begin, end, self.network.is_idle(self.scenario.operator_host(), begin));
         }
         self.now = end;
         time::advance_to(end);
@@ -210,7 +212,7 @@ impl Simulation {
     /// Ends all faults that are not permanent, and starts every node that is down, except dead members.
     fn heal(&mut self) {
         while let Some(event) = self.schedule.pop() {
-            if !self.plan.faults[event.fault].fault.is_permanent() {
+            if !self.scenario.faults[event.fault].fault.is_permanent() {
                 self.end_fault(event.fault);
             }
         }
@@ -225,7 +227,7 @@ impl Simulation {
 
     fn wait_for_clients(&mut self) -> Option<String> {
         let limit = self.now + LAST_OPERATIONS;
-        while lock(&self.shared).finished_clients < self.plan.active_clients {
+        while lock(&self.shared).finished_clients < self.scenario.active_clients {
             if self.now >= limit {
                 return Some("a client's operation does not end".to_owned());
             }
@@ -236,9 +238,9 @@ impl Simulation {
 
     /// Ends the operator's process and connects a new one.
     fn restart_operator(&mut self) -> NetworkHandle {
-        self.network.end_process(self.plan.operator_host());
+        self.network.end_process(self.scenario.operator_host());
         self.operator = None;
-        self.network.attach_process(self.plan.operator_host())
+        self.network.attach_process(self.scenario.operator_host())
     }
 
     fn finish(mut self, failure: Option<String>) -> Verdict {
@@ -259,13 +261,13 @@ impl Simulation {
             ended: self.now,
         };
         let witness = lock(&self.witness);
-        Verdict::of(&self.plan, &self.names, &witness, &self.operations.all(), &outcome, &self.transcript)
+        Verdict::of(&self.scenario, &self.names, &witness, &self.operations.all(), &outcome, &self.transcript)
     }
 }
 
 /// The starts and ends of all planned faults, sorted so that the earliest event is the last element.
-fn schedule(plan: &Plan) -> Vec<FaultEvent> {
-    let events = plan.faults.iter().enumerate().flat_map(|(fault, scheduled)| {
+fn schedule(scenario: &Scenario) -> Vec<FaultEvent> {
+    let events = scenario.faults.iter().enumerate().flat_map(|(fault, scheduled)| {
         scheduled.active_intervals().into_iter().flat_map(move |(start, end)| {
             let event = |after, is_start| FaultEvent { at: scheduled.start + after, is_start, fault };
             [event(start, true), event(end, false)]

@@ -25,7 +25,7 @@ use crate::kernel::network::{GossipTransport, HostId, Network, NetworkHandle};
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::{self, SimTime};
 use crate::name_service::NameService;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 /// The limit for all siblings of a key together.
@@ -190,7 +190,7 @@ pub struct Server {
     running: Option<Running>,
 }
 
-/// What the plan says about the configuration of all nodes.
+/// What the scenario says about the configuration of all nodes.
 #[derive(Clone, Copy)]
 struct NodeOptions {
     nodes: usize,
@@ -206,13 +206,13 @@ struct Running {
 }
 
 impl Server {
-    pub fn new(host: HostId, identity: Identity, plan: &Plan, name_service: &NameService) -> Server {
-        let disk = Disk::new(rng_for(plan.seed, &format!("disk {}", host.0)));
+    pub fn new(host: HostId, identity: Identity, scenario: &Scenario, name_service: &NameService) -> Server {
+        let disk = Disk::new(rng_for(scenario.seed, &format!("disk {}", host.0)));
         let options = NodeOptions {
-            nodes: plan.nodes,
-            max_siblings: plan.max_siblings,
-            ring_changes: plan.changes_ring(),
-            has_names: plan.has_names,
+            nodes: scenario.nodes,
+            max_siblings: scenario.max_siblings,
+            ring_changes: scenario.changes_ring(),
+            has_names: scenario.has_names,
         };
         let (clock, name_service) = (SkewedClock::default(), name_service.clone());
         Server { host, identity, disk, clock, name_service, options, disks: 1, running: None }

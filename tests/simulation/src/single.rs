@@ -8,8 +8,8 @@ use starling_core::fault;
 use crate::arguments::{Reduction, SingleRun, Trace};
 use crate::logs::Logs;
 use crate::names;
-use crate::plan::Plan;
 use crate::run::Simulation;
+use crate::scenario::Scenario;
 use crate::summary::Summary;
 use crate::transcript::{KeyFilter, Transcript, Verbosity};
 
@@ -21,10 +21,10 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);
     }
-    let plan = reduced(Plan::from_seed(arguments.seed), &arguments.reduction);
-    let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &plan)?);
+    let scenario = reduced(Scenario::from_seed(arguments.seed), &arguments.reduction);
+    let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenario)?);
     if !arguments.json {
-        print!("{}", plan.describe());
+        print!("{}", scenario.describe());
         if let Some(fault) = arguments.fault {
             println!("  deliberate fault: {fault}. {}", fault.mistake());
         }
@@ -32,9 +32,9 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if transcript.is_printed() {
         tracing::subscriber::set_global_default(Logs(transcript.clone())).expect("there is no other subscriber");
     }
-    let verdict = Simulation::new(plan.clone(), transcript).run();
+    let verdict = Simulation::new(scenario.clone(), transcript).run();
     if arguments.json {
-        let summary = Summary::of(&plan, &verdict);
+        let summary = Summary::of(&scenario, &verdict);
         println!("{}", serde_json::to_string(&summary).expect("a summary is plain data"));
     } else {
         println!("\n{verdict}");
@@ -56,23 +56,23 @@ fn verbosity(arguments: &SingleRun) -> Verbosity {
     }
 }
 
-fn key_filter(arguments: &SingleRun, plan: &Plan) -> anyhow::Result<Option<KeyFilter>> {
+fn key_filter(arguments: &SingleRun, scenario: &Scenario) -> anyhow::Result<Option<KeyFilter>> {
     let Some(key) = arguments.key.clone() else { return Ok(None) };
     anyhow::ensure!(arguments.trace.is_some(), "--key selects lines of the transcript: add --trace (TRACE=1)");
-    let keys: Vec<String> = plan.keys.iter().map(names::key).collect();
+    let keys: Vec<String> = scenario.keys.iter().map(names::key).collect();
     anyhow::ensure!(keys.contains(&key), "this run has no key {key}; it has {}", keys.join(" "));
     // The final checks use a bucket of their own.
     let others = keys.into_iter().chain(["exam/".to_owned()]).filter(|other| *other != key).collect();
     Ok(Some(KeyFilter { key, others }))
 }
 
-pub fn reduced(mut plan: Plan, reduction: &Reduction) -> Plan {
+pub fn reduced(mut scenario: Scenario, reduction: &Reduction) -> Scenario {
     if let Some(only) = &reduction.only_faults {
-        plan.faults.retain(|scheduled| only.contains(&scheduled.number));
+        scenario.faults.retain(|scheduled| only.contains(&scheduled.number));
     }
-    plan.active_clients = reduction.clients.unwrap_or(plan.clients).min(plan.clients);
-    plan.active_operations = reduction.operations.unwrap_or(plan.operations).min(plan.operations);
-    plan
+    scenario.active_clients = reduction.clients.unwrap_or(scenario.clients).min(scenario.clients);
+    scenario.active_operations = reduction.operations.unwrap_or(scenario.operations).min(scenario.operations);
+    scenario
 }
 
 impl Reduction {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::verdict::Verdict;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl std::ops::AddAssign for TestCount {
 }
 
 impl Summary {
-    pub fn of(plan: &Plan, verdict: &Verdict) -> Summary {
+    pub fn of(scenario: &Scenario, verdict: &Verdict) -> Summary {
         let counts = verdict.checker.counts;
         let assertions = verdict.checker.tested.iter().map(|stats| {
             let starling_checker::AssertionStats { assertion, times, violated, excused } = *stats;
@@ -58,16 +58,16 @@ impl Summary {
         });
         let others = verdict.tested.iter().map(|(name, count)| ((*name).to_owned(), *count));
         Summary {
-            seed: plan.seed,
+            seed: scenario.seed,
             passed: verdict.passed(),
             crashed: false,
             caught_by: verdict.caught_by(),
-            key: verdict.key(plan),
+            key: verdict.key(scenario),
             simulated: verdict.simulated,
-            planned_faults: plan.faults.len(),
+            planned_faults: scenario.faults.len(),
             injected_faults: verdict.injected_faults.iter().map(ToString::to_string).collect(),
-            clients: plan.active_clients,
-            operations: plan.active_operations,
+            clients: scenario.active_clients,
+            operations: scenario.active_operations,
             acknowledged: counts.acknowledged,
             unknown: counts.unknown,
             reads: counts.reads,

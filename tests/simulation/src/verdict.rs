@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::availability::Expectation;
 use crate::kernel::time::SimTime;
 use crate::names::Names;
-use crate::plan::Plan;
 use crate::run::DiskLoss;
+use crate::scenario::Scenario;
 use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation, Witness};
@@ -45,7 +45,7 @@ pub struct Verdict {
 
 impl Verdict {
     pub fn of(
-        plan: &Plan,
+        scenario: &Scenario,
         names: &Names,
         witness: &Witness,
         done: &[ClientOperation],
@@ -53,7 +53,7 @@ impl Verdict {
         transcript: &Transcript,
     ) -> Verdict {
         let mut verdict = Verdict {
-            checker: history::check(plan, names, witness, done, outcome),
+            checker: history::check(scenario, names, witness, done, outcome),
             violations: witness.violations.clone(),
             violation_counts: witness.violation_counts.clone(),
             tested: BTreeMap::new(),
@@ -62,20 +62,20 @@ impl Verdict {
             witness_checks: witness.total_checks(),
             fingerprint: transcript.fingerprint(),
         };
-        verdict.check_requests(plan, done);
+        verdict.check_requests(scenario, done);
         verdict.count_tests(witness, outcome);
         verdict
     }
 
     /// Checks that operations have ended by their deadline, and have succeeded or failed where they had to.
-    fn check_requests(&mut self, plan: &Plan, done: &[ClientOperation]) {
+    fn check_requests(&mut self, scenario: &Scenario, done: &[ClientOperation]) {
         self.tested.extend(Expectation::NAMES.into_iter().map(|name| (name, TestCount::default())));
         for done in done {
             if let Some(what) = overdue(done) {
                 self.report_liveness(done, what);
             }
-            if let Some(expectation) = Expectation::of(plan, done) {
-                let violation = expectation.violation(plan, done);
+            if let Some(expectation) = Expectation::of(scenario, done) {
+                let violation = expectation.violation(scenario, done);
                 let violated = u64::from(violation.is_some());
                 *self.tested.entry(expectation.name()).or_default() += TestCount { tested: 1, violated, excused: 0 };
                 if let Some(what) = violation {
@@ -110,9 +110,9 @@ impl Verdict {
     }
 
     /// The key of the first violation, if it concerns a key.
-    pub fn key(&self, plan: &Plan) -> Option<String> {
+    pub fn key(&self, scenario: &Scenario) -> Option<String> {
         let is_named = |key: &String| self.violations.first().is_some_and(|first| first.what.contains(key.as_str()));
-        let of_witness = plan.keys.iter().map(crate::names::key).find(is_named);
+        let of_witness = scenario.keys.iter().map(crate::names::key).find(is_named);
         let of_checker = || self.checker.violations.iter().find_map(|violation| violation.key.as_ref());
         of_witness.or_else(|| of_checker().map(crate::names::key))
     }

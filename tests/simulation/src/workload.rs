@@ -21,7 +21,7 @@ use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time;
 use crate::names;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
@@ -56,7 +56,7 @@ pub fn initial_replicas(bucket: &str) -> u8 {
 
 pub struct WorkloadClient {
     number: usize,
-    plan: Arc<Plan>,
+    scenario: Arc<Scenario>,
     client: Client,
     network: NetworkHandle,
     log: OperationLog,
@@ -69,16 +69,18 @@ impl WorkloadClient {
     /// Tries until a node can be reached. Returns `None` if the load ends first.
     pub async fn connect(
         number: usize,
-        plan: Arc<Plan>,
+        scenario: Arc<Scenario>,
         network: NetworkHandle,
         log: OperationLog,
         transcript: Transcript,
     ) -> Option<WorkloadClient> {
         let options = ClientOptions { timeout: Duration::from_secs(3), ..ClientOptions::default() };
-        while time::now() < plan.load_end() {
-            if let Ok(client) = Client::connect_over(Arc::new(network.clone()), plan.seed_addresses(), options).await {
+        while time::now() < scenario.load_end() {
+            if let Ok(client) =
+                Client::connect_over(Arc::new(network.clone()), scenario.seed_addresses(), options).await
+            {
                 let contexts = BTreeMap::new();
-                return Some(WorkloadClient { number, plan, client, network, log, transcript, contexts });
+                return Some(WorkloadClient { number, scenario, client, network, log, transcript, contexts });
             }
         }
         None
@@ -86,11 +88,11 @@ impl WorkloadClient {
 
     /// Carries out one operation after another until the load ends.
     pub async fn run(mut self) {
-        for number in 0..self.plan.active_operations {
-            let mut rng = rng_for(self.plan.seed, &format!("client {} operation {number}", self.number));
-            let longest_pause = self.plan.load.as_millis() as u64 / self.plan.operations as u64 * 2;
+        for number in 0..self.scenario.active_operations {
+            let mut rng = rng_for(self.scenario.seed, &format!("client {} operation {number}", self.number));
+            let longest_pause = self.scenario.load.as_millis() as u64 / self.scenario.operations as u64 * 2;
             tokio::time::sleep(Duration::from_millis(rng.random_range(0..=longest_pause))).await;
-            if time::now() >= self.plan.load_end() {
+            if time::now() >= self.scenario.load_end() {
                 return;
             }
             self.run_operation(number, &mut rng).await;
@@ -120,13 +122,14 @@ impl WorkloadClient {
     }
 
     fn draw_parameters(&self, number: usize, rng: &mut SimRng) -> Parameters {
-        let key = self.plan.keys.choose(rng).expect("not empty").clone();
+        let key = self.scenario.keys.choose(rng).expect("not empty").clone();
         let timeout = Duration::from_secs(rng.random_range(1..=3));
         // Do not rename this stream: its name seeds the random numbers, so every seed would give a different run.
-        let (seed, client) = (self.plan.seed, self.number);
+        let (seed, client) = (self.scenario.seed, self.number);
         let mut of_ttl = rng_for(seed, &format!("how long what client {client} puts as {number} lives"));
-        let ttl =
-            of_ttl.random_bool(self.plan.expiring_puts).then(|| Duration::from_millis(of_ttl.random_range(1..=8_000)));
+        let ttl = of_ttl
+            .random_bool(self.scenario.expiring_puts)
+            .then(|| Duration::from_millis(of_ttl.random_range(1..=8_000)));
         let mut of_condition = rng_for(seed, &format!("what client {client} puts as {number} depends on"));
         let is_conditional = of_condition.random_bool(0.2);
         let label = format!("c{}.{number}", client + 1);

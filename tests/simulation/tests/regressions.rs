@@ -8,6 +8,6 @@ fn a_member_that_dies_before_gossip_has_seen_its_restart_can_be_removed() {
     let output = Command::new(env!("CARGO_BIN_EXE_starling-simulate")).args(flags).output().unwrap();
     let transcript = String::from_utf8(output.stdout).unwrap();
     let has_its_faults = transcript.contains("power cut") && transcript.contains("lost for good, and removed");
-    assert!(has_its_faults, "the seed has another plan now, so choose a new one:\n{transcript}");
+    assert!(has_its_faults, "the seed has another scenario now, so choose a new one:\n{transcript}");
     assert!(output.status.success(), "{transcript}");
 }

@@ -22,15 +22,15 @@ impl Simulation {
     /// Creates the cluster, and runs the simulation until the load starts. By then the cluster must serve.
     pub(super) fn create_cluster(&mut self) -> Result<(), String> {
         self.transcript.note("op", "creates the cluster as soon as its nodes have found each other");
-        let network = self.network.attach_process(self.plan.operator_host());
-        let (shared, members, deadline) = (Arc::clone(&self.shared), self.plan.members, self.plan.load_start());
+        let network = self.network.attach_process(self.scenario.operator_host());
+        let (shared, members, deadline) = (Arc::clone(&self.shared), self.scenario.members, self.scenario.load_start());
         let process = Process::start("op");
         process.spawn(async move {
             let created = init_until(network, members, deadline).await;
             lock(&shared).cluster_created = Some(created.map(drop));
         });
         self.operator = Some(process);
-        while self.now < self.plan.load_start() {
+        while self.now < self.scenario.load_start() {
             self.tick();
             let created = lock(&self.shared).cluster_created.take();
             match created {
@@ -39,14 +39,14 @@ impl Simulation {
                 None => {}
             }
         }
-        if !(0..self.plan.members).all(|index| self.serves(index)) {
+        if !(0..self.scenario.members).all(|index| self.serves(index)) {
             return Err("the cluster was not created in time".to_owned());
         }
         self.ring_mismatch().map_or(Ok(()), Err)
     }
 
     fn note_replicas(&self) {
-        for key in &self.plan.keys {
+        for key in &self.scenario.keys {
             let replicas = lock(&self.witness).primary_names(key);
             self.transcript.note("op", format!("{} is stored on {replicas}", names::key(key)));
         }

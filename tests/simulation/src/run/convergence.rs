@@ -15,7 +15,7 @@ use super::{Simulation, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::names;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::witness::{RollbackDetection, Witness};
 
 /// A cluster that has not converged after this time counts as failed.
@@ -70,12 +70,12 @@ impl Simulation {
 
     fn start_reading_all(&mut self) {
         let network = self.restart_operator();
-        let (shared, plan) = (Arc::clone(&self.shared), Arc::clone(&self.plan));
+        let (shared, scenario) = (Arc::clone(&self.shared), Arc::clone(&self.scenario));
         let complete: BTreeSet<ObjectKey> =
-            self.plan.keys.iter().filter(|key| self.has_all_primaries(key)).cloned().collect();
+            self.scenario.keys.iter().filter(|key| self.has_all_primaries(key)).cloned().collect();
         let process = Process::start("op");
         process.spawn(async move {
-            let succeeded = read_all(network, &plan, &complete).await;
+            let succeeded = read_all(network, &scenario, &complete).await;
             lock(&shared).all_keys_read = succeeded;
         });
         self.operator = Some(process);
@@ -163,7 +163,7 @@ impl Simulation {
             let object = |index: usize| witness.disk(HostId(index)).record(key).map(|record| &record.object);
             primaries.windows(2).any(|pair| object(pair[0]) != object(pair[1]))
         };
-        let key = self.plan.keys.iter().find(differ)?;
+        let key = self.scenario.keys.iter().find(differ)?;
         Some(format!("the replicas of {} differ", names::key(key)))
     }
 
@@ -221,13 +221,13 @@ fn find_garbage(witness: &Witness, host: HostId) -> Option<&ObjectKey> {
 }
 
 /// Returns whether every read succeeded. The keys in `complete` have no missing primary, so they are read with `r=all`.
-async fn read_all(network: NetworkHandle, plan: &Plan, complete: &BTreeSet<ObjectKey>) -> bool {
+async fn read_all(network: NetworkHandle, scenario: &Scenario, complete: &BTreeSet<ObjectKey>) -> bool {
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
-    let Ok(client) = Client::connect_over(Arc::new(network), plan.seed_addresses(), options).await else {
+    let Ok(client) = Client::connect_over(Arc::new(network), scenario.seed_addresses(), options).await else {
         return false;
     };
     let mut succeeded = true;
-    for key in &plan.keys {
+    for key in &scenario.keys {
         let bucket = client.bucket(key.bucket().as_str()).expect("a valid name");
         let r = if complete.contains(key) { Level::All } else { Level::One };
         succeeded &= bucket.get(key.key().clone()).r(r).await.is_ok();

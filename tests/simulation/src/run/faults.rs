@@ -9,15 +9,15 @@ use starling_storage::{Identity, MemoryEngine, inspect, salvage};
 use super::{DiskLoss, Simulation, lock};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::kernel::time::SimTime;
-use crate::plan::InjectedFault;
+use crate::scenario::InjectedFault;
 use crate::witness::RollbackDetection;
 
 impl Simulation {
     pub(super) fn start_fault(&mut self, index: usize) {
-        let plan = Arc::clone(&self.plan);
-        let scheduled = &plan.faults[index];
+        let scenario = Arc::clone(&self.scenario);
+        let scheduled = &scenario.faults[index];
         let fault = &scheduled.fault;
-        self.transcript.note("fault", format!("{} begins: {}", scheduled.number, plan.describe_fault(fault)));
+        self.transcript.note("fault", format!("{} begins: {}", scheduled.number, scenario.describe_fault(fault)));
         self.active_faults.insert(index);
         let had_effect = self.inject(fault);
         // Do not count a rollback yet: it takes effect only when the fault ends and the copy is restored.
@@ -91,10 +91,10 @@ impl Simulation {
         if !self.active_faults.remove(&index) {
             return;
         }
-        let plan = Arc::clone(&self.plan);
-        let scheduled = &plan.faults[index];
+        let scenario = Arc::clone(&self.scenario);
+        let scheduled = &scenario.faults[index];
         let fault = &scheduled.fault;
-        self.transcript.note("fault", format!("{} ends: {}", scheduled.number, plan.describe_fault(fault)));
+        self.transcript.note("fault", format!("{} ends: {}", scheduled.number, scenario.describe_fault(fault)));
         match fault {
             InjectedFault::Partition { cuts, .. } => cuts.iter().for_each(|link| self.network.repair(*link)),
             InjectedFault::Kill { node } | InjectedFault::DiskWipe { node } | InjectedFault::Restart { node } => {
@@ -131,12 +131,12 @@ impl Simulation {
 
     /// Sets network, disks and clocks to the combined effect of all active faults.
     fn apply_conditions(&mut self) {
-        let plan = Arc::clone(&self.plan);
+        let scenario = Arc::clone(&self.scenario);
         let mut degraded: BTreeMap<Link, LinkQuality> = BTreeMap::new();
         let count = self.servers.len();
         let (mut factors, mut full, mut drifts) = (vec![1; count], vec![false; count], vec![0; count]);
         for index in &self.active_faults {
-            match &plan.faults[*index].fault {
+            match &scenario.faults[*index].fault {
                 InjectedFault::DegradedLinks { links, quality } => {
                     for link in links {
                         degraded.entry(*link).and_modify(|other| *other = other.worst_of(*quality)).or_insert(*quality);
@@ -187,7 +187,7 @@ impl Simulation {
     /// Replaces the disk by an empty one.
     pub(super) fn replace_disk(&mut self, index: usize, identity: Identity) {
         lock(&self.witness).disk_replaced(HostId(index), &identity);
-        self.servers[index].wipe(identity, self.plan.seed);
+        self.servers[index].wipe(identity, self.scenario.seed);
         let rolled_back_to = SimTime::default();
         let loss = DiskLoss { at: self.now, rolled_back_to, is_new: true, detection: RollbackDetection::Certain };
         self.disk_losses.entry(index).or_default().push(loss);

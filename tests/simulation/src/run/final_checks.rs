@@ -13,7 +13,7 @@ use starling_storage::Flaw;
 use super::{LAST_OPERATIONS, Simulation, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
-use crate::plan::Plan;
+use crate::scenario::Scenario;
 use crate::server::MAX_OBJECT_BYTES;
 use crate::workload;
 
@@ -34,10 +34,10 @@ impl Simulation {
         let expected = self.expected_listings();
         self.transcript.note("op", "lists all buckets and sends invalid requests");
         let network = self.restart_operator();
-        let (shared, plan) = (Arc::clone(&self.shared), Arc::clone(&self.plan));
+        let (shared, scenario) = (Arc::clone(&self.shared), Arc::clone(&self.scenario));
         let process = Process::start("op");
         process.spawn(async move {
-            let result = check(network, &plan, &expected).await;
+            let result = check(network, &scenario, &expected).await;
             lock(&shared).final_checks = Some(result);
         });
         self.operator = Some(process);
@@ -59,7 +59,7 @@ impl Simulation {
         self.servers.iter().find_map(|server| {
             let store = server.store()?;
             let layout = store.layout()?;
-            let checked = self.plan.keys.iter().filter_map(|key| store.verify(layout.partition_of(key)).ok());
+            let checked = self.scenario.keys.iter().filter_map(|key| store.verify(layout.partition_of(key)).ok());
             let wrong = checked.flat_map(|checked| checked.flaws).find(|flaw| matches!(flaw, Flaw::WrongSum(_)))?;
             Some(format!("{}: a hash tree does not match its leaves: {wrong:?}", self.names.host(server.host)))
         })
@@ -69,7 +69,7 @@ impl Simulation {
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
         let witness = lock(&self.witness);
         let mut keys: BTreeMap<&'static str, Vec<Bytes>> = BTreeMap::new();
-        for key in &self.plan.keys {
+        for key in &self.scenario.keys {
             let listed = keys.entry(workload::bucket(key)).or_default();
             if witness.has_live_value(key, &away) {
                 listed.push(key.key().clone());
@@ -80,9 +80,9 @@ impl Simulation {
     }
 }
 
-async fn check(network: NetworkHandle, plan: &Plan, expected: &ExpectedListings) -> Result<(), String> {
+async fn check(network: NetworkHandle, scenario: &Scenario, expected: &ExpectedListings) -> Result<(), String> {
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
-    let client = Client::connect_over(Arc::new(network), plan.seed_addresses(), options).await;
+    let client = Client::connect_over(Arc::new(network), scenario.seed_addresses(), options).await;
     let client = client.map_err(|error| error.to_string())?;
     check_listings(&client, expected).await?;
     let bucket = client.bucket(BUCKET).expect("a valid name");

@@ -28,7 +28,7 @@ const UNUSED_BUCKET: &str = "set";
 impl Simulation {
     pub(super) fn start_operator(&mut self) {
         let network = self.restart_operator();
-        let (shared, nodes) = (Arc::clone(&self.shared), self.plan.nodes);
+        let (shared, nodes) = (Arc::clone(&self.shared), self.scenario.nodes);
         let process = Process::start("op");
         process.spawn(async move { carry_out_requests(&network, &shared, nodes).await });
         self.operator = Some(process);
@@ -96,7 +96,7 @@ impl Simulation {
 
     /// Waits until the ring has been settled for [`LATE_PROPOSAL`], then starts new nodes on the machines of dead members.
     pub(super) fn wait_for_ring_changes(&mut self) -> Option<String> {
-        if !self.plan.changes_ring() {
+        if !self.scenario.changes_ring() {
             return None;
         }
         let (limit, mut settled_since) = (self.now + CONVERGENCE_LIMIT, self.now);

@@ -16,21 +16,27 @@ use starling_core::wall::WallTime;
 use super::RunOutcome;
 use crate::kernel::network::HostId;
 use crate::names::Names;
-use crate::plan::Plan;
 use crate::run::DiskLoss;
+use crate::scenario::Scenario;
 use crate::witness::{QuorumSize, Witness};
 use crate::workload::{self, ClientOperation, WriteResult};
 
 /// Tolerance for rounding: clocks count milliseconds, and an expiry time is rounded twice.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-pub fn check(plan: &Plan, names: &Names, witness: &Witness, done: &[ClientOperation], outcome: &RunOutcome) -> Verdict {
-    let input = CheckerInput { plan, names, witness, outcome };
+pub fn check(
+    scenario: &Scenario,
+    names: &Names,
+    witness: &Witness,
+    done: &[ClientOperation],
+    outcome: &RunOutcome,
+) -> Verdict {
+    let input = CheckerInput { scenario, names, witness, outcome };
     input.history(done).check(Some(&input.final_state())).expect("every key is accounted for")
 }
 
 struct CheckerInput<'a> {
-    plan: &'a Plan,
+    scenario: &'a Scenario,
     names: &'a Names,
     witness: &'a Witness,
     outcome: &'a RunOutcome,
@@ -64,7 +70,7 @@ impl CheckerInput<'_> {
     /// clock. Readers compare that time with the median of all clocks, so a single fast clock does not excuse an early
     /// expiry.
     fn expiry(&self, done: &ClientOperation, ttl: Duration) -> Expiry {
-        let errors = self.plan.clock_errors();
+        let errors = self.scenario.clock_errors();
         let last_applied = match &done.kind {
             workload::OperationKind::Write { request, .. } => self.witness.last_applied(&done.key, *request),
             workload::OperationKind::Read { .. } => None,
@@ -111,15 +117,15 @@ impl CheckerInput<'_> {
     }
 
     fn quorum(&self, done: &ClientOperation) -> RequestedQuorum {
-        let copies = self.plan.replica_counts(&done.key);
-        let (fewest, most) = ((*copies.start()).min(self.plan.members), (*copies.end()).min(self.plan.members));
+        let copies = self.scenario.replica_counts(&done.key);
+        let (fewest, most) = ((*copies.start()).min(self.scenario.members), (*copies.end()).min(self.scenario.members));
         let QuorumSize { replicas, primaries } = QuorumSize::of(done.levels.replicas, done.levels.primaries, fewest);
         let small = |count: usize| u8::try_from(count).expect("a key has few copies");
         RequestedQuorum { replicas: small(replicas), primaries: small(primaries), copies: small(most) }
     }
 
     fn final_state(&self) -> FinalState {
-        let replicas = self.plan.keys.iter().map(|key| {
+        let replicas = self.scenario.keys.iter().map(|key| {
             let primaries = self.witness.primaries(key);
             let mode = crate::run::buckets().get(key.bucket()).map(|rules| rules.mode).unwrap_or_default();
             let replica = |index: usize| {
@@ -130,7 +136,7 @@ impl CheckerInput<'_> {
                     holds: record.map(|record| stored_copy(&record.object, mode, self.outcome.ended.wall())),
                 }
             };
-            let checked = (0..self.plan.nodes).filter(|index| !self.is_excused(*index, key, &primaries));
+            let checked = (0..self.scenario.nodes).filter(|index| !self.is_excused(*index, key, &primaries));
             (key.clone(), checked.map(replica).collect())
         });
         FinalState {
@@ -158,7 +164,7 @@ impl CheckerInput<'_> {
 
     fn hints(&self) -> Vec<HeldHints> {
         let mut counts: BTreeMap<_, u64> = BTreeMap::new();
-        for index in 0..self.plan.nodes {
+        for index in 0..self.scenario.nodes {
             for (_, target) in self.witness.disk(HostId(index)).hints() {
                 *counts.entry((self.node(index), target)).or_default() += 1;
             }

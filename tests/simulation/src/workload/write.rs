@@ -71,7 +71,7 @@ impl WorkloadClient {
     ) {
         let invoked = time::now().0;
         let request = RequestId(rng.random());
-        let direct = rng.random_bool(0.25).then(|| HostId(rng.random_range(0..self.plan.members)));
+        let direct = rng.random_bool(0.25).then(|| HostId(rng.random_range(0..self.scenario.members)));
         let most = if direct.is_some() { 2 } else { 3 };
         let max_attempts = rng.random_range(1..=most);
         let repeats_acknowledged = rng.random_bool(0.05);

@@ -1,5 +1,5 @@
-//! The plan of a run: the size of the cluster, the clients, the network, and which faults happen when. The seed
-//! determines the plan before the run starts. A reduced plan has fewer faults, clients or operations; what remains
+//! The scenario of a run: the size of the cluster, the clients, the network, and which faults happen when. The seed
+//! determines the scenario before the run starts. A reduced scenario has fewer faults, clients or operations; what remains
 //! happens as before.
 //!
 //! Injected faults disturb a correct product from outside. Deliberate faults (`starling_core::fault`) are bugs in the product.
@@ -28,7 +28,7 @@ const DAY: i64 = 24 * 60 * 60 * 1000;
 const CLOCK_TOLERANCE: Duration = CLOCK_PRECISION.saturating_add(Duration::from_millis(500));
 
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct Scenario {
     pub seed: u64,
     /// The number of nodes, including those that may join later.
     pub nodes: usize,
@@ -59,7 +59,7 @@ pub struct Plan {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduledFault {
-    /// The fault's position in the complete plan. It stays the same in a reduced plan.
+    /// The fault's position in the complete scenario. It stays the same in a reduced scenario.
     pub number: usize,
     pub start: SimTime,
     pub duration: Duration,
@@ -237,7 +237,7 @@ impl InjectedFault {
 }
 
 /// Hosts are numbered: first the nodes, then the clients, then the operator.
-impl Plan {
+impl Scenario {
     pub fn client_host(&self, client: usize) -> HostId {
         HostId(self.nodes + client)
     }

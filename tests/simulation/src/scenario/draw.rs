@@ -1,5 +1,5 @@
-//! Draws a plan from its seed. Ring changes and setting changes have their own random streams, so that editing the
-//! rules for one part of the plan does not change the other parts.
+//! Draws a scenario from its seed. Ring changes and setting changes have their own random streams, so that editing the
+//! rules for one part of the scenario does not change the other parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use starling_core::settings::Setting;
 
-use super::{DAY, InjectedFault, PartitionShape, Plan, ScheduledFault};
+use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::SimTime;
@@ -22,8 +22,8 @@ const EARLY_FAULTS: Duration = Duration::from_secs(8);
 /// With fewer members, a key would not have three replicas.
 const MIN_MEMBERS: usize = 3;
 
-impl Plan {
-    pub fn from_seed(seed: u64) -> Plan {
+impl Scenario {
+    pub fn from_seed(seed: u64) -> Scenario {
         let mut rng = rng_for(seed, "plan");
         let members = *[3, 4, 5, 5, 5, 6].choose(&mut rng).expect("not empty");
         let mut moves = rng_for(seed, "moves");
@@ -37,7 +37,7 @@ impl Plan {
         let has_late_outage = has_names && early_outage.is_none() && naming.random_bool(0.5);
         let mut clocks = rng_for(seed, "a clock far ahead");
         let has_wrong_clock = clocks.random_bool(0.25);
-        let mut plan = Plan {
+        let mut scenario = Scenario {
             seed,
             nodes,
             members,
@@ -55,34 +55,34 @@ impl Plan {
             faults: Vec::new(),
         };
         if has_early_faults {
-            plan.faults = (0..rng.random_range(1..=2)).map(|_| plan.early_fault(&mut rng)).collect();
+            scenario.faults = (0..rng.random_range(1..=2)).map(|_| scenario.early_fault(&mut rng)).collect();
         }
-        let loses_data = plan.add_overlapping_faults(&mut rng);
-        plan.faults.extend(plan.membership_changes(&mut moves));
+        let loses_data = scenario.add_overlapping_faults(&mut rng);
+        scenario.faults.extend(scenario.membership_changes(&mut moves));
         if !loses_data {
-            plan.faults.extend(plan.dead_member(&mut rng_for(seed, "replacement")));
+            scenario.faults.extend(scenario.dead_member(&mut rng_for(seed, "replacement")));
         }
-        plan.faults.extend(plan.rule_changes(&mut rng_for(seed, "rules")));
-        plan.faults.extend(plan.setting_changes(&mut rng_for(seed, "settings")));
+        scenario.faults.extend(scenario.rule_changes(&mut rng_for(seed, "rules")));
+        scenario.faults.extend(scenario.setting_changes(&mut rng_for(seed, "settings")));
         let mut silence = rng_for(seed, "silence");
-        let silent = plan.silent_connections(&mut silence);
+        let silent = scenario.silent_connections(&mut silence);
         // Requests must succeed despite these faults. So sometimes drop all other faults, which would excuse failed
         // requests.
         let must_succeed = !silent.is_empty() || has_wrong_clock || early_outage.is_some() || has_late_outage;
         if must_succeed && silence.random_bool(0.4) {
-            plan.faults.clear();
+            scenario.faults.clear();
         }
-        plan.faults.extend(silent);
+        scenario.faults.extend(silent);
         if has_wrong_clock {
-            plan.faults.push(plan.clock_ahead(&mut clocks));
+            scenario.faults.push(scenario.clock_ahead(&mut clocks));
         }
-        plan.faults.extend(early_outage);
+        scenario.faults.extend(early_outage);
         if has_late_outage {
-            plan.faults.extend(plan.name_outage(&mut naming));
+            scenario.faults.extend(scenario.name_outage(&mut naming));
         }
-        plan.faults.sort_by_key(|scheduled| scheduled.start);
-        plan.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);
-        plan
+        scenario.faults.sort_by_key(|scheduled| scheduled.start);
+        scenario.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);
+        scenario
     }
 
     /// Adds random faults, and returns whether one of them loses data. At most one fault does, because two could

@@ -1,8 +1,8 @@
-//! Plans and faults as text.
+//! Scenarios and faults as text.
 
 use std::collections::BTreeSet;
 
-use super::{DAY, InjectedFault, PartitionShape, Plan, ScheduledFault};
+use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::name_service::NameOutage;
 use crate::names;
@@ -55,9 +55,9 @@ impl InjectedFault {
     }
 }
 
-impl Plan {
+impl Scenario {
     pub fn describe(&self) -> String {
-        let Plan { seed, nodes, load, .. } = self;
+        let Scenario { seed, nodes, load, .. } = self;
         let (clients, operations) = (self.active_clients, self.active_operations);
         let keys: Vec<String> = self.keys.iter().map(names::key).collect();
         let mut text = format!(
