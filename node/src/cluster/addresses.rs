@@ -1,7 +1,7 @@
 //! Where the other nodes are.
 //!
-//! Each node keeps the last address of every member on its disk. After a restart it finds them there, even if no name
-//! resolves. Meanwhile names are looked up again and again, because nodes move.
+//! Each node stores the last address of every member. After a restart it finds the members at these addresses, even if
+//! no name resolves. It also looks the names up repeatedly, because nodes move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,13 +29,13 @@ impl Cluster {
                 Ok(()) = view.changed() => {}
                 Ok(()) = ring.changed() => {}
                 () = tokio::time::sleep(RETRY_AFTER), if !are_stored => {}
-                // Both have ended, and so will the node.
+                // Both channels have closed, so the node is stopping.
                 else => break,
             }
         }
     }
 
-    /// False if the disk does not have them yet.
+    /// Returns false if the addresses are not on disk yet.
     async fn note_addresses(&self) -> bool {
         for peer in self.view().peers.values() {
             self.names.note_seen(peer.announcement.address.as_str(), peer.run.gossip);
@@ -68,14 +68,14 @@ impl Cluster {
         Some(found.filter(|(_, member, at)| member.address != at.to_string()).map(|(node, _, at)| (node, at)).collect())
     }
 
-    /// The address that clients get for a node. A name that does not resolve here may not resolve there either, so they
-    /// get its last known IP address.
+    /// The address that clients get for a node. A name that this node cannot resolve may not resolve for clients
+    /// either, so they get the last known IP address.
     pub fn current_address(&self, advertised: &str) -> String {
         self.names.current(advertised)
     }
 
     /// Where gossip should look for nodes: at the seeds, and at the last addresses of members that are not seen alive.
-    /// Names at which no live node is known are looked up.
+    /// A name is looked up if no live node is known at its address.
     pub fn gossip_seeds(&self) -> BTreeSet<SocketAddr> {
         let view = self.view();
         let live: BTreeSet<SocketAddr> = view.live().map(|peer| peer.run.gossip).collect();

@@ -1,5 +1,5 @@
-//! Warns if another node answers at the address that this node advertises, as happens when a configuration is copied. The other
-//! nodes then talk to that one instead, and nothing else in this node's log would say why.
+//! Warns if another node answers at the address that this node advertises, as happens when a configuration is copied.
+//! Peers then talk to the wrong node, and nothing else in this node's log would explain it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Connects to its own address only while gossip shows another node there. Never returns.
+    /// Dials the advertised address, but only while gossip shows another node at that address. Never returns.
     pub async fn watch_advertised_address(self: Arc<Self>) {
         let mut is_logged = false;
         loop {

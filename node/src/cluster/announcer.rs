@@ -1,4 +1,4 @@
-//! Keeps what gossip says of this node up to date, and tells gossip where to look for the others.
+//! Keeps this node's gossip announcement up to date, and tells gossip where to look for the other nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const LASTING: Duration = Duration::from_secs(3);
 
 impl Cluster {
-    /// Announces this node until it stops, and then that it leaves.
+    /// Announces this node until it stops, and then announces that it is leaving.
     pub async fn announce(self: Arc<Self>, gossip: Gossip) {
         let (mut view, mut exclusion) = (gossip.view(), ExclusionLog::new(Instant::now()));
         while !self.tasks.stopping.is_cancelled() {

@@ -1,5 +1,5 @@
-//! Since when members are down, and whether they were ever up. Gossip forgets a dead node after a quarter of an hour; this
-//! does not.
+//! Records since when each member is down, and whether it was ever up. Gossip cannot tell, because it forgets a dead
+//! node after 15 minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ struct Seen {
 }
 
 impl DownSince {
-    /// Takes all other members, and whether they are up now.
+    /// Updates the records. `members` lists all other members, and whether each is up now.
     fn update(&self, members: impl Iterator<Item = (NodeId, bool)>, now: Instant) {
         let mut seen = self.seen();
         let before = std::mem::take(&mut *seen);

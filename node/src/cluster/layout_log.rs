@@ -32,7 +32,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LOG_PAGE: usize = 6;
 
 impl Cluster {
-    /// Adopts what other members know of the log.
+    /// Adopts the entries of the layout log that other members have and this node lacks.
     pub async fn follow_layout_log(self: Arc<Self>) {
         let (mut gossip, mut suspects) = (self.watch_gossip(), self.suspects.subscribe());
         // The last error of each peer, so that it is logged once.
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// Soon checks whether the peer has a longer layout log, or knows of more GC rounds that have ended.
+    /// Schedules a check whether the peer has a longer layout log, or knows of more finished GC rounds.
     pub fn suspect(&self, peer: NodeId) {
         if peer != self.id() {
             self.suspects.send_modify(|suspects| {
@@ -140,7 +140,8 @@ impl Cluster {
         self.adopt_by(move |store| store.adopt_log(&log)).await
     }
 
-    /// Continues when the caller has gone: a node that has adopted a ring must also connect to its members.
+    /// Runs in a task of its own, so that cancelling the caller does not stop it: a node that has adopted a ring must
+    /// also connect to the ring's members.
     async fn adopt_by(
         self: &Arc<Self>,
         adopt: impl FnOnce(&Store) -> Result<(), AdoptError> + Send + 'static,
@@ -157,8 +158,8 @@ impl Cluster {
         adopted.await.unwrap_or_else(|panic| Err(AdoptError::Store(StoreError::Damaged(panic.to_string()))))
     }
 
-    /// If the cluster has renamed this node, lets it start under its new name. If the rename was undone before such a
-    /// start, withdraws that name.
+    /// If the cluster has renamed this node, allows the next start under the new name. If the rename is undone before
+    /// that start, withdraws the new name.
     pub async fn note_name(self: Arc<Self>) {
         let own = self.store.identity();
         let given = self.store.ring().and_then(|ring| Some(ring.members().get(&own.node)?.name.clone()));
@@ -194,7 +195,7 @@ impl Cluster {
         self.store.read(move |store| store.entries(after, LOG_PAGE)).await
     }
 
-    /// All entries behind `after` that the node at an address knows.
+    /// Fetches all log entries that follow `after` from the node at this address.
     ///
     /// # Errors
     /// If it cannot be reached, or cannot read its log.
@@ -202,8 +203,8 @@ impl Cluster {
         read_log(&self.control_at(address).await?, after).await
     }
 
-    /// A peer whose log is longer by gossip. Members under another cluster id count as well: they may have continued
-    /// this log without a majority, which only the log itself shows.
+    /// A peer that announces a longer log in gossip. Members with another cluster id count too: they may have continued
+    /// this log after a forced removal, and only their log shows that.
     fn peer_with_longer_log(&self) -> Option<NodeId> {
         let ring = self.store.ring()?;
         let view = self.view();

@@ -14,11 +14,11 @@ use crate::config::Config;
 
 /// Time between two lookups.
 const RETRY: Duration = Duration::from_secs(1);
-/// Time between two reports of a node that waits.
+/// Time between two log lines while the node waits.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The address of `advertise`. Waits until the name resolves, unless the node's last address still belongs to this
-/// machine. Only the caller ends the wait.
+/// Resolves `advertise`. Waits until the name resolves, unless the node's last address still belongs to this machine.
+/// There is no timeout: the caller ends the wait.
 pub async fn find(config: &Config, store: &Store, resolver: &dyn Resolver) -> SocketAddr {
     if let Ok(address) = config.advertise.parse() {
         return address;
@@ -27,7 +27,7 @@ pub async fn find(config: &Config, store: &Store, resolver: &dyn Resolver) -> So
     loop {
         let problem = match timeout(PATIENCE, &mut lookup).await {
             Ok(answer) => {
-                // It begins after the pause below.
+                // The new lookup begins only after the pause below.
                 lookup = resolver.resolve(&config.advertise);
                 let found = answer.map_err(|error| error.to_string());
                 match found.and_then(|found| choose(config.listen, &found)) {
@@ -35,7 +35,7 @@ pub async fn find(config: &Config, store: &Store, resolver: &dyn Resolver) -> So
                     Err(problem) => problem,
                 }
             }
-            // The lookup goes on: a new one would ask the same name server.
+            // The pending lookup is kept, because a new lookup would ask the same name server.
             Err(_) => "no name server answers".to_owned(),
         };
         let advertise = &config.advertise;
@@ -79,8 +79,8 @@ fn choose(listen: SocketAddr, found: &[SocketAddr]) -> Result<SocketAddr, String
     Ok(chosen)
 }
 
-/// Whether a socket that listens there can exchange datagrams with an address. One that listens on `[::]` has both
-/// families.
+/// Whether a socket bound to `listen` can exchange datagrams with `address`. A socket on `[::]` handles both IPv4 and
+/// IPv6.
 pub fn shares_family(listen: SocketAddr, address: SocketAddr) -> bool {
     listen.is_ipv4() == address.is_ipv4() || (listen.is_ipv6() && listen.ip().is_unspecified())
 }

@@ -1,14 +1,14 @@
-//! How many of the recent calls over one connection the peer has answered. A peer that answers only some of them can be
-//! alive by gossip and keep the circuit breaker closed: packets are lost, or its disk or its processor is overloaded.
+//! Counts how many of the recent calls over one connection the peer has answered. With packet loss or an overloaded
+//! disk or CPU, a peer answers only some calls. Gossip and the circuit breaker do not notice that.
 //!
-//! The counts belong to one run of the peer. A restart leaves calls unanswered, and this says nothing of the new run.
+//! The counts belong to one run of the peer. A restart leaves calls unanswered, which says nothing about the new run.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use starling_proto::control::RecentRequests;
 
-/// The counts cover the last [`SLOTS`] of these, which makes up to a minute.
+/// The counts cover the last [`SLOTS`] periods of this length, so up to a minute.
 const SLOT: Duration = Duration::from_secs(10);
 const SLOTS: usize = 6;
 /// An unanswered call counts only if it had at least this much time.
@@ -34,7 +34,7 @@ struct Slot {
     requests: RecentRequests,
 }
 
-/// A call in flight. It is counted when this is dropped, also if the caller has given it up.
+/// A call in flight. Dropping this counts the call, even if the caller has cancelled it.
 pub struct CallInFlight<'a> {
     calls: &'a RecentCalls,
     run: u64,

@@ -12,7 +12,7 @@ use starling_storage::{Health, Identity};
 
 use crate::cluster::Cluster;
 
-/// The way out for a cluster of old copies, in which no majority is left.
+/// Advice for a cluster that was restored from old copies and has no majority left.
 pub const IF_ALL_ARE_COPIES: &str = "If the members were started from copies of their directories, `starling cluster \
                                      restore-copies` continues with their data as a new cluster, and its option \
                                      `--without` leaves out a member that has no copy";
@@ -39,7 +39,7 @@ impl NotServing {
     }
 }
 
-/// Why a node with an old copy of its directory does not serve, and what ends this.
+/// Explains why a node with an old copy of its directory does not serve, and how to fix that.
 pub fn old_copy(reason: &str) -> String {
     format!("{reason}. It starts empty as soon as a majority of the members serves. {IF_ALL_ARE_COPIES}")
 }
@@ -99,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// The ring by which this node serves.
+    /// The ring that this node uses to serve requests.
     ///
     /// # Errors
     /// Why it does not serve.
@@ -117,10 +117,10 @@ impl Cluster {
         }
     }
 
-    /// The ring by which this node hands off hints. It does so also after it has left the cluster.
+    /// The ring that this node uses for hinted handoff. Handoff continues after the node has left the cluster.
     ///
     /// # Errors
-    /// Why it does not.
+    /// Why the node may not hand off hints.
     pub fn ring_for_handoff(&self) -> Result<Arc<Ring>, NotServing> {
         match self.standing() {
             NodeStanding::Left => self.store.ring().ok_or_else(|| NotServing::uninitialised(self)),
@@ -132,8 +132,8 @@ impl Cluster {
         }
     }
 
-    /// Whether a peer or a seed belongs to a cluster. Then this node joins that one, or was one of its members. A peer that
-    /// is down counts too: its cluster still exists.
+    /// Whether a peer or a seed belongs to a cluster. If so, this node is about to join that cluster, or was a member
+    /// of it. A peer that is down counts too, because its cluster still exists.
     pub fn sees_cluster(&self) -> bool {
         self.seeds_have_cluster.load(Ordering::Relaxed)
             || self.view().peers.values().any(|peer| peer.announcement.cluster.is_some())
@@ -149,7 +149,7 @@ impl Cluster {
         self.excluded.send_replace(None);
     }
 
-    /// The peers have had the time to check this run.
+    /// Called once the peers have had the time to check this run (R3).
     pub(super) fn allow_serving(&self) {
         self.introduced.send_replace(true);
         if self.standing() == NodeStanding::Serving {

@@ -1,7 +1,7 @@
-//! Bucket settings among nodes: any node takes a change, and the others learn it.
+//! Replicates bucket settings: any node accepts a change, and the other nodes fetch it.
 //!
-//! Gossip carries a checksum of each node's settings. A node that sees an unknown checksum fetches the settings behind
-//! it and merges them. Merging is commutative, associative and idempotent, so all nodes end with the same settings.
+//! Gossip carries a checksum of each node's settings. A node that sees an unknown checksum fetches that peer's settings
+//! and merges them. Merging is commutative, associative and idempotent, so all nodes end with the same settings.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::cluster::Cluster;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a failed fetch is tried again if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Remembered checksums of this node's own earlier settings. A peer with one of them has nothing new.
+/// How many checksums of its own earlier settings a node remembers. A peer that announces one of these checksums has
+/// nothing new.
 const MAX_OWN_CHECKSUMS: usize = 16;
 
 /// Checksums whose settings need no fetching.
@@ -118,10 +119,11 @@ impl SettingsSync {
         self.merge_from(address, cluster).await
     }
 
-    /// Merges the settings of a member of that cluster.
+    /// Fetches and merges the settings of the node at this address, which has to belong to `cluster`.
     ///
     /// # Errors
-    /// Also if the node at the address belongs to another cluster: merged settings cannot be removed again.
+    /// The node cannot be reached, or belongs to another cluster. The check matters because merged settings cannot be
+    /// removed again.
     pub async fn merge_from(&self, address: &str, cluster: ClusterId) -> anyhow::Result<()> {
         let (control, hello) = self.cluster.control_and_hello_at(address).await?;
         anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");

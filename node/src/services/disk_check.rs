@@ -1,8 +1,8 @@
 //! Checks this node's own data: a scrub in the background, and a check that an operator starts.
 //!
-//! A scrub reads everything regularly, so that damage is found before a request needs the data. The store notices what
-//! the disk cannot return, and the disk is replaced then ([`crate::services::disk_recovery`]). Inconsistent records are only
-//! logged.
+//! A scrub regularly reads all data, so that damage is found before a request needs the data. If the disk cannot return
+//! some data, the store reports damage and the directory is replaced ([`crate::services::disk_recovery`]). Inconsistent
+//! records are only logged.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

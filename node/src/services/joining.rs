@@ -1,7 +1,8 @@
 //! A node without a layout looks for a cluster that it belongs to.
 //!
-//! It reads the layout logs of its peers. A log that names its directory is adopted. If a log knows its name with
-//! another directory, the disk was lost, and the new directory asks to replace the old one ([`crate::services::disk_recovery`]).
+//! The node reads the layout logs of its peers, and adopts a log that names its directory. If a log has the node's name
+//! with another directory, the disk was lost. The node then asks to replace the old directory
+//! ([`crate::services::disk_recovery`]).
 //!
 //! If gossip shows no cluster, the seeds are asked whether they belong to one, because gossip may be blocked.
 
@@ -17,9 +18,9 @@ use crate::services::bucket_settings::SettingsSync;
 use crate::services::disk_recovery::{DiskReplacement, member_named};
 use crate::services::ring_change::init::Reservation;
 
-/// Least time between two looks.
+/// Minimum time between two searches.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Time between two looks if gossip has no news.
+/// Time between two searches if gossip has no news.
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Joining {
@@ -39,7 +40,7 @@ impl Joining {
         Joining { cluster, reservation, settings, disks }
     }
 
-    /// Looks until this node has a layout, or has to restart with another identity.
+    /// Searches until this node has a layout, or has to restart with another identity.
     pub async fn look_for_cluster(self) {
         let (mut gossip, mut asked) = (self.cluster.watch_gossip(), 0);
         while self.cluster.store.layout().is_none() && !self.disks.restart_is_due() {
@@ -47,7 +48,7 @@ impl Joining {
             let has_layout = |peer: &&Peer| peer.node != self.cluster.id() && peer.announcement.layout.is_some();
             let serves = |peer: &&Peer| !matches!(peer.announcement.standing, Standing::Retired { .. });
             let members: Vec<&Peer> = view.live().filter(has_layout).filter(serves).collect();
-            // In turn: what one member refuses, another may grant.
+            // Members are asked in turn, because one member may grant what another refuses.
             if let Some(peer) = members.get(asked % members.len().max(1)) {
                 asked += 1;
                 self.read_log_at(peer.announcement.address.as_str()).await;
@@ -55,7 +56,7 @@ impl Joining {
                 self.ask_seeds().await;
             }
             tokio::select! {
-                // If gossip has ended, so will the node.
+                // Gossip ends only when the node stops.
                 Ok(()) = gossip.changed() => tokio::time::sleep(MIN_INTERVAL).await,
                 () = tokio::time::sleep(MAX_INTERVAL) => {}
             }
@@ -95,12 +96,12 @@ impl Joining {
         if !self.reservation.take(ring.cluster(), Instant::now()) {
             return tracing::debug!(cluster = %ring.cluster(), "reserved for another cluster at the moment");
         }
-        // The node serves as soon as it has the log. By then it has to know whether values of a bucket expire.
+        // The node serves as soon as it has the log, so it needs the settings first: they include each bucket's TTL.
         if let Err(error) = self.settings.merge_from(address, ring.cluster()).await {
             return tracing::warn!(address, %error, "cannot fetch the cluster's settings");
         }
         match self.cluster.adopt_log(log).await {
-            // A member that did not know this directory yet may have refused it before.
+            // This node may have been excluded by a member that did not know its directory yet.
             Ok(()) => self.cluster.readmit(),
             Err(error) => tracing::warn!(%error, "cannot adopt the log that names this node"),
         }

@@ -1,4 +1,4 @@
-//! What a node does. The services stand side by side, and `node.rs` puts them together.
+//! The services of a node. `node.rs` creates and connects them.
 
 pub(crate) mod anti_entropy;
 pub(crate) mod bucket_settings;

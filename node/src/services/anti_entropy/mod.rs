@@ -1,10 +1,10 @@
-//! Anti-entropy (Dynamo, section 4.7): the primaries of a partition compare their hash trees regularly, and merge the
-//! objects that differ on both sides. So replicas become equal after anything was lost: a hint that was refused, a
-//! repair that was given up, a disk that went back in time.
+//! Anti-entropy (Dynamo, section 4.7): the primaries of a partition regularly compare their hash trees, and both sides
+//! merge the objects that differ. This repairs what the other mechanisms miss: a refused hint, an abandoned read
+//! repair, a disk that was rolled back.
 //!
-//! For each partition, one node of each pair asks. Ids and partition decide which, so that both ask about equally
-//! often. An equal partition costs one sum. Objects that differ are sent within the budget for background transfers,
-//! and wait for a while when many requests are in flight.
+//! For each partition, one node of each pair starts the comparison. The node ids and the partition decide which node,
+//! so that both start about equally many. Comparing an equal partition costs one sum. Objects that differ are sent
+//! within the budget for background transfers, and are delayed while many requests are in flight.
 
 pub mod repair;
 
@@ -63,7 +63,7 @@ impl LastCompared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert((partition, peer), Instant::now());
     }
 
-    /// Takes the pairs that have to be compared from now on, and forgets all others.
+    /// Keeps the records of these pairs, and forgets all other pairs.
     fn retain(&self, pairs: &Pairs) {
         let is_due = |partition: &Partition, peer: &NodeId| {
             pairs.get(peer).is_some_and(|partitions| partitions.iter().any(|(due, _)| due == partition))
@@ -101,8 +101,8 @@ impl AntiEntropy {
         Arc::new(AntiEntropy { cluster, sync, admission, counters, last_compared: LastCompared::default() })
     }
 
-    /// The age of the oldest comparison: since it was last completed, or first became due. None if there is nothing to
-    /// compare.
+    /// The longest time that any comparison has been outstanding: since it was last completed, or since it first became
+    /// due. None if there is nothing to compare.
     pub fn oldest_comparison(&self) -> Option<Duration> {
         self.last_compared.oldest()
     }
@@ -252,7 +252,8 @@ impl AntiEntropy {
         sent.try_for_each(note).await
     }
 
-    /// Sends this node's object, unless the peer already has the same. False if it cannot be sent or merged there.
+    /// Sends this node's object, unless the peer already has the same version. Returns false if the object cannot be
+    /// sent, or the peer cannot merge it.
     async fn send_to_peer(&self, link: &Link, epoch: Epoch, difference: Difference) -> Result<bool, Failure> {
         let Difference { key, theirs, .. } = difference;
         let gc_fence = self.cluster.store.gc_rounds_over(epoch, &key).map_err(store_failure)?;

@@ -19,7 +19,7 @@ const MAX_REPAIRS: usize = 16;
 pub struct Repairs {
     cluster: Arc<Cluster>,
     anti_entropy: Arc<AntiEntropy>,
-    /// By number, the last few since the start.
+    /// The last few repairs since the node started, by number.
     repairs: Mutex<BTreeMap<u64, Arc<Repair>>>,
 }
 

@@ -1,5 +1,5 @@
-//! Rebuild (R8): a directory that replaced a lost one is compared with every other primary of its partitions, and takes
-//! the objects that they have.
+//! Rebuild (R8): a node whose directory replaces a lost one compares each of its partitions with every other primary,
+//! and copies the objects that it lacks.
 //!
 //! Progress is durable, so a rebuild continues after a restart. A peer that fails is skipped for the rest of a round.
 
@@ -104,7 +104,7 @@ impl Rebuild {
                 }
                 Err(SyncError::Local(failure)) => return Err(failure),
                 // The unreadable object may be the only copy that is left, so this partition stays incomplete. The
-                // others continue.
+                // other partitions continue.
                 Err(SyncError::Remote(failure @ Failure::Refused(refusal))) if refusal.concerns_the_object() => {
                     let peer = self.cluster.name_of(peer);
                     tracing::warn!(%partition, %peer, %failure, "a peer cannot send all objects of a partition");
@@ -138,7 +138,7 @@ impl Rebuild {
                 self.counters.objects_filled.add(objects.len() as u64);
                 let merge = |(key, object)| self.sync.merge_fetched(epoch, gc_fence, key, object);
                 let merged = stream::iter(objects).map(merge).buffer_unordered(PARALLEL_MERGES);
-                // An object that this disk cannot merge is a reason to replace the disk. Until then the partition is
+                // If this disk cannot merge an object, the disk has to be replaced. Until then the partition stays
                 // incomplete.
                 if !merged.try_all(std::future::ready).await.map_err(SyncError::Local)? {
                     return Err(SyncError::Local(Failure::Refused(Refusal::Damaged)));
@@ -148,7 +148,7 @@ impl Rebuild {
     }
 
     /// # Errors
-    /// If the store may still take writes of an earlier ring: they would be missing in a comparison.
+    /// The store may still accept writes of an earlier ring. A comparison would miss those writes.
     fn adopted_ring(&self) -> Result<Arc<Ring>, Failure> {
         let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
         let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;

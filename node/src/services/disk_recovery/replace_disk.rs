@@ -6,10 +6,10 @@
 //!   register the directory. A majority has to agree. The node may also be a stranger, or its disk may not be mounted, so
 //!   it waits until the member was away for longer than maintenance takes ([`starling_core::replacement`]).
 //! - The directory turns out to be an old copy (R3). The node asks a member to register a new id, and starts empty.
-//! - A read finds damage on the disk. The node proposes the new directory itself, and takes over what is readable.
+//! - A read finds damage on the disk. The node proposes the new directory itself, and copies the readable data into it.
 //!
 //! The node then restarts under the registered identity. A registration is refused while the member may be running
-//! elsewhere: two nodes with one name would each take the other's acknowledgements for their own.
+//! elsewhere, because two nodes with one name would count each other's acknowledgements as their own.
 //!
 //! `register.rs` is the side of the member that is asked, and `take_place.rs` carries out what an operator decides.
 
@@ -108,7 +108,8 @@ impl DiskReplacement {
         }
     }
 
-    /// For a node with an empty directory, if the cluster knows its name with another one.
+    /// Asks a member to register this node's empty directory, because the cluster knows this node's name with another
+    /// directory.
     pub async fn ask_to_replace(&self, ring: &Ring, member: &Member, address: &str) {
         let (own, cluster) = (self.cluster.store.identity().clone(), ring.cluster());
         let asked = Registration { name: own.name.clone(), directory: own.directory, in_place_of: None };
@@ -189,7 +190,7 @@ impl DiskReplacement {
         let own = self.cluster.store.identity().clone();
         let directory = self.cluster.store.change(|store| store.replacement()).await?;
         let mut last = Err(NotYet::Alone);
-        // This copy is old, so its members may have left since.
+        // The layout in this old copy is outdated, so the members that it lists may have left.
         let may_be_member =
             |peer: &Peer| peer.announcement.cluster == Some(ring.cluster()) || ring.is_member(peer.node);
         for address in self.live_peers(may_be_member) {
@@ -207,8 +208,8 @@ impl DiskReplacement {
         last
     }
 
-    /// Returns when the layout log names the successor that this directory has drawn. It may have done so before this
-    /// process started.
+    /// Returns when the layout log registers the successor id that this directory has chosen. The id may have been
+    /// chosen before this process started.
     async fn successor_registered(&self) {
         let mut rings = self.cluster.watch_ring();
         loop {
@@ -246,14 +247,14 @@ impl DiskReplacement {
         if !self.is_known_elsewhere(&ring).await {
             return Err(NotYet::NotKnownElsewhere);
         }
-        self.leave_out_reaped(directory).await?;
+        self.leave_out_collected(directory).await?;
         tracing::warn!(%directory, "a new directory replaces this one and takes over what is readable");
         self.restart_as(RestartAs::SalvagedDirectory(Identity { directory, ..own }));
         Ok(())
     }
 
     /// # Errors
-    /// [`NotYet::NoSpace`] if the readable data cannot be copied beside itself.
+    /// [`NotYet::NoSpace`] if the disk has no room for a second copy of the readable data.
     pub(super) fn check_space(&self) -> Result<(), NotYet> {
         let needed = self.cluster.store.used_bytes() + self.cluster.config.store.disk_reserve;
         let is_enough = self.cluster.store.free_bytes().is_none_or(|free| free >= needed);
@@ -298,8 +299,8 @@ impl DiskReplacement {
     }
 }
 
-/// The member with that name in any layout in effect, unless it is declared dead. If two members have had the name, the
-/// newer one.
+/// The member with that name in any layout in effect, unless it is declared dead. If two members have had the name,
+/// returns the newer member.
 pub fn member_named<'a>(ring: &'a Ring, name: &NodeName) -> Option<&'a Member> {
     let newest = ring.newest().member_named(name);
     let any = || ring.members().into_values().find(|member| member.name == *name);

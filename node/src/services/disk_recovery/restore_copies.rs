@@ -2,12 +2,12 @@
 //! ([`starling_core::restoration`]).
 //!
 //! 1. The node that is asked collects the state and the layout log of every member, and makes the log of the new cluster.
-//! 2. It brings that log to every copy. Each notes it and changes nothing yet.
+//! 2. It sends that log to every copy. Each copy stores the log and changes nothing else yet.
 //! 3. It restarts as a member of the new cluster, with all its data and a new directory id. The other copies follow as
 //!    soon as they see the new cluster by gossip.
 //!
-//! A restoration that stops before step 3 has changed nothing, and is repeated by the same command. After it, every copy
-//! finishes by itself, also after a restart. The old data stays in `db.old`.
+//! A restoration that stops before step 3 has changed nothing, and the same command repeats it. After step 3, every
+//! copy finishes by itself, even across a restart. The old data stays in `db.old`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Restoration {
         Ok(RestoredCopies { cluster: restored, members: copies.iter().filter_map(name).collect() })
     }
 
-    /// Notes the log with which this copy continues.
+    /// Stores the layout log with which this copy will continue.
     ///
     /// # Errors
     /// [`ControlError::Invalid`] if this node does not need it, or has no room for a second copy of its data.
@@ -89,7 +89,7 @@ impl Restoration {
         let mut gossip = self.cluster.watch_gossip();
         loop {
             let view = Arc::clone(&gossip.borrow_and_update());
-            // Without another cluster in sight there is no need to read the disk.
+            // The disk is read only if gossip shows another cluster.
             if self.sees_other_cluster(&view)
                 && let Ok(Some(log)) = self.cluster.store.read(|store| store.restored_log()).await
                 && let Ok(ring) = ring_of(&log)

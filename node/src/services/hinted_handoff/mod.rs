@@ -5,9 +5,9 @@
 //! confirmed clock covers what it holds then (R9, R10). Handoff can stop at any point: hints are durable, and a lost
 //! confirmation is asked for again.
 //!
-//! Targets are served in parallel, so that a slow one delays no other. An unreachable target is tried again later. An
-//! object that the target refuses is skipped for a while, so that it does not block those behind it. Objects use the
-//! bulk connection and the shared budget ([`crate::local_store::transfer_pace`]).
+//! Targets are served in parallel, so that a slow target does not delay the others. An unreachable target is tried
+//! again later. An object that the target refuses is skipped for a while, so that it does not block the objects after
+//! it. Objects use the bulk connection and the shared budget ([`crate::local_store::transfer_pace`]).
 //!
 //! `retarget.rs` assigns hints to new primaries after a ring change.
 
@@ -77,7 +77,7 @@ struct Skipped(BTreeMap<(NodeId, ObjectKey), Instant>);
 impl Skipped {
     fn note(&mut self, target: NodeId, key: ObjectKey, now: Instant) {
         if self.0.len() >= MAX_SKIPPED {
-            // A forgotten object is only tried again sooner.
+            // Forgetting a skipped object is harmless: it is only tried again sooner.
             self.0.pop_first();
         }
         self.0.insert((target, key), now);
@@ -219,7 +219,7 @@ impl HintedHandoff {
         let store = Store { epoch, key: key.clone(), object, role: Role::Primary };
         let stored = link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await;
         if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
-            // Next time, the objects behind it go first.
+            // Skip this object next time, so that the objects after it get through.
             self.skipped().note(link.node, key.clone(), Instant::now());
         }
         stored?;
@@ -232,7 +232,7 @@ impl HintedHandoff {
         Ok(ring.epoch())
     }
 
-    /// The mistake of [`Fault::DropCopyForDeparted`]: a silent target counts as one that has left.
+    /// The deliberate fault [`Fault::DropCopyForDeparted`]: treats a silent target as if it had left the cluster.
     async fn drop_hints_unconfirmed(&self, target: NodeId) -> Result<(), Failure> {
         let page = self.cluster.store.read(move |store| store.hints_for(target, None, PAGE)).await;
         for hint in page.map_err(store_failure)? {

@@ -1,9 +1,9 @@
-//! After a ring change, hints are assigned to the new primaries (R10). This node also becomes a holder of hints for
-//! partitions that it is no longer a primary of. Handoff then moves the copies.
+//! After a ring change, assigns hints to the new primaries (R10). If this node is no longer a primary of a partition,
+//! its copies in that partition become hints too. Handoff then moves the copies.
 //!
 //! If a bucket's number of replicas has changed, the leaves of its keys move to another place in the hash trees.
 //!
-//! Progress is not stored. After a restart this begins again, and skips keys that are already right.
+//! Progress is not stored. After a restart the work begins again, and skips the keys that are already correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl HintedHandoff {
         }
     }
 
-    /// Makes hints of the keys that this node is no longer a primary of.
+    /// Turns the copies of keys that this node is no longer a primary of into hints.
     async fn retarget_partition(&self, ring: &Ring, partition: Partition) -> Result<(), Failure> {
         if ring.is_primary_of_all(self.cluster.id(), partition) {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Removes members that are gone for good when no majority is left (R15).
 //!
-//! This is the last resort. All data that only the removed members hold counts as lost. If they are in fact alive and
-//! only cut off, they continue as well, and there are two clusters. So the operator names each removed member and the
-//! cluster id, and every other member has to agree: no vote of theirs may remain that the removed side could count.
+//! This is the last resort. All data that only the removed members hold counts as lost. If the removed members are in
+//! fact alive and only cut off, they keep running, and there are two clusters. So the operator names each removed
+//! member and the cluster id. Every remaining member has to agree, so that the removed side cannot count any of their
+//! votes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const LOG_PAGE: usize = 64;
 struct Report {
     node: NodeId,
     standing: NodeStanding,
-    /// Nodes that it calls alive.
+    /// The nodes that it sees alive.
     alive: BTreeSet<NodeId>,
 }
 
@@ -52,7 +53,7 @@ impl ForcedRemoval {
         let decree = self.decree_without(&ring, dead, ClusterId(rand::random())).await?;
         let (after, dead_nodes) = layout_and_dead(decree)?;
         let changes = dead.iter().cloned().map(Change::Remove).collect();
-        // The layout that is read has all its copies. A newer one may not have them yet.
+        // The plan starts from the layout that reads use, which has all its copies. A newer layout may still lack some.
         Ok(Plan { changes, before: ring.read().as_ref().clone(), after, dead: dead_nodes })
     }
 
@@ -70,7 +71,7 @@ impl ForcedRemoval {
         }
         let decree = self.decree_without(&ring, &dead, ClusterId(rand::random())).await?;
         let chosen = self.proposer.propose(&ring, decree.clone(), Instant::now() + PROPOSAL_TIMEOUT).await?;
-        // An earlier attempt to remove the same members may have been finished instead.
+        // Paxos may have completed an earlier proposal instead. That is fine if it removes the same members.
         if chosen.entry.decree.excluded() != decree.excluded() {
             let epoch = chosen.entry.epoch;
             return Err(ControlError::Invalid(format!("another change was chosen first, entry {epoch} of the log")));
@@ -131,8 +132,8 @@ impl ForcedRemoval {
         let reports: Vec<Report> = join_all(asked).await.into_iter().flatten().chain([self.own_report()]).collect();
         self.check_dead(ring, &removed, &reports)?;
         self.check_survivors(ring, &survivors, &reports)?;
-        // A member that was asked for a forced removal before takes part in no regular change, so this one has to be
-        // finished.
+        // A member that has voted for a forced removal takes part in no regular change afterwards. So a forced removal
+        // that has begun has to be finished.
         let is_bound = self.cluster.store.read(|store| store.is_bound_by_force()).await.unwrap_or(false);
         if ring.has_majority_in(&survivors) && !is_bound {
             return Err(ControlError::Invalid(
@@ -158,7 +159,7 @@ impl ForcedRemoval {
     }
 
     /// # Errors
-    /// A member to be removed answers, or another member calls it alive.
+    /// Fails if a member to be removed answers, or another member sees it alive.
     fn check_dead(&self, ring: &Ring, removed: &BTreeSet<NodeId>, reports: &[Report]) -> Result<(), ControlError> {
         let is_alive = |node: &&NodeId| reports.iter().any(|by| by.node == **node || by.alive.contains(node));
         let alive = self.cluster.names_in(ring, removed.iter().filter(is_alive));
@@ -174,7 +175,7 @@ impl ForcedRemoval {
     }
 
     /// # Errors
-    /// Which remaining members cannot agree.
+    /// Fails if some remaining members cannot agree, and names them.
     fn check_survivors(
         &self,
         ring: &Ring,

@@ -109,10 +109,11 @@ impl ClusterInit {
         })
     }
 
-    /// Adopts a layout that an init brings, here or from another node.
+    /// Adopts the first layout of a cluster. The init may run on this node or on another node.
     ///
     /// # Errors
-    /// [`ControlError`] if this node is not named in it, is no longer reserved for that cluster, or belongs to another.
+    /// [`ControlError`] if the layout does not name this node, or this node is no longer reserved for that cluster, or
+    /// belongs to another cluster.
     pub async fn adopt(&self, layout: Layout) -> Result<LayoutChecksum, ControlError> {
         let own = self.cluster.store.identity();
         if layout.member(own.node).is_none_or(|member| member.directory != own.directory) {
@@ -136,8 +137,8 @@ impl ClusterInit {
         })
     }
 
-    /// A node that has just started may not have heard yet that the others already form a cluster, and would make a
-    /// second one.
+    /// A node that has just started may not have heard yet that its peers already form a cluster. Without this wait, it
+    /// would create a second cluster.
     async fn wait_for_gossip(&self) {
         let (mut gossip, seeds) = (self.cluster.watch_gossip(), self.cluster.config.seeds.len());
         let has_heard = gossip.wait_for(|view| view.live().count() >= seeds);
@@ -192,8 +193,8 @@ impl ClusterInit {
         Layout::first(first).map_err(|error| ControlError::Invalid(error.to_string()))
     }
 
-    /// Reserves all nodes in parallel, so that the first reservation does not expire before the last. Returns those
-    /// that have not adopted the cluster's layout yet.
+    /// Reserves all nodes in parallel, so that the first reservation does not expire before the last is made. Returns
+    /// the nodes that have not adopted the cluster's layout yet.
     async fn reserve_all(&self, names: &BTreeSet<NodeName>, cluster: ClusterId) -> Result<Vec<Member>, ControlError> {
         let reserved = names.iter().map(|name| async move {
             match self.reserve(name, cluster).await? {

@@ -67,7 +67,7 @@ impl RingChanges {
         Ok(plan)
     }
 
-    /// The earlier staged changes may be the problem, because the ring has changed since. The error says so then.
+    /// Extends the error if the cause is an earlier staged change, which a ring change has made impossible since.
     async fn explain(&self, reason: String, before: Vec<Change>) -> ControlError {
         let stale = if before.is_empty() { None } else { self.plan_of(before.clone()).await.err() };
         match stale {
@@ -115,8 +115,8 @@ impl RingChanges {
                 self.unstage_committed(&plan.changes).await?;
                 return Ok(Committed::Chosen(version));
             }
-            // The entry that came first may not affect the plan, for example that a former member has handed off all
-            // hints.
+            // Another entry was chosen first. It may leave the plan as it is, for example if it only says that a former
+            // member is empty.
             ring = current_ring(&self.cluster)?;
             match self.plan().await {
                 Ok(Some(again)) if again.after.checksum() == shown && Instant::now() < deadline => plan = again,
@@ -135,7 +135,7 @@ impl RingChanges {
         Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
     }
 
-    /// Keeps changes that were staged during the commit.
+    /// Removes the committed changes from the staged ones. Changes that were staged during the commit stay.
     async fn unstage_committed(&self, committed: &[Change]) -> Result<(), ControlError> {
         let _one_at_a_time = self.staging.lock().await;
         let staged = self.staged().await?;
@@ -211,7 +211,7 @@ impl RingChanges {
         let view = self.cluster.view();
         let is_new = |peer: &&Peer| peer.announcement.name == *name && peer.announcement.cluster.is_none();
         let new = view.live().filter(is_new).map(|peer| peer.announcement.address.as_str());
-        // A node that belongs to a cluster says so itself.
+        // A node that already belongs to a cluster is asked too, because its refusal explains the problem.
         let any = || view.by_name(name).map(|peer| peer.announcement.address.as_str());
         let Some(address) = only_address(name, &new.collect())?.or_else(any) else { return Ok(None) };
         let control = self.cluster.control_of_named(name, address).await;

@@ -1,8 +1,8 @@
-//! Proposes the next phase of a ring change when all members have done what it waits for (R16).
+//! Proposes the next phase of a ring change when all members are ready for it (R16).
 //!
-//! Any member could propose. The first one that gossip calls alive does, so that proposals do not compete. If the ring
-//! does not change for a while, it is the next member's turn, and so on: the first one may be alive and still have a
-//! disk that hangs, or be unable to reach a majority.
+//! Any member could propose. To keep proposals from competing, only the first live member does. If the ring does not
+//! change for a while, the turn passes to the next member, because a live member may have a hung disk or may not reach
+//! a majority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

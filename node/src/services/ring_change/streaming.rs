@@ -1,11 +1,11 @@
 //! Streaming: copies the partitions that this node is about to become a primary of (R16).
 //!
-//! Each partition is copied from each of its old primaries. The first one is read page by page, in the order of keys.
-//! From the others only objects that differ by the hash trees are fetched, so that little is sent twice. A page is
-//! durable before the progress is recorded, so an interrupted copy continues where it was.
+//! Each partition is copied from each of its old primaries. The first source is read page by page, in key order. From
+//! the other sources, only objects that differ in the hash trees are fetched, so that little is sent twice. A page is
+//! durable before the progress is recorded, so an interrupted copy continues where it stopped.
 //!
-//! A source counts only if it was in the epoch of this node when it read the data, because it may still take writes of
-//! the old layout alone before that. Any epoch of the same ring change will do.
+//! A source counts only if it was in this node's epoch when it read the data. Before the ring change, a source may
+//! still accept writes that go to the old layout alone. Any epoch of the same ring change is good enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -155,7 +155,7 @@ impl Streaming {
     }
 
     /// # Errors
-    /// One of the failures. Something is left to copy then.
+    /// One of the failures that occurred. Some data is then still to be copied.
     async fn copy_round(&self, version: LayoutVersion, partitions: Vec<Remaining>) -> Result<(), Failure> {
         if !partitions.is_empty() {
             tracing::info!(%version, partitions = partitions.len(), "copying new partitions");
@@ -245,8 +245,8 @@ impl Streaming {
     }
 
     /// # Errors
-    /// If that ring change has ended, or the store may still take writes of an earlier epoch: they would be missing in
-    /// a comparison.
+    /// The ring change has ended, or the store may still accept writes of an earlier epoch. A comparison would miss
+    /// those writes.
     fn epoch_of_change(&self, version: LayoutVersion) -> Result<Epoch, Failure> {
         let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
         let is_under_way = ring.phase() == Phase::Dual && ring.newest().version() == version;
@@ -258,7 +258,7 @@ impl Streaming {
         }
     }
 
-    /// Records how far a pull is. The objects have to be durable before.
+    /// Records the progress of a pull. The copied objects have to be durable first.
     async fn record_pull(&self, version: LayoutVersion, pull: Pull, pulled: Pulled) -> Result<(), Failure> {
         let is_over = pulled == Pulled::All;
         let noted = self.cluster.store.change(move |store| store.note_pulled(version, &pull, &pulled)).await;

@@ -16,16 +16,16 @@ use super::first_seen::FirstSeen;
 
 /// Most tombstones in one round.
 const MAX_KEYS: usize = 256;
-/// A round takes no further tombstone once those it has are this large when encoded.
+/// A round takes no further tombstone once its tombstones have this encoded size.
 const MAX_BYTES: usize = 64 << 10;
-/// Marking an expired object writes its values again. On a full disk, a round takes no further object once its
-/// values have this size, so that it ends and frees space before it needs more.
+/// Marking an expired object rewrites its values. So on a full disk, a round takes no further object once its values
+/// have this size. The round then ends and frees space before more space is needed.
 const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
 /// Entries of the index that are read at once.
 const PAGE: usize = 1024;
 /// Most pages that are read in one search for a round. The next search continues after them.
 const MAX_PAGES: usize = 16;
-/// The status counts no further than about this number.
+/// The status stops counting at about this number.
 const MAX_COUNTED: usize = 100_000;
 
 /// Where the last search stopped. The next one continues there.
@@ -36,8 +36,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// The order in which to search these partitions, which are sorted: first those after the last one searched. Forgets
-    /// the places in partitions that are not among them.
+    /// The order in which to search these sorted partitions, beginning after the partition that was searched last.
+    /// Forgets the search positions of all other partitions.
     pub fn order(&mut self, mut partitions: Vec<Partition>) -> Vec<Partition> {
         self.places.retain(|partition, _| partitions.binary_search(partition).is_ok());
         let behind = partitions.iter().position(|partition| Some(*partition) > self.last);
@@ -62,8 +62,8 @@ enum Cursor {
 }
 
 impl Cursor {
-    /// The next page of entries. For each of them: the cursor that continues after it, its key, and the timestamp if it
-    /// is a tombstone.
+    /// The next page of index entries. Each entry has the cursor that continues after it, its key, and for a tombstone
+    /// the timestamp.
     fn page(
         &self,
         store: &Store,
@@ -162,8 +162,8 @@ pub fn collect_due(
     Ok(tombstones)
 }
 
-/// Counts the tombstones and expired values of these partitions for the status, and says whether expired ones have to
-/// wait because the clock is not reliable. Blocks on the disk.
+/// Counts the tombstones and expired values of these partitions for the status. Also reports whether expired values
+/// have to wait because the clock is not reliable. Blocks on the disk.
 pub fn count(store: &Store, led: &[Partition], due: Due) -> Result<Tombstones, StoreError> {
     let mut counted = Counted::default();
     for partition in led {

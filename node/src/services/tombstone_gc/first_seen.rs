@@ -1,8 +1,8 @@
 //! The age of tombstones whose timestamps are in the future.
 //!
 //! If the clock of one node was far ahead, all later timestamps of the cluster are ahead too, until the real time has
-//! caught up. They say nothing about the age of a tombstone. So the age counts from when this node first found the
-//! tombstone, by the monotonic clock. A restart resets it.
+//! caught up. Such timestamps say nothing about the age of a tombstone. So the age counts from when this node first
+//! found the tombstone, by the monotonic clock. A restart resets the age.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -11,11 +11,12 @@ use std::time::Duration;
 use starling_core::hlc::Hlc;
 use starling_core::name::ObjectKey;
 
-/// Most tombstones that are remembered for a partition. The age of the others begins to count when there is room.
+/// Most tombstones that are remembered for a partition. Further tombstones begin to age only when there is room for
+/// them.
 const MAX_REMEMBERED: usize = 4096;
 
-/// When the tombstones of one partition were first found, by the hash of key and timestamp. Each search of the partition
-/// forgets those that it does not find again.
+/// When the tombstones of one partition were first found, by the hash of key and timestamp. Each search of the
+/// partition forgets the tombstones that it does not find again.
 #[derive(Default)]
 pub struct FirstSeen {
     last_search: BTreeMap<u64, Duration>,

@@ -1,12 +1,13 @@
 //! Tombstone GC (R11): removes tombstones, and values that expired long ago (R12), once every member agrees.
 //!
-//! The first primary of a partition leads its rounds, one at a time. [`starling_core::tombstone_gc`] explains a round;
-//! `storage/src/store/tombstone_gc.rs` makes it durable. A round waits for silent members as long as necessary, also across
-//! restarts, and delays nothing but GC in its partition. The age of a tombstone only decides when a round is worth
-//! trying: repeated requests and handoff have had their time by then. A node whose clock was set recently, or is ahead
-//! of its peers', does not agree to the removal of expired values.
+//! The first primary of a partition leads its rounds, one at a time. [`starling_core::tombstone_gc`] explains a round,
+//! and `storage/src/store/tombstone_gc.rs` makes it durable. A round waits for silent members as long as necessary,
+//! even across restarts. That delays only the GC of its partition. Safety does not depend on the age of a tombstone:
+//! the minimum age only gives retries and handoff time to finish. A node does not agree to remove expired values if its
+//! clock was set recently, or is ahead of its peers' clocks.
 //!
-//! There are no rounds while a former member may still hold copies. It records in the layout log when it holds none.
+//! No round starts while a former member may still hold copies. A former member records in the layout log that it is
+//! empty.
 
 mod due;
 mod first_seen;
@@ -43,7 +44,7 @@ const MAX_ROUNDS: usize = 8;
 /// Keys that are checked, marked or deleted at once, so that they share syncs.
 const PARALLEL_KEYS: usize = 64;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two searches for tombstones, and two calls to silent members.
+/// Bounds for the pause between two searches for tombstones, and between two calls to a silent member.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a former member checks whether it still holds anything.
@@ -131,7 +132,7 @@ impl TombstoneGc {
             let Ok(ring) = self.cluster.serving_ring() else { continue };
             self.release_outdated(&ring).await;
             self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
-            // About one round for each partition, so that a round without a result is not repeated at once.
+            // Start about one round for each partition, so that a round that removed nothing is not repeated at once.
             let turns = if ring.may_reap() { self.led_partitions(&ring).len().div_ceil(MAX_ROUNDS) } else { 0 };
             for _ in 0..turns {
                 let is_full = self.begin_rounds(&ring, &mut search).await;
@@ -199,7 +200,7 @@ impl TombstoneGc {
         }
     }
 
-    /// The store is empty, and takes no more writes of an earlier ring.
+    /// Whether the store is empty, and accepts no more writes of an earlier ring.
     async fn stays_empty(&self, ring: &Ring) -> bool {
         let has_adopted = self.cluster.store.progress().is_ok_and(|progress| progress.adopted >= ring.epoch());
         has_adopted && self.cluster.store.read(Store::is_empty).await.unwrap_or(false)
@@ -236,7 +237,8 @@ impl TombstoneGc {
         collect_done(keys.into_iter().map(unmark)).await.map(drop)
     }
 
-    /// Starts new rounds, and continues those that a restart has interrupted. True at the limit.
+    /// Starts new rounds, and continues the rounds that a restart has interrupted. Returns true if [`MAX_ROUNDS`] are
+    /// running.
     async fn begin_rounds(&self, ring: &Ring, search: &mut Search) -> bool {
         let promises = self.cluster.store.gc_promises();
         for partition in search.order(self.led_partitions(ring)) {
@@ -339,11 +341,11 @@ impl TombstoneGc {
         link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
     }
 
-    /// Promises to take part, and returns the keys that may go as far as this node knows.
+    /// Promises to take part in the round, and returns the keys that this node agrees to remove.
     async fn promise(&self, ring: &Ring, round: Round) -> Result<BTreeSet<ObjectKey>, StoreError> {
         if let Some(earlier) = self.cluster.store.missed_gc_promise(round.id) {
-            // This node missed how that round ended. Some of its tombstones may be gone, so older copies must not come
-            // back.
+            // This node missed how the earlier round ended. Some tombstones of that round may be gone, so older copies
+            // of their keys must not come back.
             let over = earlier.round.id;
             self.cluster.store.change(move |store| store.note_round_over(over)).await?;
             self.release(ring, &earlier).await?;
@@ -380,14 +382,15 @@ impl TombstoneGc {
         collect_done(tombstones.map(mark)).await
     }
 
-    /// Deletes the tombstones that all members have marked. Without any, the round is called off.
+    /// Deletes the tombstones that all members have marked. Without keys, the round is cancelled.
     async fn end(
         &self,
         ring: &Ring,
         id: RoundId,
         keys: BTreeSet<ObjectKey>,
     ) -> Result<BTreeSet<ObjectKey>, StoreError> {
-        // From now on the store refuses copies that were read before. A round that is called off needs no such fence.
+        // From now on the store refuses copies that were read before this round ended. A cancelled round needs no
+        // fence.
         if !keys.is_empty() {
             self.cluster.store.change(move |store| store.note_round_over(id)).await?;
         }
@@ -397,7 +400,7 @@ impl TombstoneGc {
         };
         let deleted = collect_done(self.own_keys(ring, keys.clone()).into_iter().map(delete)).await?;
         self.counters.tombstones_reaped.add(deleted.len() as u64);
-        // Tombstones that this node marked and another member objected to stay.
+        // A tombstone stays if this node has marked it but another member has objected.
         let promise = self.cluster.store.gc_promises().into_iter().find(|promise| promise.round.id == id);
         let all = promise.iter().flat_map(|promise| promise.round.tombstones.keys()).cloned().collect();
         let kept = self.own_keys(ring, &all - &keys).into_iter().collect();
@@ -412,7 +415,7 @@ impl TombstoneGc {
         Due { now, uptime, reap_after, expired: self.expired() }
     }
 
-    /// Up to which time values have expired for good by this node's clock (R12), if the clock is reliable.
+    /// The time up to which values have definitely expired by this node's clock (R12), if the clock is reliable.
     fn expired(&self) -> ExpiryCutoff {
         let wall = self.check_clock();
         wall.map_or(ExpiryCutoff::Unknown, |wall| ExpiryCutoff::By(wall.before(self.cluster.config.expiry_margin)))
@@ -469,7 +472,7 @@ async fn collect_done(
     done.try_filter_map(|key| std::future::ready(Ok(key))).try_collect().await
 }
 
-/// An unreadable key is not done, and the others continue.
+/// Returns the key if the step is done for it. An unreadable key counts as not done, so that the other keys continue.
 fn key_if_done(key: ObjectKey, done: Result<bool, StoreError>) -> Result<Option<ObjectKey>, StoreError> {
     match done {
         Ok(is_done) => Ok(is_done.then_some(key)),

@@ -88,10 +88,10 @@ impl DiskReplacement {
         }
     }
 
-    /// The gossip of one node is only a hint. A majority has to miss the member.
+    /// Checks that a majority does not see the member. The gossip view of a single node may be wrong.
     ///
     /// # Errors
-    /// [`RegistrationError`] if it does not.
+    /// [`RegistrationError`] if no majority confirms that the member is down.
     async fn check_majority_misses(&self, ring: &Ring, node: NodeId, name: &NodeName) -> Result<(), RegistrationError> {
         let own = self.cluster.id();
         let others = ring.acceptors().into_iter().filter(|acceptor| *acceptor != own && *acceptor != node);
@@ -100,7 +100,7 @@ impl DiskReplacement {
             let view = control.cluster(call_within(VIEW_TIMEOUT)).await.ok()?;
             Some((acceptor, view.peers.iter().any(|peer| peer.node == node && peer.alive)))
         });
-        // This node misses it, or it would have refused already.
+        // This node does not see the member, or it would have refused already.
         let mut missed_by = BTreeSet::from([own]);
         for (acceptor, is_alive) in futures::future::join_all(asked).await.into_iter().flatten() {
             if is_alive {
@@ -125,8 +125,8 @@ impl DiskReplacement {
             return true;
         }
         match view.peer(node).filter(|peer| peer.alive) {
-            // It has restarted with this directory already. The registration may be unknown here, or lost, if only this
-            // member knew of it.
+            // The node has already restarted with this directory. This member may not know of the registration yet. The
+            // registration may also be lost, if only the restarted node knew of it.
             Some(peer) if peer.announcement.run.directory == directory => false,
             Some(peer) => !(asks_for_itself && matches!(peer.announcement.standing, Standing::Retired { .. })),
             None => self.cluster.links.all(Class::Peer).iter().any(|link| link.node == node && link.is_connected()),

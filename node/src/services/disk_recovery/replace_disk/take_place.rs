@@ -1,9 +1,9 @@
 //! An operator decides which of two directories a member continues with.
 //!
 //! - A node with a new directory waits while the member may come back. The operator says that the member's disk is lost.
-//! - A stranger was registered in place of a member, for example because it had a copy of its configuration. When the
-//!   member returns it is excluded. The operator gives it its place back. It continues under a new directory id with all
-//!   its data, and the stranger is excluded.
+//! - A stranger was registered in place of a member, for example because it had a copy of the member's configuration.
+//!   The member is excluded when it returns, until the operator gives it its place back. It then continues under a new
+//!   directory id with all its data, and the stranger is excluded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,8 +59,8 @@ impl DiskReplacement {
         Ok(directory)
     }
 
-    /// Registers the successor of this directory. As soon as this node learns of that from the log, it restarts with it
-    /// ([`DiskReplacement::replace_damaged`]).
+    /// Registers the successor of this directory. As soon as the registration appears in this node's log, the node
+    /// restarts with the successor ([`DiskReplacement::replace_damaged`]).
     async fn take_back_place(&self, own: Identity, registered: DirectoryId) -> Result<DirectoryId, ControlError> {
         let invalid = |not: NotYet| ControlError::Invalid(not.to_string());
         self.check_space().map_err(invalid)?;
@@ -75,7 +75,7 @@ impl DiskReplacement {
     /// Asks live members in turn to register the directory.
     ///
     /// # Errors
-    /// The refusal of the last one.
+    /// The refusal of the last member that was asked.
     async fn register_anywhere(
         &self,
         asked: &Registration,
@@ -105,25 +105,28 @@ impl DiskReplacement {
         answer.map_err(|error| error.to_string())?.map_err(|refused| refused.to_string())
     }
 
-    /// Notes which partitions this directory's successor must not take over: if another directory had the place in
-    /// between, tombstone GC went on without this one, and deleted values would come back (R11). The other replicas have
-    /// all that was acknowledged there.
-    pub(super) async fn leave_out_reaped(&self, successor: DirectoryId) -> Result<(), NotYet> {
+    /// Records which partitions the successor of this directory must not take over. While another directory had the
+    /// member's place, tombstone GC continued without this directory, so deleted values would come back (R11). The
+    /// other replicas have every acknowledged write of these partitions.
+    pub(super) async fn leave_out_collected(&self, successor: DirectoryId) -> Result<(), NotYet> {
         let own = self.cluster.store.identity().clone();
         let log = self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await?;
-        let reaped = match replaced_in(&log, own.node, own.directory, successor) {
-            Some(since) => self.reaped_since(witnesses_since(&log, since, own.node), since).await?,
+        let collected = match replaced_in(&log, own.node, own.directory, successor) {
+            Some(since) => self.collected_since(witnesses_since(&log, since, own.node), since).await?,
             None => BTreeSet::new(),
         };
-        if !reaped.is_empty() {
-            tracing::warn!(partitions = reaped.len(), "tombstones are gone there, so other replicas provide the data");
+        if !collected.is_empty() {
+            tracing::warn!(
+                partitions = collected.len(),
+                "tombstones are gone there, so other replicas provide the data"
+            );
         }
-        Ok(self.cluster.store.change(move |store| store.leave_out(&reaped)).await?)
+        Ok(self.cluster.store.change(move |store| store.leave_out(&collected)).await?)
     }
 
-    /// Asks those that know of all rounds since then. If all of their disks are lost as well, this directory may have the
-    /// only copy of some data, so nothing is left out.
-    async fn reaped_since(&self, witnesses: BTreeSet<NodeId>, epoch: Epoch) -> Result<BTreeSet<Partition>, NotYet> {
+    /// Asks the witnesses in which partitions tombstone GC has run since `epoch`. If the disks of all witnesses are
+    /// lost too, this directory may have the only copy of some data, so no partition is left out.
+    async fn collected_since(&self, witnesses: BTreeSet<NodeId>, epoch: Epoch) -> Result<BTreeSet<Partition>, NotYet> {
         if witnesses.is_empty() {
             tracing::warn!("no other member was there all the time, so deleted values may come back");
             return Ok(BTreeSet::new());
