@@ -1,13 +1,14 @@
-# What people type. Everything here works from a fresh checkout.
+# The commands for developers. Every target works from a fresh checkout.
 
 .PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
 	simulation simulate trial figures doc soak fuzz mutants bench microbench fmt
 
-# Scripts and tests look for the programs there.
+# Scripts and tests look for the binaries in this directory.
 export CARGO_TARGET_DIR = $(CURDIR)/target
-# Cargo compiles a crate again when its features change, so debug builds always take those of the whole workspace.
+# Cargo compiles a crate again when its features change, so debug builds always use the features of the whole workspace.
 PROGRAMS = --workspace --bin starling --bin starling-node
-# For thousands of seeds: takes minutes to build, needs no RocksDB, and is twice as fast as the one that CI runs.
+# The optimised simulator, for thousands of seeds. It takes minutes to build, needs no RocksDB, and is twice as fast as
+# the debug build that CI runs.
 SIMULATOR = --profile simulation --package starling-simulation
 SEEDS ?= 1000
 FIRST ?= 1
@@ -73,7 +74,7 @@ lint-scripts:    ## JavaScript and shell scripts: eslint, tsc --checkJs, shellch
 deny: setup-test ## Licences, bans and sources of all dependencies
 	cargo deny check bans licenses sources
 
-# Cargo builds the programs along with the tests of their packages.
+# Cargo builds the binaries along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped

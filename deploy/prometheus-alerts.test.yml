@@ -369,7 +369,7 @@ tests:
   - name: the certificate of an earlier build fires from 30 days before its end, and a node without TLS does not
     interval: 1m
     input_series:
-      # 30 days and 10 minutes after the start of the test.
+      # This certificate expires 30 days and 10 minutes after the start of the test.
       - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="a"}', values: 2592600x30 }
       - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="b"}', values: 31536000x30 }
       - { series: 'starling_certificate_expiry_timestamp_seconds{job="starling", instance="c"}', values: 0x30 }

@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: Several processes use the identity of one node. Run `starling doctor`, and stop the copy.
 
-      # The threshold of `starling doctor`. Beyond max_clock_drift, a node refuses some writes.
+      # This is the threshold of `starling doctor`. Beyond max_clock_drift, a node refuses some writes.
       - alert: StarlingClockSkew
         expr: abs(starling_clock_skew_seconds) > 0.5
         for: 5m
@@ -77,7 +77,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests fail. Run `starling doctor` for the cause."
 
-      # The series appears with the first error, which increase() does not see. The second part catches that one.
+      # The series appears only with the first error, so increase() misses that error. The second part catches it.
       - alert: StarlingInternalErrors
         expr: |
           sum by (job, instance) (
@@ -200,7 +200,8 @@ groups:
 
   - name: starling-security
     rules:
-      # A node judges its certificates by their lifetimes. The second part is for earlier builds, which do not; 0 means no TLS.
+      # A node judges its certificates relative to their lifetimes. The second part covers older builds, which only
+      # export the expiry time; there, 0 means no TLS.
       - alert: StarlingCertificateExpiring
         expr: |
           max without (problem, impact) (starling_problem{problem=~"certificate_(overdue|expiring)"}) == 1
@@ -223,7 +224,7 @@ groups:
             {{ $labels.instance }} listens beyond loopback without TLS, so anybody who reaches it can read, write and
             wipe. Secure the cluster as docs/guide/security.md describes.
 
-      # The way from an open cluster to a secure one takes two rolling restarts.
+      # Allow a day, because moving from an open cluster to a secure cluster takes two rolling restarts.
       - alert: StarlingPlainTextAccepted
         expr: starling_protection{mode="prefer"} == 1
         for: 1d

@@ -15,7 +15,7 @@ import httpx
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = Path(os.environ.get("STARLING_BIN_DIR", ROOT / "target" / "debug"))
-# Only a failing test waits this long, in seconds.
+# The timeout of every wait, in seconds. Only a failing test waits this long.
 WAIT_LIMIT = 120
 
 T = TypeVar("T")
@@ -52,7 +52,8 @@ class Cluster:
         self._node_flags = ["--", *node_flags] if node_flags else []
 
     def __enter__(self) -> "Cluster":
-        # Above 10080, which `fetch` refuses, and below the ports of the process tests. Another cluster may use some.
+        # The ports lie above 10080, which `fetch` refuses, and below those of the process tests. Try several, because
+        # another cluster may be using some.
         for port in random.sample(range(10_200, 19_800, 200), 5):
             up = self.run(*self._up, "--base-port", str(port), *self._node_flags, check=False)
             if up.returncode == 0:

@@ -1,4 +1,4 @@
-"""The browser for the tests of the page."""
+"""The browser for the tests of the dashboard."""
 
 import shutil
 from collections.abc import Iterator

@@ -22,7 +22,7 @@ def free_port() -> int:
 
 @contextmanager
 def running(directory: Path, port: int, name: str, *arguments: str) -> Iterator[None]:
-    """Runs a proxy, from the moment at which it listens."""
+    """Runs a proxy, and yields once it listens."""
     program, log = PROGRAMS[name], directory / "proxy.log"
     assert program, f"these tests need {name}: run `scripts/setup --interop`"
 
@@ -45,7 +45,7 @@ def running(directory: Path, port: int, name: str, *arguments: str) -> Iterator[
 
 @contextmanager
 def nginx(directory: Path, port: int, http_block: str) -> Iterator[None]:
-    """One process, which writes only to `directory`."""
+    """Runs nginx as a single process that writes only to `directory`."""
     paths = "".join(f"{kind}_temp_path {kind};" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
     main = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}"
     (directory / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths}\n{http_block}\n}}")

@@ -22,7 +22,7 @@ JAVASCRIPT_USE = """
 import { Client } from "starling-client";
 console.log(new Client("127.0.0.1:7480").bucket("carts").constructor.name);
 """
-# mypy reports a comment `type: ignore` that hides no error.
+# mypy reports any `type: ignore` comment that hides no error, so these comments assert that there is an error.
 TYPED_USE = """
 import starling
 
@@ -38,7 +38,7 @@ async def use_async(bucket: starling.AsyncBucket) -> bool:
 
 
 def run(folder, *command, **variables):
-    # In a hook of git, its variables would direct these commands to the checkout.
+    # Drop git's variables. Inside a git hook, they would direct these commands to the real checkout.
     env = {name: value for name, value in os.environ.items() if not name.startswith(("GIT_", "PYTHONPATH"))}
     done = subprocess.run(
         command, cwd=folder, env=env | variables, capture_output=True, text=True, timeout=600, check=False

@@ -12,7 +12,7 @@ VARYING = r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=Vc
 
 
 def outputs_of(commands):
-    """Runs them in one shell, against a new cluster."""
+    """Runs the commands in one shell, against a new cluster."""
     with Cluster(3) as cluster:
         ports = [url.rpartition(":")[2] for url in cluster.urls]
         script = "".join(f"{command}\nprintf '{END}'\n" for command in commands)

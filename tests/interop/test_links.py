@@ -11,7 +11,7 @@ SOURCES = {".rs", ".py", ".js", ".ts", ".html", ".json", ".toml", ".yml", ".yaml
 
 
 def files(suffixes: set[str]) -> list[Path]:
-    """Walks the tree, because an archive of the sources has no git."""
+    """The files of the project. Walks the tree, because a source archive has no git repository."""
     found = []
     for directory, subdirectories, names in os.walk(ROOT):
         subdirectories[:] = [name for name in subdirectories if name not in GENERATED and not name.startswith(".")]

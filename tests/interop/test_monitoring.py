@@ -34,7 +34,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def prometheus(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[httpx.Client]:
-    """It has scraped five nodes under load, and then four, so the series for hints and failures exist."""
+    """A Prometheus that has scraped five nodes under load and then four, so hint and failure series exist."""
     with scraping(cluster, tmp_path_factory.mktemp("prometheus")) as prometheus, http_load(cluster.urls[0]):
         eventually("all nodes are scraped", lambda: query(prometheus, "count(starling_ready) == 5"))
         cluster.run("bench", "--keys", "100", "--clients", "4", "--warm-up", "0s", "--duration", "2s")
@@ -91,7 +91,7 @@ def test_the_rules_and_the_dashboard_name_only_metrics_and_label_values_that_exi
     variables = [variable["query"] for variable in DASHBOARD["templating"]["list"]]
     text = "\n".join([RULES.read_text(), *variables, *(target["expr"] for target in TARGETS)])
     assert set(re.findall(METRIC, text)) <= set(api(prometheus, "label/__name__/values"))
-    # Some values appear only after a failure that this cluster does not have.
+    # Read the declared label values from the source, because some appear only after failures that this test lacks.
     declared = re.findall(r'=> "(\w+)"', (ROOT / "node" / "src" / "telemetry" / "labels.rs").read_text())
     for label, values in set(re.findall(r'(\w+)(?:=|=~|!~|!=)"([a-z_|]+)"', text)):
         assert set(values.split("|")) <= {*declared, *api(prometheus, f"label/{label}/values")}, label
@@ -137,7 +137,7 @@ def scraping(cluster: Cluster, folder: Path) -> Iterator[httpx.Client]:
 
 @contextmanager
 def http_load(url: str) -> Iterator[None]:
-    """Includes requests that are rejected, and reads that fail while a primary is down."""
+    """Sends HTTP requests, including invalid ones, and reads that fail while a primary is down."""
     stop = Event()
 
     def work() -> None:

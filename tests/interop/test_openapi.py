@@ -1,4 +1,4 @@
-"""Holds the OpenAPI document against real nodes.
+"""Tests the OpenAPI document against real nodes.
 
 For a longer search, set OPENAPI_SEED and OPENAPI_EXAMPLES.
 """
@@ -32,7 +32,7 @@ BEYOND_SCHEMAS = [
     r"the parameter ttl is",
     # A schema counts characters, and these limits are in bytes.
     r"has 1 to \d+ bytes",
-    # Only writes have the lower limit for names of buckets.
+    # The stricter limit on bucket names applies only to writes.
     r"over the limit of 128",
     # These depend on earlier writes.
     r"was used before|siblings",
@@ -40,17 +40,17 @@ BEYOND_SCHEMAS = [
     r'^\{"errors":',
 ]
 
-# Schemathesis varies one parameter at a time, and gives the others their simplest value. With these, most writes would
-# fail for the same reason, whatever was varied.
+# Schemathesis varies one parameter at a time, and gives the others their simplest value. With these particular values,
+# most writes would fail for the same reason, whatever was varied.
 FILLERS = {("If-Match", ""), ("If-None-Match", ""), ("X-Riak-If-Not-Modified", ""), ("Idempotency-Key", "0")}
 
-# Hypothesis would keep its caches in the checkout.
+# Keep the caches of Hypothesis out of the checkout.
 CACHES = tempfile.TemporaryDirectory(prefix="starling-hypothesis-")
 set_hypothesis_home_dir(CACHES.name)
 
 
 def closed(part: Any) -> Any:
-    """The document allows further fields, so that they can be added. Here each field has to be documented."""
+    """Forbids undocumented fields in a schema. The published document allows them, so that fields can be added."""
     if isinstance(part, list):
         return [closed(item) for item in part]
     if not isinstance(part, dict):
@@ -64,11 +64,11 @@ CONFIG = {
     "generation": {"max-examples": int(os.environ.get("OPENAPI_EXAMPLES", "10")), "database": "none"},
     "cache": {"enabled": False},
     "suppress-health-check": ["too_slow", "filter_too_much"],
-    # `check` does this itself, to tell 500 from 503.
+    # `check` looks for server errors itself, so that it can tell 500 from 503.
     "checks": {"not_a_server_error": {"enabled": False}},
 }
 SCHEMA = schemathesis.openapi.from_dict(closed(DOCUMENT), config=schemathesis.Config.from_dict(CONFIG))
-# These have the same handlers and parameters as others, so a few examples suffice.
+# Alias routes have the same handlers and parameters as other routes, so a few examples suffice for them.
 WITHOUT_ALIASES = SCHEMA.exclude(name_regex=r"/types/default/buckets|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object")
 
 
@@ -156,7 +156,7 @@ def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
         assert ask(node, "GET /v1/tombstones", 200).json()["silent"]
         assert ask(node, "GET /v1/top", 200).json()["nodes"][-1]["reason"]
 
-        # The change waits for the dead node.
+        # The ring change stays in progress, because it waits for the dead node.
         cluster.run("--node", cluster.addresses[0], "bucket", "set", "sessions", "--replicas", "2")
         cluster.run("--node", cluster.addresses[0], "cluster", "leave", "n3")
         cluster.run("--node", cluster.addresses[0], "cluster", "commit")
@@ -169,7 +169,10 @@ def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
     ("path", "heading"), [("/v1/transfers", "cluster transfers"), ("/v1/tombstones", "tombstones")]
 )
 def test_reports_of_work_in_progress_fit_the_document(path: str, heading: str) -> None:
-    """These states pass quickly, so they come from the manual, which another test compares with the program."""
+    """Takes the reports from the manual, because these states pass too quickly to catch.
+
+    Another test compares the manual with the program.
+    """
     section = (ROOT / "docs" / "reference" / "json.md").read_text().split(f"\n## {heading}\n")[1]
     example = json.loads(section.split("```json")[1].split("```")[0])
     response = httpx.Response(200, json=example, request=httpx.Request("GET", f"http://127.0.0.1{path}"))

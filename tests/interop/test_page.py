@@ -1,4 +1,4 @@
-"""The page at `/`, in Chromium."""
+"""The dashboard at `/`, in Chromium."""
 
 import gzip
 import http.server
@@ -26,7 +26,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture
 def page(browser: Browser) -> Iterator[Page]:
-    """An exception in a script fails the test."""
+    """A browser page. An exception in one of its scripts fails the test."""
     with browser.new_context() as context:
         context.set_default_timeout(WAIT_LIMIT * 1000)
         page, errors = context.new_page(), []
@@ -73,7 +73,7 @@ def tab_to(page: Page, control: Locator) -> None:
 
 
 def visit_every_view(page: Page, cluster: Cluster, key: Key) -> Iterator[None]:
-    """Yields when a view is complete. The key has siblings."""
+    """Visits each view of the dashboard, and yields once it has loaded. `key` must have siblings."""
     page.goto(f"{cluster.urls[0]}/#/?node=n2")
     expect(page.locator("#node-details")).to_contain_text("Reads")
     yield

@@ -1,4 +1,4 @@
-"""The page on a secure cluster, in Chromium."""
+"""The dashboard on a secure cluster, in Chromium."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

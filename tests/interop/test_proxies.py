@@ -19,7 +19,7 @@ from starling import Client, StarlingError
 
 GUIDE = (ROOT / "docs" / "guide" / "proxies.md").read_text()
 ODD_KEY = "a//../b c+%2F?ü"
-# Near the limit of a node, and with names that nginx drops by default.
+# Metadata that is near a node's size limit, and has names that nginx drops by default.
 METADATA = {"a_b.c": "Zürich", "empty": "", "long": "x" * 7900}
 LARGE = 2 << 20
 # The result of each step behind a proxy that does no harm.
@@ -35,7 +35,7 @@ WORKS = {
 }
 
 GZIP = "gzip on; gzip_types *; gzip_min_length 1; gzip_proxied any; charset utf-8; charset_types *;"
-# Directives of a location of nginx, and the steps that have to fail behind it.
+# Careless nginx configurations: the directives of a location, and the steps that must fail behind it.
 CARELESS = {
     "gzip": (GZIP, {}),
     "small bodies": ("client_max_body_size 1m;", {"large": "InvalidRequest"}),
@@ -127,7 +127,7 @@ def with_javascript(node, url, name):
 
 
 def check_clients(node, url, failures):
-    """Each step has its right result or the expected error, and the node holds what the client was told."""
+    """Checks that each step gives the right result or the expected error, and that the node's data matches."""
     for run in [with_python, with_javascript]:
         name = node.new_bucket()
         assert run(node, url, name) == WORKS | failures, run.__name__
@@ -141,7 +141,7 @@ def check_clients(node, url, failures):
 
 
 def blocks_of_guide(language, node, directory, port):
-    """With the addresses and the files of this test. The proxy shows the node's certificate."""
+    """The configurations in the guide, with this test's addresses and files. The proxy uses the node certificate."""
     certificate, key = ((node.cluster.certs / f"node-n1.{kind}").read_text() for kind in ["crt", "key"])
     for name, text in {"proxy.crt": certificate, "proxy.key": key, "proxy.pem": certificate + key}.items():
         (directory / name).write_text(text)
@@ -188,7 +188,7 @@ def is_ready(node, url):
 
 @contextmanager
 def careless_nginx(node, directory, location, server="ignore_invalid_headers off; client_max_body_size 16m;"):
-    """Its `proxy_pass` has a path, so it decodes and normalises paths."""
+    """A careless nginx. Its `proxy_pass` has a path, so it decodes and normalises the paths of requests."""
     port, files = free_port(), node.cluster.certs / "node-n1"
     configuration = f"""server {{
         listen 127.0.0.1:{port} ssl; ssl_certificate {files}.crt; ssl_certificate_key {files}.key;

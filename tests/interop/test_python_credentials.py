@@ -28,7 +28,7 @@ def issue(folder, name, signer, *extensions):
 
 
 class Node:
-    """Its CA and that of its clients have a common root. Alice and Bob may each use the bucket of their own name."""
+    """A secure node whose CA and client CA have a common root. Alice and Bob may each use a bucket of their name."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -87,7 +87,7 @@ def replace(path, text):
 
 
 def user_of(client):
-    """Shows in the bucket that the client may read."""
+    """The user as whom the client is logged in, found out from the bucket that it may read."""
     try:
         client.bucket("alice").get("k")
     except Denied:

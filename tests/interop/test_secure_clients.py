@@ -12,7 +12,7 @@ from cluster import ROOT, Cluster, eventually
 from starling import AsyncClient, Client, Denied, InvalidRequest, StarlingError
 
 PASSWORD = "a pass:wörd of alice"
-# A busy machine must not fail a test.
+# Long timeouts, so that a busy machine does not fail a test.
 PATIENT = {"timeout": 60, "patience": 60}
 
 

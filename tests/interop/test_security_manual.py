@@ -10,7 +10,8 @@ from cluster import PROGRAMS, WAIT_LIMIT, transcript
 END = "\x1e"
 # The node that was asked, times and ports differ from run to run.
 VARYING = r'"(time|node|from)":"[^"]*"'
-# A reader waits until the nodes have started, or have loaded new certificates. Here the next command is repeated.
+# Before these commands, a reader would wait for the nodes to start or to load new certificates. The test retries the
+# commands instead.
 AFTER_A_WAIT = ("cluster init", "cluster gossip-key")
 PROLOGUE = f"""
 trap 'kill $(jobs -p); wait' EXIT
@@ -19,8 +20,8 @@ patiently() {{ local end=$((SECONDS + {WAIT_LIMIT})); until "$@"; do ((SECONDS <
 
 
 def outputs_of(commands, folder):
-    """Runs them in one shell, on other ports."""
-    # Between the ports of other tests' clusters.
+    """Runs the commands in one shell, on other ports than the manual shows."""
+    # Choose ports between those of other tests' clusters.
     base = random.randrange(10_200, 19_800, 200) + 150
     commands = [f"patiently {each}" if any(part in each for part in AFTER_A_WAIT) else each for each in commands]
     script = PROLOGUE + "".join(f"{{ {command}\n}} 2>&1\nprintf '{END}'\n" for command in commands)

@@ -28,11 +28,12 @@ def cluster():
 
 def check(cluster, key, command, folder):
     env = cluster.env | {"PYTHONPATH": str(ROOT / "clients" / "python" / "src")}
-    # The second run finds the key of the first one.
+    # Run twice: the second run finds the key of the first run, and must print the same.
     for _ in range(2):
         done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=600, check=False)
         assert (done.returncode, done.stdout) == (0, BLOCKS["text"]), done.stderr
-        # With a resolver, the program would print the same if its last write had replaced nothing.
+        # Check the siblings too: with a resolver, the output would be the same even if the last write had replaced
+        # nothing.
         assert len(cluster.json("get", "carts", key)["siblings"]) == 1
 
 

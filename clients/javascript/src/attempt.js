@@ -1,4 +1,5 @@
-// One attempt of a request at one node: its result, or the kind of its failure. retry.js decides what follows.
+// Makes one attempt of a request at one node, and returns its result or the kind of its failure. retry.js decides what
+// happens next.
 
 import { CHECK, Misunderstood, checkOf, verifyBody, verifyHeaders } from "./check.js";
 import { decompress } from "./compression.js";
@@ -7,7 +8,7 @@ import { BAD_ENCODING, CONTEXT, headersOf } from "./objects.js";
 import { refusalOf } from "./security.js";
 
 const ERROR_KIND = "x-starling-error";
-/** These mean the same from a node and from a proxy. */
+/** These statuses mean the same from a node and from a proxy. */
 const KINDS_OF_STATUSES = new Map([
   [401, "denied"],
   [403, "denied"],
@@ -78,7 +79,7 @@ async function verified(check, { status, headers, body, isDecoded }) {
 }
 
 /**
- * An older node does not say whose encoding it is. Only a single value can have a stored one.
+ * Guesses if the encoding is stored or a proxy's, which an older node does not say. Only a single value stores one.
  * @param {number} status
  * @param {Answer["headers"]} headers
  */
@@ -105,7 +106,7 @@ async function failureOfAnswer({ status, headers, body, isDecoded }) {
 }
 
 /**
- * Leaves out the body, which may quote the request.
+ * Describes a proxy's error by its status alone, because the body may quote the request.
  * @param {number} status
  */
 function reasonOfProxy(status) {
@@ -133,7 +134,7 @@ function failureOfError(thrown, method) {
   if (isUnsent || ["UND_ERR_CONNECT_TIMEOUT", "bad port"].includes(code)) {
     return { kind: "unreachable", reason: `cannot be reached (${code})` };
   }
-  // Only `fetch` decompresses while it reads.
+  // Decompression errors arrive here only from `fetch`, which decompresses while it reads.
   if (method === "GET" && /^(Z_|ZSTD_|ERR__ERROR_)/.test(code)) return { kind: "invalid", reason: BAD_ENCODING };
   return { kind: "disconnected", reason: `the connection failed (${code})` };
 }

@@ -1,6 +1,7 @@
 // The header X-Starling-Check, with which a node and its client notice what a proxy has changed (docs/reference/http.md).
 //
-// The dashboard uses this file too, so it imports nothing. Header values have one character for each byte.
+// The dashboard uses this file too, so it imports nothing. Header values are byte strings, with one character for each
+// byte.
 
 export const CHECK = "x-starling-check";
 
@@ -52,7 +53,7 @@ export function verifyHeaders(check, headers) {
   const missing = names.find((name) => typeof headers.get(name) !== "string");
   if (missing) throw new Misunderstood(`the answer has lost its header ${missing}`);
 
-  // A proxy appends its own codings to the stored ones.
+  // A proxy appends its own codings to the stored codings, so try each prefix of the list.
   const codings = (headers.get("content-encoding") ?? "").split(",");
   for (let count = 0; count <= codings.length; count++) {
     const stored = codings.slice(0, count).join();
@@ -79,7 +80,7 @@ function unescaped(text) {
 
 /** @param {string[][]} fields Pairs of a name and a value. */
 function crcOfFields(fields) {
-  // Proxies add a charset to the content type.
+  // Leave out the parameters of the content type, because proxies add a charset.
   const all = fields.map(([name, text]) => (name === "content-type" ? text.split(";")[0].trim().toLowerCase() : text));
   const text = [...all, ""].join("\n");
   const bytes = new Uint8Array(text.length);

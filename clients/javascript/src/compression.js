@@ -5,7 +5,7 @@ import zlib from "node:zlib";
 
 import { HAS_ZSTD, decompressZstd, isZstd } from "./zstd.js";
 
-/** The most bytes of an answer, and of a value after decompression. A larger one is an error. */
+/** The maximum size of an answer, and of a value after decompression. */
 export const MAX_BYTES = 1 << 30;
 
 /** @typedef {(bytes: zlib.InputType, options?: zlib.ZlibOptions) => Promise<Buffer>} Decompressor */
@@ -15,7 +15,7 @@ const [inflate, inflateRaw] = [promisify(zlib.inflate), promisify(zlib.inflateRa
 const DECOMPRESSORS = new Map([
   ["gzip", promisify(zlib.gunzip)],
   ["x-gzip", promisify(zlib.gunzip)],
-  // Some programs leave out the header of the zlib format.
+  // Some programs send raw deflate data, without the zlib header.
   ["deflate", (bytes, options) => inflate(bytes, options).catch(() => inflateRaw(bytes, options))],
   ["br", promisify(zlib.brotliDecompress)],
 ]);

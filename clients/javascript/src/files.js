@@ -5,7 +5,7 @@ import { resolve } from "node:path";
 
 import { InvalidRequest } from "./errors.js";
 
-/** Unusable files are read again after this many milliseconds, because the cause may lie outside of them. */
+/** Unusable files are read again after this many milliseconds even if unchanged, because the cause may be elsewhere. */
 const RETRY_AFTER = 1000;
 
 /** @typedef {import("node:fs").PathLike} Path */
@@ -19,7 +19,8 @@ const RETRY_AFTER = 1000;
  * @returns {() => T}
  */
 export function reloading(files, load) {
-  // The process may change its directory. Links are kept, because Kubernetes renews a secret by replacing a link.
+  // Make paths absolute, because the process may change its directory. Do not resolve symbolic links, because
+  // Kubernetes renews a secret by replacing a link.
   const paths = files.map((file) => (typeof file === "string" ? resolve(file) : file));
   let version = paths.map(versionOf).join();
   let loaded = load(...paths);
@@ -58,7 +59,7 @@ export function refuseLooseMode(option, file) {
 function versionOf(file) {
   try {
     const status = file === undefined ? undefined : statSync(file, { bigint: true });
-    // A pipe can be read only once.
+    // A pipe gets a constant version, because it can be read only once.
     return status?.isFile() ? `${status.dev} ${status.ino} ${status.size} ${status.ctimeNs}` : "no file";
   } catch {
     return "missing";
@@ -66,7 +67,7 @@ function versionOf(file) {
 }
 
 /**
- * The mount `/` does not count, because systemd makes it read-only for a service while other users can read it.
+ * The root mount does not count: systemd makes it read-only for one service, while other users can still read it.
  * @param {Path} file
  */
 function isOnReadOnlyMount(file) {

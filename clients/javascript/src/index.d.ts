@@ -3,7 +3,7 @@ export type Key = string | Uint8Array;
 /** A string is stored as UTF-8. */
 export type Value = string | Uint8Array;
 export type Quorum = number | "one" | "quorum" | "all";
-/** Milliseconds; or no expiry, that of the replaced value, or that of the bucket. */
+/** A TTL in milliseconds. `never`: no expiry. `keep`: the expiry of the replaced value. `default`: the bucket's TTL. */
 export type Ttl = number | "never" | "keep" | "default";
 /** Merges two or more siblings. The result should not depend on their order. */
 export type Resolve = (siblings: readonly Sibling[]) => Value;
@@ -15,7 +15,7 @@ export class Client {
    * file, a password or a token, and otherwise http://.
    */
   constructor(nodes: string | readonly string[], options?: ClientOptions);
-  /** A bucket need not be created. `resolve` merges the siblings of its keys. */
+  /** Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys. */
   bucket(name: string, options?: { resolve?: Resolve }): Bucket;
   /** The names of all buckets that have keys. */
   buckets(): Promise<string[]>;
@@ -76,20 +76,22 @@ export interface Bucket {
 export interface GetOptions {
   r?: Quorum;
   pr?: Quorum;
-  /** Milliseconds, instead of the client's. */
+  /** The timeout in milliseconds. It overrides the client's timeout. */
   timeout?: number;
 }
 
 export interface WriteOptions {
   /** From an earlier read or write of this key. */
   context?: string | undefined;
-  /** Requires that the key was not written since `context` was read, or never if there is no context. */
+  /**
+   * Requires that the key was not written since `context` was read. Without a context, it must never have been written.
+   */
   ifUnchanged?: boolean;
   w?: Quorum;
   pw?: Quorum;
   /** Writes with the same one happen once. Default: random. */
   idempotencyKey?: string;
-  /** Milliseconds, instead of the client's. */
+  /** The timeout in milliseconds. It overrides the client's timeout. */
   timeout?: number;
 }
 
@@ -111,7 +113,7 @@ export interface PutOptions extends WriteOptions, ValueOptions {
 export interface UpdateOptions extends ValueOptions {
   r?: Quorum;
   w?: Quorum;
-  /** Milliseconds for all reads and writes together. */
+  /** The timeout in milliseconds, for all reads and writes of the update together. */
   timeout?: number;
 }
 
@@ -119,7 +121,7 @@ export interface UpdateOptions extends ValueOptions {
 export interface Fetched {
   /** Empty if the key has no value. */
   readonly siblings: readonly Sibling[];
-  /** A write with this context replaces exactly these siblings. A deleted key has one too. */
+  /** A write with this context replaces exactly these siblings. A deleted key has a context too. */
   readonly context: string | undefined;
   /** The only value, or the merge of all siblings. Throws {@link UnresolvedSiblings} if nothing can merge them. */
   readonly value: Uint8Array | undefined;
@@ -136,14 +138,14 @@ export interface Sibling {
   /** The compression that `value` still has. Undefined if it has none, or if the client has removed it. */
   readonly contentEncoding: string | undefined;
   readonly metadata: Readonly<Record<string, string>>;
-  /** In whole seconds, by the clock of the node that took the write. */
+  /** When the value was written, in whole seconds, by the clock of the node that took the write. */
   readonly lastModified: Date;
   readonly expiresAt: Date | undefined;
 }
 
 /** The result of a write. */
 export interface Written {
-  /** For the next write. Undefined if the key has other siblings, which have to be read first. */
+  /** The context for the next write. Undefined if the key has other siblings, which have to be read first. */
   readonly context: string | undefined;
   readonly siblingCount: number;
   readonly expiresAt: Date | undefined;
@@ -151,17 +153,17 @@ export interface Written {
 
 /** The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}. */
 export class StarlingError extends Error {}
-/** Change the request: repeating it fails again. */
+/** The request is invalid. Change it, because a retry would fail again. */
 export class InvalidRequest extends StarlingError {}
-/** The login failed, the user lacks a right, or a certificate was refused. Repeating it fails again. */
+/** Authentication failed, the user lacks a permission, or a certificate was refused. A retry would fail again. */
 export class Denied extends StarlingError {}
-/** Read the key again, and decide again. */
+/** The condition of a write was not met. Read the key again, and decide whether to retry. */
 export class ConditionNotMet extends StarlingError {}
 /** The key has several values. Give the bucket a `resolve` function, or merge {@link Fetched.siblings}. */
 export class UnresolvedSiblings extends StarlingError {}
 /** No node served the request before the deadline. Try again later. */
 export class Unavailable extends StarlingError {}
-/** Too few replicas answered a read. Try again when more nodes are up, or ask for fewer. */
+/** Too few replicas answered a read. Try again when more nodes are up, or use a lower quorum. */
 export class QuorumNotMet extends Unavailable {}
 /** A proxy has altered the answer to a read, or the URL is not that of a node. Fix the proxy or the URL. */
 export class UnexpectedAnswer extends Unavailable {}

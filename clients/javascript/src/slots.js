@@ -1,9 +1,10 @@
 // Bounds the requests that a client has in progress at each node. Further requests wait here, in order.
 //
-// Without the bounds, a burst would open a connection for each request, and the handshakes would outlast the patience.
+// Without the bounds, a burst would open a connection for each request, and the handshakes would take so long that the
+// node would seem silent.
 
 const MAX_PER_NODE = 128;
-/** The most connections to a node that are being set up. */
+/** The maximum number of connections to a node that are being set up at once. */
 const MAX_CONNECTING = 4;
 
 /** The failure of a request that has waited for a slot in vain. */
@@ -24,7 +25,7 @@ export const QUEUED = {
 class Load {
   requests = 0;
   connected = 0;
-  /** The connections that are known to be open, with the idle ones. */
+  /** The number of connections that are known to be open, including idle connections. */
   open = 0;
 
   get hasRoom() {
@@ -94,7 +95,8 @@ export class Slots {
     const free = (keepsConnection) => {
       load.requests--;
       if (isConnected) load.connected--;
-      // Idle connections close by themselves. Those that are still open are counted again when they are used.
+      // Stop counting idle connections, because they close by themselves. Any that stay open are counted again when
+      // they are used.
       if (!keepsConnection || load.requests === 0) load.open = load.connected;
       this.#wake(load);
     };
@@ -102,7 +104,7 @@ export class Slots {
   }
 
   /**
-   * Not every request may use this node. A failure also changes the candidates, so several may find a slot now.
+   * Wakes waiting requests. Not all of them may use this node, and after a failure several may find a slot elsewhere.
    * @param {Load} load
    */
   #wake(load) {

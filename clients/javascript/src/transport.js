@@ -57,7 +57,8 @@ export function httpTransport(secureContext) {
       const received = await read(incoming, watchdog);
       return { status: incoming.statusCode ?? 0, headers: fields, body: received, isDecoded: false };
     } finally {
-      // After an early refusal, the node would take the next request for the rest of the body.
+      // After an early refusal, close the connection. Otherwise the node would read the next request as the rest of
+      // this body.
       if (!outgoing.writableFinished) outgoing.destroy();
     }
   };
@@ -69,7 +70,7 @@ export function httpTransport(secureContext) {
  */
 export function fetchTransport(ownFetch) {
   return async (url, { noteConnected, ...request }, watchdog) => {
-    // `fetch` does not tell when it has connected.
+    // `fetch` does not report when it has connected, so assume that it has.
     noteConnected();
     watchdog.allowUpload(request.body?.length ?? 0, { isConfirmed: false });
     const answer = await ownFetch(url, { ...request, redirect: "manual", signal: watchdog.signal });
@@ -97,8 +98,8 @@ function send(outgoing, body, watchdog) {
 }
 
 /**
- * Buffers on the way take megabytes at once, so a slow link looks like a paused node. Only a running node confirms the
- * headers. Waiting for that also keeps a refusal, such as 413, from being lost when the connection is reset.
+ * Uploads a body. Network buffers take megabytes at once, so a slow link looks like a paused node. A large body is
+ * therefore sent after `100 Continue`, which only a running node sends. That also keeps a reset from hiding a 413.
  * @param {http.ClientRequest} outgoing
  * @param {Uint8Array} body
  * @param {Watchdog} watchdog
@@ -114,7 +115,8 @@ function upload(outgoing, body, watchdog) {
     watchdog.allowUpload(body.length, { isConfirmed: true });
     sendBody();
   });
-  // Node would encode the headers as UTF-8 a second time, because they are sent before the body.
+  // Send the headers as latin1. Because they go out before the body, Node would otherwise encode them as UTF-8 a second
+  // time.
   outgoing.once("socket", (socket) => socket.setDefaultEncoding("latin1"));
   outgoing.setHeader("content-length", body.length).setHeader("expect", "100-continue").flushHeaders();
 }

@@ -37,7 +37,7 @@ export class Watchdog {
     return this.#abort.signal;
   }
 
-  /** A step of setting up the connection has ended. The kernel of a paused node accepts connections too. */
+  /** Records progress in connecting. That does not prove that the node runs: a paused node's kernel accepts too. */
   noteConnection = () => {
     this.#silentAt = performance.now() + this.#patience;
   };
@@ -65,7 +65,8 @@ export class Watchdog {
 
   #watch() {
     const wait = Math.min(this.#silentAt, this.#deadline, performance.now() + this.#patience) - performance.now();
-    // After a busy spell of this process, timers run first. The answers that have arrived meanwhile must be seen.
+    // Decide only after pending I/O. When this process was busy, timers run first, although answers may have arrived
+    // meanwhile.
     this.#timer = setTimeout(() => setImmediate(() => this.#judge()), Math.ceil(wait));
   }
 

@@ -1,4 +1,4 @@
-// Decompresses zstd (RFC 8878), which Node knows from 22.15 on.
+// Decompresses zstd (RFC 8878), which Node supports since 22.15.
 //
 // Some releases of Node return a part of a frame that is cut off, and ignore all frames after the first. So this file
 // finds the frames itself.
@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import zlib from "node:zlib";
 
 const MAGIC = 0xfd2fb528;
-/** The last four bits may have any value. */
+/** The magic number of a skippable frame. Its last four bits may have any value. */
 const SKIPPABLE_MAGIC = 0x184d2a50;
 const RUN_LENGTH_BLOCK = 1;
 

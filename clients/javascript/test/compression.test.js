@@ -1,4 +1,4 @@
-// Values that are stored with zstd, which Node knows from 22.15 on.
+// Values that are stored with zstd, which Node supports since 22.15.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -42,7 +42,7 @@ for (const name of ["nodes", "clients"]) issue(name, "root");
 for (const name of ["alice", "bob"]) issue(name, "clients", LEAF);
 issue("n1", "nodes", LEAF, "subjectAltName=IP:127.0.0.1");
 
-/** The value of each key is the name in the client's certificate. */
+/** A fake node that answers each read with the name in the client's certificate. */
 function secureNode(t) {
   const answer = ({ socket }, response) =>
     response.writeHead(200, VALUE_HEADERS).end(socket.getPeerCertificate().subject?.CN ?? "nobody");
@@ -50,7 +50,7 @@ function secureNode(t) {
   return serve(t, answer, { ...identity, requestCert: true, rejectUnauthorized: false });
 }
 
-/** The value of each key is the header Authorization. Tokens that begin with `old` have expired. */
+/** A fake node that answers each read with the Authorization header. Tokens that begin with `old` have expired. */
 function nodeWithLogins(t) {
   return serve(t, ({ headers: { authorization } }, response) => {
     const isExpired = authorization.startsWith("Bearer old");

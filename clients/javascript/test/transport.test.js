@@ -38,7 +38,7 @@ describe("transfers", { concurrency: true }, () => {
       const lengths = [];
       const { url } = await serve(t, async (request, response) => {
         lengths.push((await buffer(request)).length);
-        // The client cannot tell this from a body that waits in the buffers of a slow link.
+        // The client cannot tell this pause from a body that is still in the buffers of a slow link.
         await sleep(1500);
         response.writeHead(204).end();
       });
@@ -110,7 +110,7 @@ test("a burst begins only a few TLS handshakes at once", async (t) => {
   const bucket = new Client(`https://127.0.0.1:${server.address().port}`, { timeout: 1000 }).bucket("b");
   const gets = Array.from({ length: 100 }, () => assert.rejects(bucket.get("k"), { name: "Unavailable" }));
   await Promise.all(gets);
-  // The client may give up a connection at its deadline, before the server notices.
+  // Allow some slack: the client may give up a connection at its deadline before the server notices.
   assert.ok(most <= 16, `${most} handshakes`);
 });
 

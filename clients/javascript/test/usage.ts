@@ -1,4 +1,4 @@
-// Only compiled: it uses the declarations as an application would.
+// This file is only type-checked, not run. It uses the declarations as an application would.
 
 import { Client, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
 

@@ -1,4 +1,4 @@
-"""One real node, and a proxy before it that a test can make misbehave."""
+"""One real node, behind a proxy that a test can make misbehave."""
 
 import http.client
 import http.server

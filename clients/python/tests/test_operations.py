@@ -15,7 +15,7 @@ import pytest
 from cluster import WAIT_LIMIT, Cluster, eventually
 from starling import AsyncClient, Client, ConditionNotMet, InvalidRequest, OutcomeUnknown, UnresolvedSiblings
 
-# A busy machine must not fail a test.
+# A long timeout, so that a busy machine does not fail a test.
 TIMEOUT = 60
 
 
@@ -240,7 +240,8 @@ def test_the_async_client_has_the_same_operations(cluster, name):
 
 
 WRITERS = 4
-# A key remembers 8 replaced writes. An older one that has waited in a paused node would return as a sibling.
+# A key remembers only its last 8 replaced writes. An older write that has waited in a paused node would come back as a
+# sibling.
 LOG_LENGTH = 8
 
 

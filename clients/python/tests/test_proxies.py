@@ -1,4 +1,4 @@
-"""Whatever a proxy changes either works or is an error. It never reads as another value, or as no value."""
+"""Whatever a proxy changes, a request either works or fails. It never returns a wrong or missing value."""
 
 import gzip
 import zlib

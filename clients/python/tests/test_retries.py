@@ -1,4 +1,4 @@
-"""The rules for retries, against scripted nodes and a clock that only they move."""
+"""The rules for retries, tested with scripted nodes and a fake clock that only these nodes advance."""
 
 import itertools
 import json

@@ -35,7 +35,10 @@ def sessions(node):
 
 @pytest.fixture(autouse=True)
 def no_socket_stays_open():
-    """Without the garbage collector, which would hide a leak. The proxy's threads close their sockets a bit later."""
+    """Checks that a test leaks no socket.
+
+    The garbage collector is off, because it would hide a leak. The proxy's threads close their sockets a moment later.
+    """
     gc.collect()
     gc.disable()
     before, deadline = open_sockets(), time.monotonic() + WAIT_LIMIT
@@ -186,7 +189,7 @@ def test_a_keyboard_interrupt_leaves_no_answer_for_the_next_request(proxy):
         signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
         interrupted.wait(WAIT_LIMIT)
 
-    # A shell ignores SIGINT for a command in the background.
+    # Use SIGUSR1, because a shell makes background commands ignore SIGINT.
     previous = signal.signal(signal.SIGUSR1, signal.default_int_handler)
     with Client(proxy.url, **PATIENT) as client:
         proxy.change_answer = interrupt
@@ -275,7 +278,7 @@ def test_tasks_that_wait_for_a_silent_node_leave_it_together(node):
         with suppress(BlockingIOError):
             while not paused.accept()[0].close():
                 connections += 1
-    # Of the 200 requests that chose it.
+    # About 200 requests chose the paused node, but not all of them may have connected to it.
     assert 64 <= connections < 200
 
 

@@ -1,4 +1,4 @@
-"""The patience is for a node that makes no progress. Only the deadline ends a transfer that is slow."""
+"""The patience applies only to a node that makes no progress. A slow transfer ends only at the deadline."""
 
 import asyncio
 import socket

@@ -23,9 +23,9 @@ from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# The requests that one event loop sends to one node at once. Further requests wait for their turn.
+# How many requests one event loop sends to one node at once. Further requests wait for their turn.
 MAX_REQUESTS = 64
-# The same with an httpx client, whose work for each request grows with the square of its connections.
+# A lower limit for an httpx client, whose work per request grows with the square of its connections.
 MAX_HTTPX_REQUESTS = 16
 
 
@@ -44,7 +44,7 @@ class Client:
         token: A token of Starling or a JWT, instead of a password. A function is called for each request.
         token_file: A file with the token.
         timeout: The seconds for an operation with all its attempts.
-        patience: The seconds without any progress after which a node is left for another one.
+        patience: The seconds without any progress after which the client fails over to another node.
         traceparent: Returns the W3C `traceparent` for the request that is about to be sent.
         http: Your own httpx client, for a proxy. It excludes the certificate files, and is closed with this client.
     """
@@ -82,7 +82,7 @@ class Client:
         self._own = BlockingHttp(http) if http else None
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "Bucket":
-        """A bucket need not be created. `resolve` merges the siblings of its keys."""
+        """Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys."""
         return Bucket(self, Operations(self._router, name, resolve))
 
     def buckets(self) -> list[str]:
@@ -157,7 +157,7 @@ class AsyncClient:
         self._slots = SlotsOfNodes(MAX_HTTPX_REQUESTS if http else MAX_REQUESTS)
 
     def bucket(self, name: str, *, resolve: Resolve | None = None) -> "AsyncBucket":
-        """A bucket need not be created. `resolve` merges the siblings of its keys."""
+        """Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys."""
         return AsyncBucket(self, Operations(self._router, name, resolve))
 
     async def buckets(self) -> list[str]:

@@ -24,21 +24,21 @@ import h11
 from starling._security import Security, refusal_in
 from starling._steps import SLOW, Failure, Response, Send, disconnection, response_of, silence
 
-# For each node. Further connections are closed after their request.
+# The maximum number of idle connections to each node. Further connections are closed after their request.
 MAX_IDLE_CONNECTIONS = 100
-# An older connection is not used again, because a firewall may have dropped it without notice.
+# A connection that has been idle for longer is not reused, because a firewall may have silently dropped it.
 MAX_IDLE_SECONDS = 5.0
-# A longer head fails the attempt.
+# The maximum size of a response's status line and headers.
 MAX_HEAD_BYTES = 256 << 10
 PIECE_BYTES = 64 << 10
-# The kernel would otherwise take megabytes at once, and hide the progress of an upload.
+# Limits the kernel's send buffer, which would otherwise take megabytes at once and hide an upload's progress.
 MAX_UNSENT_BYTES = 32 << 10
 WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 @dataclass(frozen=True)
 class Wait:
-    """A step that is answered with whether the socket has become ready in time."""
+    """A step that waits for a socket. Its result says whether the socket became ready in time."""
 
     descriptor: int
     to_read: bool
@@ -49,7 +49,7 @@ class Wait:
         if not hasattr(select, "poll"):
             ours = [self.descriptor]
             return any(select.select(ours if self.to_read else [], ours if self.to_write else [], ours, seconds))
-        # `select` cannot take descriptors above 1023.
+        # Use `poll`, because `select` cannot handle descriptors above 1023.
         poll = select.poll()
         poll.register(self.descriptor, select.POLLIN * self.to_read | select.POLLOUT * self.to_write)
         return bool(poll.poll(seconds * 1000))
@@ -57,7 +57,7 @@ class Wait:
 
 @dataclass(frozen=True)
 class Lookup:
-    """A step that is answered with the result of `getaddrinfo`, or with its `OSError`."""
+    """A step that resolves a host name. Its result is that of `getaddrinfo`, or the `OSError`."""
 
     host: str
     port: int
@@ -75,7 +75,7 @@ class Pool:
         self._security = security
         self._idle: dict[str, deque[_Connection]] = {node: deque() for node in nodes}
         self._closer = weakref.finalize(self, _close_all, list(self._idle.values()))
-        # Handlers of `atexit` may still use the client.
+        # Do not close the pool at exit, because `atexit` handlers may still use the client.
         self._closer.atexit = False
 
     def exchange(self, step: Send) -> Waits[Response | Failure]:
@@ -104,7 +104,7 @@ class Pool:
                 connection.close()
 
     def close(self) -> None:
-        """Connections that are in use are closed when their request ends."""
+        """Closes the idle connections. Connections that are in use are closed when their request ends."""
         self._closer()
 
     def _keep(self, idle: "deque[_Connection]", connection: "_Connection") -> None:
@@ -182,7 +182,7 @@ class _Connection:
         return True
 
     def is_reusable(self, tls: ssl.SSLContext | None) -> bool:
-        """Not after a fork, a renewal of the certificates, or anything that the node has sent unasked."""
+        """False after a fork, after a renewal of the certificates, or if the node has sent unexpected bytes."""
         if self._process != os.getpid() or self._tls is not tls or self.has_expired():
             return False
         return not Wait(self._socket.fileno(), to_read=True, to_write=False, seconds=0).block(0)
@@ -191,18 +191,18 @@ class _Connection:
         return time.monotonic() - self._idle_since > MAX_IDLE_SECONDS
 
     def close(self) -> None:
-        """Sends nothing, not even the last message of TLS, because a parent process may still use the connection."""
+        """Closes the socket without a TLS shutdown, because a parent process may still use the connection."""
         self._socket.close()
 
     def _upload(self, rest: memoryview, step: Send) -> Waits[bool]:
-        """False if the other side has answered early, as it does for a body that is too large."""
+        """Sends the request. Returns False if the server answered early, as it does for a body that is too large."""
         while rest:
             try:
                 sent = self._socket.send(rest[:PIECE_BYTES])
             except WOULD_BLOCK:
                 sent = 0
             except OSError:
-                # The reason may have arrived before the connection was reset.
+                # The node's error response may have arrived before the connection was reset.
                 if self._receive():
                     return False
                 raise
@@ -244,12 +244,12 @@ class _Connection:
     def _wait_for_progress(self, step: Send, patience: float, to_write: bool = False) -> Waits[None]:
         seconds = _allowed(step, patience)
         if not (seconds and (yield from self._wait(seconds, to_read=True, to_write=to_write))):
-            # A pause of more than half the patience is a stall, although the deadline has ended it.
+            # If the deadline cut the wait short, the node counts as silent only after half of the patience.
             raise _Failed(SLOW if seconds < patience / 2 else silence(seconds))
 
     def _wait(self, seconds: float, to_read: bool = False, to_write: bool = False) -> Waits[bool]:
         is_ready: bool = yield Wait(self._socket.fileno(), to_read, to_write, seconds)
-        # A greenlet survives a fork, in the middle of its request.
+        # A greenlet can survive a fork in the middle of a request. The child must not use the parent's socket.
         if self._process != os.getpid():
             raise ConnectionAbortedError("the process has forked")
         return is_ready
@@ -272,7 +272,7 @@ def _connect(origin: _Origin, tls: ssl.SSLContext | None, step: Send) -> Waits[_
         connection, is_connected = None, False
         try:
             connection = _Connection(socket.socket(family, kind, protocol))
-            # An address that drops packets must leave time for the others.
+            # Split the patience, so that an address that drops packets leaves time for the other addresses.
             yield from connection.connect(address, _allowed(step, step.patience / min(len(addresses), 3)))
             is_connected = True
             if tls:

@@ -6,15 +6,15 @@ class StarlingError(Exception):
 
 
 class InvalidRequest(StarlingError):
-    """Change the request: repeating it fails again."""
+    """The request is invalid. Change it, because a retry would fail again."""
 
 
 class Denied(StarlingError):
-    """The login failed, the user lacks a right, or a certificate was refused. Repeating it fails again."""
+    """Authentication failed, the user lacks a permission, or a certificate was refused. A retry would fail again."""
 
 
 class ConditionNotMet(StarlingError):
-    """Read the key again, and decide again."""
+    """The condition of a write was not met. Read the key again, and decide whether to retry."""
 
 
 class UnresolvedSiblings(StarlingError):
@@ -26,7 +26,7 @@ class Unavailable(StarlingError):
 
 
 class QuorumNotMet(Unavailable):
-    """Too few replicas answered a read. Try again when more nodes are up, or ask for fewer."""
+    """Too few replicas answered a read. Try again when more nodes are up, or use a lower quorum."""
 
 
 class UnexpectedAnswer(Unavailable):
@@ -37,7 +37,7 @@ class OutcomeUnknown(StarlingError):
     """A write may have been applied. Repeating it with `idempotency_key` is safe."""
 
     def __init__(self, message: str, idempotency_key: str) -> None:
-        # Both are in `args`, so that the error can be pickled.
+        # Pass both arguments on, so that they are in `args` and the error can be pickled.
         super().__init__(message, idempotency_key)
         self.idempotency_key = idempotency_key
 

@@ -16,23 +16,27 @@ from starling._errors import InvalidRequest
 File = str | os.PathLike[str]
 T = TypeVar("T")
 
-# A longer file with a token or password is refused.
+# The maximum size of a token file or a password file.
 MAX_SECRET_BYTES = 1 << 20
 # Unusable files are read again after this time even if they have not changed, because the cause may be elsewhere.
 RETRY_SECONDS = 1.0
-# File times advance in steps, so a file that is younger than this may change again without showing it.
+# File timestamps are coarse, so a file that is younger than this may change again without a new timestamp.
 SETTLE_NANOSECONDS = 20_000_000
 
 
 class Renewed(Generic[T]):
-    """What `load` makes of some files. It is loaded again when one of the files has changed."""
+    """A value that `load` builds from some files. It is built again when one of the files has changed."""
 
     def __init__(self, files: Sequence[File], load: Callable[[], T]) -> None:
         self._files, self._load = files, load
         self._loaded = (self._versions(), load(), math.inf)
 
     def current(self) -> T:
-        """Keeps the previous value while the files are unusable, as they are between a new certificate and its key."""
+        """Returns the current value.
+
+        The previous value stays in use while the files are unusable, for example after a new certificate has been
+        written but not yet its key.
+        """
         versions, (loaded_versions, value, retry_at) = self._versions(), self._loaded
         if versions != loaded_versions or time.monotonic() > retry_at:
             try:
@@ -40,7 +44,7 @@ class Renewed(Generic[T]):
             except InvalidRequest as error:
                 logging.getLogger("starling").warning("the previous credentials stay in use: %s", error)
                 retry_at = time.monotonic() + RETRY_SECONDS
-            # One assignment, so that threads need no lock.
+            # Update the state in one assignment, so that threads need no lock.
             self._loaded = (versions, value, retry_at)
         return value
 
@@ -49,7 +53,10 @@ class Renewed(Generic[T]):
 
 
 def absolute(file: File | None) -> Path | None:
-    """The application may change its directory. Symbolic links stay, because Kubernetes renews by swapping one."""
+    """Makes a path absolute, because the application may change its directory.
+
+    Symbolic links are not resolved, because Kubernetes renews a secret by swapping a link.
+    """
     return None if file is None else Path(file).absolute()
 
 
@@ -60,7 +67,7 @@ def read_secret(file: File, option: str) -> str:
         with open(file, "rb") as opened:
             content = opened.read(MAX_SECRET_BYTES + 1)
     except OSError as error:
-        # The error's own text has the path, which may be a secret that was passed by mistake.
+        # Omit the error's own text. It contains the path, which may be a secret that was passed by mistake.
         raise InvalidRequest(f"cannot read {option} ({error.strerror}): give the path of a file") from None
     lines = [line for line in re.split(r"[\r\n]", content.decode("utf-8-sig", errors="replace")) if line.strip()]
     if len(content) > MAX_SECRET_BYTES or len(lines) != 1 or re.search(r"[\0\ufffd]|\s$", lines[0]):
@@ -69,7 +76,11 @@ def read_secret(file: File, option: str) -> str:
 
 
 def refuse_loose_mode(file: File, option: str) -> None:
-    """The group may read a file of root. A container's read-only mount may have any mode. Windows has no modes."""
+    """Refuses a secret file that other users can access.
+
+    The group may read a file that root owns. A file on a container's read-only mount may have any mode. Nothing is
+    checked on Windows.
+    """
     if os.name != "posix":
         return
     status = os.stat(file)
@@ -84,7 +95,7 @@ def _version_of(file: File) -> object:
         status = os.stat(file)
     except OSError:
         return None
-    # A pipe can be read only once.
+    # A pipe has no version, because it can be read only once.
     if not stat.S_ISREG(status.st_mode):
         return None
     if abs(time.time_ns() - status.st_ctime_ns) < SETTLE_NANOSECONDS:
@@ -93,7 +104,10 @@ def _version_of(file: File) -> object:
 
 
 def _is_on_read_only_mount(file: File) -> bool:
-    """The root does not count: systemd makes it read-only for one service, while other users still read it."""
+    """Whether the file is on a read-only mount other than `/`.
+
+    The root mount does not count: systemd makes it read-only for one service, while other users can still read it.
+    """
     try:
         lines = Path("/proc/self/mountinfo").read_text(errors="surrogateescape").splitlines()
     except OSError:

@@ -14,7 +14,7 @@ from starling._steps import Response
 CHECK = "x-starling-check"
 BODY_CRC = "x-starling-body-crc32"
 ENCODING = "content-encoding"
-# A proxy may decompress a stored value for a client that does not accept its encoding.
+# Accept these encodings, or a proxy might decompress a stored value on its way to the client.
 ACCEPTED_ENCODINGS = b"gzip, deflate"
 DECOMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
     "gzip": gzip.decompress,
@@ -39,7 +39,10 @@ def check_of(attempt_id: str, query: Mapping[str, bytes], headers: Mapping[str, 
 
 
 def verified(response: Response, attempt_id: str, is_value: bool) -> Response:
-    """The response as the node has sent it. `is_value` says whether its encoding may be that of a stored value."""
+    """Checks a response, and returns it as the node sent it.
+
+    `is_value` says whether the body is a stored value, which may have a content encoding of its own.
+    """
     if CHECK in response.headers:
         names = _verified_names(response.headers, attempt_id)
         has_stored_encoding, has_crc = ENCODING in names, BODY_CRC in names
@@ -66,7 +69,7 @@ def without_encoding(response: Response) -> Response:
 
 
 def decompress(body: bytes, encoding: str) -> bytes | None:
-    """None if an encoding is unknown, or the body does not match it."""
+    """Decompresses a body. Returns None if an encoding is unknown, or the body does not match it."""
     try:
         for coding in reversed(encoding.split(",") if encoding else []):
             body = DECOMPRESSORS[coding.strip().lower()](body)
@@ -90,7 +93,7 @@ def _verified_names(headers: Mapping[str, str], attempt_id: str) -> list[str]:
 
 
 def _checked_bytes(name: str, value: str) -> bytes:
-    # Proxies add a charset.
+    # Leave out the parameters of the content type, because proxies add a charset.
     return value.encode().partition(b";")[0].strip().lower() if name == "content-type" else value.encode()
 
 

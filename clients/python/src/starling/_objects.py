@@ -1,4 +1,4 @@
-"""The results of reads and writes, and how responses state them. A response of any other shape is an error."""
+"""The results of reads and writes, and how they are parsed. A response of any other shape is an error."""
 
 import base64
 import json
@@ -27,7 +27,7 @@ class Sibling:
     """The compression that `value` still has. None if it has none, or if the client has removed it."""
     metadata: Mapping[str, str]
     last_modified: datetime
-    """In whole seconds, by the clock of the node that took the write."""
+    """When the value was written, in whole seconds, by the clock of the node that took the write."""
     expires_at: datetime | None
 
     @property
@@ -47,7 +47,7 @@ class Fetched:
     siblings: Sequence[Sibling]
     """Empty if the key has no value."""
     context: str | None
-    """A write with this context replaces exactly these siblings. A deleted key has one too."""
+    """A write with this context replaces exactly these siblings. A deleted key has a context too."""
     _resolve: Resolve | None = field(default=None, repr=False, compare=False)
 
     @property
@@ -59,7 +59,8 @@ class Fetched:
             raise UnresolvedSiblings(
                 f"the key has {len(self.siblings)} siblings: give the bucket a `resolve` function, or merge `siblings`"
             )
-        # Before Python 3.12, `cached_property` has one lock for all instances, and a fork would copy it while held.
+        # Avoid `cached_property`. Before Python 3.12 it has one lock for all instances, which a fork could copy while
+        # it is held.
         cache: dict[str, bytes] = self.__dict__
         if "_merged" not in cache:
             cache["_merged"] = bytes_of(self._resolve(self.siblings))
@@ -76,7 +77,7 @@ class Written:
     """The result of a write."""
 
     context: str | None
-    """For the next write. None if the key has other siblings, which have to be read first."""
+    """The context for the next write. None if the key has other siblings, which have to be read first."""
     sibling_count: int
     expires_at: datetime | None
 
@@ -97,7 +98,7 @@ def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
 
 
 def context_of(response: Response) -> str | None:
-    """Of a read. Only a key that was never written has none."""
+    """The context in the response to a read. Only a key that was never written has no context."""
     _expect(response, 200, 300, 304, 404)
     context = response.headers.get(CONTEXT)
     if not context and (response.status != 404 or DELETED in response.headers):
@@ -121,7 +122,7 @@ def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | N
     match json.loads(response.body):
         case {"keys": list(keys), "next": None}:
             return [_key_of(key) for key in keys], None
-        # A page that does not advance would make the listing endless.
+        # Require the next page to begin after this page, or the listing would never end.
         case {"keys": list(keys), "next": last} if key_bytes(_key_of(last)) > (after or b""):
             return [_key_of(key) for key in keys], _key_of(last)
     raise Unexpected("the answer is not the requested page of keys")
@@ -156,7 +157,7 @@ def _key_of(blob: object) -> str:
 
 
 def _values_of(multipart: Response) -> list[Response]:
-    """The parts, without those of concurrent deletes."""
+    """The values in a multipart response, without the tombstones of concurrent deletes."""
     boundary = re.match(r'multipart/mixed\s*;.*?\bboundary="?([^";\s]+)', multipart.headers["content-type"], re.I)
     if boundary is None:
         raise Unexpected("the siblings have come without their values, so the header Accept was changed")
@@ -185,5 +186,5 @@ def _sibling_of(part: Response) -> Sibling:
 
 def _expiry_of(headers: Mapping[str, str]) -> datetime | None:
     moment = headers.get("x-starling-expires-at")
-    # Python 3.10 does not read the Z.
+    # Python 3.10 cannot parse the suffix Z.
     return datetime.fromisoformat(moment.replace("Z", "+00:00")) if moment else None

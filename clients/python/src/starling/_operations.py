@@ -29,7 +29,7 @@ Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
 Ttl = float | timedelta | Literal["never", "keep", "default"]
 
-# The first pause of an update that another writer has overtaken, in seconds.
+# The first pause, in seconds, before an update is retried because another writer was faster.
 FIRST_CONFLICT_PAUSE = 0.005
 
 
@@ -64,7 +64,7 @@ class Operations:
     ) -> Steps[Written]:
         """Replaces the siblings that `context` covers. Without a context the value becomes one more sibling.
 
-        `if_unchanged` requires that the key was not written since `context` was read, or never if that is None.
+        `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         """
         headers = _write_headers(context, if_unchanged, idempotency_key) | _value_headers(value, content_type, metadata)
@@ -104,14 +104,15 @@ class Operations:
             headers = _write_headers(read.context, if_unchanged=True, idempotency_key=None)
             headers |= _value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
             if read.siblings:
-                # Otherwise a value that expires meanwhile would be written again, without its expiry.
+                # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
+                # again without its expiry.
                 headers["if-match"] = "*"
             request = self._request("PUT", key, {"r": r, "w": w, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
             try:
                 return (yield from self.router.send(request, deadline, written_of))
             except ConditionNotMet:
                 pause = next(pauses)
-                # A write that begins just before the deadline would end with an unknown outcome.
+                # Give up now, because a write that begins just before the deadline would end with an unknown outcome.
                 if pause + deadline.patience >= deadline.left():
                     raise
             yield Sleep(pause)
@@ -130,8 +131,8 @@ class Operations:
         """Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value."""
         deadline = self.router.deadline(timeout)
         if context is None and not if_unchanged:
-            # Without a context, an attempt that waits in a paused node would delete values that are written later.
-            # The condition leaves out the value. HEAD would also leave out the text of an error.
+            # Read a context first. Without one, an attempt that waits in a paused node would delete later writes.
+            # `If-None-Match: *` keeps the value out of the response; HEAD would do so too, but would drop error texts.
             read = self._request("GET", key, {}, {"if-none-match": "*"})
             context = yield from self.router.send(read, deadline, context_of)
             if context is None:
@@ -141,7 +142,7 @@ class Operations:
         return (yield from self.router.send(request, deadline, has_deleted))
 
     def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None]]:
-        """Some keys, and after which key the next page begins. A page may be empty and not the last."""
+        """Returns a page of keys, and the key after which the next page begins. An empty page need not be the last."""
         start = key_bytes(after) if after else None
         query = {"bucket": self.bucket, "prefix": key_bytes(prefix), "after": start, "limit": size}
         request = Request("GET", "/v1/keys", query)
@@ -154,7 +155,7 @@ class Operations:
     def _request(
         self, method: str, key: Key, query: Mapping[str, object], headers: Mapping[str, str], body: bytes | None = None
     ) -> Request:
-        # Proxies and httpx would remove the keys `.` and `..` from a path.
+        # Send the key in the query, because proxies and httpx would remove the keys `.` and `..` from a path.
         return Request(method, OBJECT_PATH, {"bucket": self.bucket, "key": key_bytes(key), **query}, headers, body)
 
 

@@ -15,7 +15,8 @@ from starling._security import refusal_in
 from starling._steps import BUSY, SLOW, Failure, Response, Send, disconnection, response_of, silence
 
 PIECE_BYTES = 64 << 10
-# The process that may have connections in each httpx client. Several Starling clients may share an httpx client.
+# For each httpx client, the id of the process that owns its connections. Several Starling clients may share an httpx
+# client.
 OWNERS: weakref.WeakKeyDictionary[Any, int] = weakref.WeakKeyDictionary()
 
 H = TypeVar("H", httpx.Client, httpx.AsyncClient)
@@ -71,7 +72,7 @@ class AsyncHttp(_OwnHttp[httpx.AsyncClient]):
         except (httpx.TransportError, httpx.TooManyRedirects, ssl.SSLError, _DeadlinePassed) as error:
             return _failure_of(error, step)
         except RuntimeError as error:
-            # A connection of an earlier event loop fails in this way. httpx drops it, so a later attempt succeeds.
+            # A connection from an earlier event loop fails in this way. httpx drops it, so a later attempt succeeds.
             if "loop" not in str(error):
                 raise
             return Failure("disconnected", "your own `http` client has a connection of another event loop")
@@ -83,7 +84,7 @@ class _DeadlinePassed(Exception):
 
 
 class _Pieces(httpx.ByteStream):
-    """httpx times each piece of a body, so a slow upload in one piece would look like a silent node."""
+    """Splits a body into pieces. httpx times each piece, so one large piece would make a slow upload time out."""
 
     def __init__(self, body: bytes, until: float) -> None:
         self._body, self._until = body, until

@@ -4,7 +4,7 @@
 - A paused process keeps its connections open and says nothing, so an attempt ends when no byte has moved for the
   patience. The patience doubles with each silent node, so that a slow cluster is not flooded with repetitions.
 - After a missed quorum another node most likely asks the same replicas. So few are tried, each after a pause.
-- A refused login or right ends the request. A refused certificate may be the fault of one node, so each is tried once.
+- Denied credentials or permissions end the request. After a refused certificate, each other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 """
@@ -37,10 +37,10 @@ from starling._steps import Failure, Response, Send, Sleep, Steps
 # All times are in seconds.
 FIRST_PAUSE = 0.05
 MAX_PAUSE = 1.0
-# How long a failed node is tried last.
+# For this long after a failure, a node is tried last.
 PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
-# Buffers on the way hide the end of an upload. It is assumed to arrive at this many bytes a second.
+# The assumed upload rate in bytes per second. Network buffers hide when an upload has really arrived.
 UPLOAD_RATE = 128 << 10
 OBJECT_PATH = "/v1/object"
 IDEMPOTENCY_KEY = "idempotency-key"
@@ -54,7 +54,7 @@ FINAL_ERRORS = {
 REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met"}
 NOT_APPLIED = {*REFUSALS, "unreachable", "untrusted", "busy"}
 NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
-# These mean the same from a node and from a proxy.
+# These statuses mean the same from a node and from a proxy.
 KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
 
 T = TypeVar("T")
@@ -93,11 +93,11 @@ class Router:
         timeout = self._timeout if timeout is None else timeout
         if not (0 < timeout <= 86_400 and self._patience > 0):
             raise InvalidRequest("timeout and patience are positive numbers of seconds, and timeout is at most a day")
-        # A silent node must leave time for another one, however short the timeout is.
+        # Cap the patience, so that a silent node leaves time to try another node, however short the timeout is.
         return Deadline(time.monotonic() + timeout, min(self._patience, timeout / 3))
 
     def send(self, request: Request, deadline: "Deadline", parse: Callable[[Response], T]) -> Steps[T]:
-        """Returns what `parse` makes of a success or of the 404 of a key, and raises for anything else."""
+        """Sends a request with retries. Passes a success or a key's 404 to `parse`, and raises for anything else."""
         trace = self._traceparent() if self._traceparent else None
         headers = COMMON_HEADERS + _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
         headers += yield from self._security.login_headers(deadline.left())
@@ -107,11 +107,12 @@ class Router:
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
             node, attempt_id = self._choose([node for node, _ in tried]), new_id()
-            # The node gives up a little earlier, so that its answer can name the replicas that are to blame.
+            # Give the node 90 % of the remaining time, so that its own timeout arrives and names the slow replicas.
             target = f"{request.path}?{encoded}&timeout={max(1, int(left * 900))}"
             checked = [*headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
             wait = left if len(self.nodes) == 1 else min(left, patience)
-            # An attempt that starts just before the deadline would blame the node, and leave a write's outcome unknown.
+            # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
+            # outcome unknown.
             waits = (wait, _answer_patience(request, wait, left), left - deadline.patience)
             answer = yield Send(node, request.method, target, checked, request.body, *waits, deadline.at)
             if request.method == "DELETE" and any(earlier.kind not in NOT_APPLIED for _, earlier in tried):
@@ -175,7 +176,7 @@ def _url_of(node: str, security: Security) -> str:
 
 
 def _encode_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """h11 would put a refused header value into its error."""
+    """Checks and encodes the headers. h11 would check them too, but its error would quote the value."""
     for name, value in headers.items():
         if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", name, re.ASCII):
             raise InvalidRequest("the name of a metadata field consists of ASCII letters, digits, `-` and `_`")
@@ -189,12 +190,16 @@ def _bytes_of(parameter: object) -> bytes:
 
 
 def _answer_patience(request: Request, patience: float, left: float) -> float:
-    """Allows for a large body that is still on its way, but leaves a third of the time for another node."""
+    """How long to wait for the answer.
+
+    The time allows for a large body that is still in transit, but leaves a third of the remaining time for another
+    node.
+    """
     return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
 
 
 def _as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
-    """A delete that finds no value has succeeded, if an earlier attempt may have been applied."""
+    """Treats a delete that finds no value as a success, if an earlier attempt may have been applied."""
     return lambda response: parse(Response(204, {}, b"") if response.status == 404 else response)
 
 
@@ -209,7 +214,7 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
     except Unexpected as unexpected:
         reason = str(unexpected)
     except (KeyError, ValueError):
-        # Their texts may quote a value.
+        # Omit the exception's text, because it may quote a value.
         reason = "a header or the body of the answer is missing or malformed"
     return Failure("unexpected", f"{reason}: check the URL, and any proxy")
 
@@ -217,7 +222,8 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
 def _failure_of(response: Response) -> Failure:
     status, kind = response.status, response.headers.get("x-starling-error")
     if kind is None:
-        # The body of a proxy's answer may quote the request. A proxy sends 408 when it closes an idle connection.
+        # Omit the body of a proxy's answer, because it may quote the request. A 408 counts as a disconnect, because a
+        # proxy sends it when it closes an idle connection.
         kind = "invalid" if status < 500 and status != 408 else "disconnected"
         advice = "check the URL" if status < 500 else "see the proxy's log"
         if status in {413, 414, 431}:
@@ -232,7 +238,7 @@ def _failure_of(response: Response) -> Failure:
 
 
 def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -> float | None:
-    """The time until the next attempt. None if there is none."""
+    """The time until the next attempt, or None if the request is not retried."""
     kinds, last = Counter(failure.kind for failure in failures), failures[-1].kind
     if last in FINAL_ERRORS or kinds["quorum_not_met"] + kinds["outcome_unknown"] >= MAX_MISSED_QUORUMS:
         return None
@@ -242,7 +248,7 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     if all(failure.kind in {"internal", "untrusted"} for failure in this_round):
         return None
     asked = min((failure.retry_after for failure in this_round if failure.retry_after), default=0.0)
-    # Never earlier than an overloaded node has asked for, and not all clients at once.
+    # Wait at least as long as an overloaded node has asked, with jitter so that clients do not all retry at once.
     return max(next(pauses), asked * random.uniform(1, 2))
 
 

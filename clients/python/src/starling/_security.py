@@ -1,4 +1,4 @@
-"""Whom a client trusts, how it logs in, and to which URLs it may send its secret."""
+"""Which CAs a client trusts, how it authenticates, and to which URLs it may send its secret."""
 
 import base64
 import inspect
@@ -16,7 +16,7 @@ from starling._files import File, Renewed, absolute, read_secret, refuse_loose_m
 from starling._steps import AwaitToken, Steps
 
 Token = str | Callable[[], str | Awaitable[str]]
-# What a node says in the handshake when it refuses the client's certificate.
+# The TLS alerts with which a node refuses the client's certificate.
 REFUSING_ALERT = re.compile(r"ALERT_(\w*CERTIFICATE\w*|UNKNOWN_CA|DECRYPT_ERROR)")
 
 
@@ -57,13 +57,13 @@ class Security:
             raise InvalidRequest(f"{url} would get the password or token in plain text: write https://")
 
     def tls(self) -> ssl.SSLContext:
-        """The same object, until a certificate file changes."""
-        # Loading the system's CAs is slow, and a client without https:// does not need them.
+        """The TLS context. It stays the same object until a certificate file changes."""
+        # Load the system's CAs only on first use: that is slow, and a client without https:// does not need them.
         self._tls = self._tls or Renewed([], lambda: _tls_context(None, None, None))
         return self._tls.current()
 
     def login_headers(self, seconds: float) -> Steps[list[tuple[bytes, bytes]]]:
-        """The present login. An async callback gets `seconds` for it."""
+        """The headers with the current credentials. An async token callback may take `seconds`."""
         if self._login is None:
             return []
         login = self._login()
@@ -79,7 +79,8 @@ def refusal_in(error: BaseException | None) -> str | None:
             return f"its certificate is not trusted ({error.verify_message}): check authority_file and the host name"
         if isinstance(error, ssl.SSLError) and (alert := REFUSING_ALERT.search(str(error))):
             return f"it refuses the client's certificate ({alert[1]}): check certificate_file"
-        # httpcore keeps the cause among its arguments. `__context__` may be an unrelated error that the caller handles.
+        # httpcore keeps the cause among the error's arguments. Do not follow `__context__`, which may be an unrelated
+        # error that the caller is handling.
         error = error.__cause__ or next((cause for cause in error.args if isinstance(cause, BaseException)), None)
     return None
 
@@ -120,7 +121,7 @@ def _bearer(token: object) -> bytes:
 
 def _tls_context(authority: File | None, certificate: File | None, key: File | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # An intermediate CA is a trust anchor too. Its root would also admit the certificates of other services.
+    # Allow an intermediate CA as a trust anchor. Trusting its root would also admit the certificates of other services.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         if authority is None:
@@ -132,17 +133,17 @@ def _tls_context(authority: File | None, certificate: File | None, key: File | N
     try:
         if certificate is not None and key is not None:
             refuse_loose_mode(key, "key_file")
-            # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
+            # Pass an empty password, or OpenSSL would prompt on the terminal if the key is encrypted.
             context.load_cert_chain(certificate, key, password=b"")
     except OSError as error:
-        # The error's own text has the path, which may be a key that was passed by mistake.
+        # Omit the error's own text. It contains the path, which may be a key that was passed by mistake.
         advice = "give the paths of a PEM certificate and of its unencrypted key"
         raise InvalidRequest(f"cannot use certificate_file and key_file ({error.strerror}): {advice}") from None
     return context
 
 
 def _load_system_cas(context: ssl.SSLContext) -> None:
-    """Takes certifi's CAs if OpenSSL finds none, as in small images and in some builds for macOS."""
+    """Loads the system's CAs, or certifi's if OpenSSL finds none, as in small images and some macOS builds."""
     context.load_default_certs()
     directory = ssl.get_default_verify_paths().capath
     if not context.cert_store_stats()["x509"] and not (directory and os.listdir(directory)):

@@ -1,4 +1,4 @@
-"""What operations ask of the client that runs them, and what they get back."""
+"""The steps that operations yield to the client that runs them, and the results of these steps."""
 
 from collections.abc import Awaitable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 @dataclass(frozen=True)
 class Send:
-    """A step that is answered with a `Response` or a `Failure`. All times are in seconds."""
+    """A step that sends a request. Its result is a `Response` or a `Failure`. All times are in seconds."""
 
     node: str
     method: str
@@ -32,7 +32,7 @@ class Sleep:
 
 @dataclass(frozen=True)
 class AwaitToken:
-    """A step that is answered with the result of an async token callback."""
+    """A step that awaits an async token callback. Its result is the token."""
 
     token: Awaitable[str]
     seconds: float
@@ -49,7 +49,7 @@ class Response:
     """The names are in lower case."""
     body: bytes
     ends_by_close: bool = False
-    """Only the end of the connection has ended the body, so a part may be missing."""
+    """The body had no declared length and ended with the connection, so it may be truncated."""
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ def silence(seconds: float) -> Failure:
 
 
 def disconnection(error: Exception) -> Failure:
-    # The text of a protocol error may quote a value.
+    # Name only the error's type, because the text of a protocol error may quote a value.
     return Failure("disconnected", f"the connection failed ({type(error).__name__})")
 
 

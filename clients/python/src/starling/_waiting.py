@@ -41,7 +41,7 @@ async def run_async(waits: Waits[T]) -> T:
 
 
 async def within(seconds: float, work: Awaitable[T], otherwise: Any) -> Any:
-    """Before Python 3.12, `asyncio.wait_for` can swallow a cancellation."""
+    """Awaits with a timeout. Replaces `asyncio.wait_for`, which can swallow a cancellation before Python 3.12."""
     task = asyncio.ensure_future(work)
     try:
         done, _ = await asyncio.wait([task], timeout=seconds)
@@ -58,7 +58,7 @@ class Slots:
         self._waiting: deque[asyncio.Future[Failure | None]] = deque()
 
     async def acquire(self, seconds: float) -> Failure | None:
-        """None if the caller has got a slot."""
+        """Waits for a slot. Returns None once the caller has the slot, or else the reason for the failure."""
         if self._free:
             self._free -= 1
             return None
@@ -117,11 +117,12 @@ async def _is_ready(step: Wait) -> bool:
         if step.to_write:
             loop.add_writer(step.descriptor, _settle, ready, True)
     except NotImplementedError:
-        # The default loop of Windows cannot watch a socket.
+        # The default event loop on Windows cannot watch a socket, so wait in a thread.
         return await asyncio.to_thread(step.block, step.seconds)
     timer = loop.call_later(step.seconds, _settle, ready, False)
     try:
-        # A busy loop may notice the timer before the answer, which is no fault of the node.
+        # Check the socket again after a timeout, because a busy loop may see the timer before an answer that has
+        # arrived.
         return await ready or step.block(0)
     finally:
         timer.cancel()
@@ -132,7 +133,7 @@ async def _is_ready(step: Wait) -> bool:
 
 
 def _settle(future: asyncio.Future[T], result: T) -> bool:
-    """False if the future has ended already."""
+    """Sets the result of a future. Returns False if the future is already done."""
     if future.done():
         return False
     future.set_result(result)
