@@ -14,13 +14,13 @@ use starling_core::name::NodeName;
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_proto::calls::not_understood;
 use starling_proto::control::{
-    BusiestKeys, ClusterView, Committed, ControlError, ControlServiceClient, DrainStatus, ForceRemove, ForceRemoved,
-    Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage,
-    RebuildProgress, RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
-    SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage,
+    BusiestKeys, Call, ClusterView, Committed, ControlError, DrainStatus, ForceRemove, ForceRemoved, Init,
+    InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
+    RefusedWrites, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
+    Tombstones, Transfers, Transition, VerifiedPage, call,
 };
-use starling_proto::hello::Features;
 use starling_proto::network::{Network, Tcp};
 use starling_proto::problems::NodeProblem;
 use starling_proto::trace::{Span, Trace};
@@ -32,18 +32,16 @@ use crate::denial::{NoAnswer, denial_of};
 use crate::error::{Attempt, ClientError};
 use crate::first_answer::{first_answer, once_ready};
 
-/// How long a new connection is tried again while the node throttles logins, or does not know the users yet.
+/// How long the client retries a new connection while the node throttles logins, or does not know the users yet.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A connection for the administration of one node.
 ///
 /// Each method takes a time limit, and returns [`ClientError::DeadlinePassed`] if the node does not answer within it.
-/// In a secure cluster each can be [denied](ClientError::is_denied). If the login ends and can be renewed, the client
-/// logs in again.
+/// A node that is too old for a call gives [`ClientError::Invalid`]. In a secure cluster, each call can be
+/// [denied](ClientError::is_denied). If the login ends and can be renewed, the client logs in again.
 pub struct ControlClient {
-    address: String,
-    features: Features,
-    service: ControlServiceClient<ControlConnection>,
+    connection: ControlConnection,
 }
 
 impl ControlClient {
@@ -64,8 +62,7 @@ impl ControlClient {
 
     pub(crate) async fn dial(network: &dyn Network, address: &str) -> Result<ControlClient, NoAnswer> {
         let opened = ControlConnection::dial(network, address).await;
-        let (connection, welcome) = opened.map_err(|error| NoAnswer::of_dial(&error, address))?;
-        Ok(ControlClient { address: address.to_owned(), features: welcome.features, service: connection.into() })
+        Ok(ControlClient { connection: opened.map_err(|error| NoAnswer::of_dial(&error, address))? })
     }
 
     /// Connects to the first of these addresses (`host:port`) that answers, and returns the cluster as this node sees
@@ -97,7 +94,7 @@ impl ControlClient {
         first_answer(addresses.into_iter().map(Into::into), deadline_in(within), ask).await
     }
 
-    /// Like [`ControlClient::connect_any_over`], but it makes no call, and so needs no right.
+    /// Like [`ControlClient::connect_any_over`], but it makes no call, and so needs no permission.
     ///
     /// # Errors
     /// Like [`ControlClient::connect_any_over`].
@@ -108,27 +105,35 @@ impl ControlClient {
 
     /// The address of the node.
     pub fn address(&self) -> &str {
-        &self.address
+        &self.connection.address
+    }
+
+    /// Makes any of the [calls](starling_proto::control::call) of the control service. The other methods are short forms of this one.
+    pub async fn ask<R>(&self, call: Call<R>, within: Duration) -> Result<R, ClientError> {
+        self.connection.ask(call_within(within), &call).await.map_err(|error| self.error_of(&error))
+    }
+
+    /// Like [`ControlClient::ask`], for a call whose reply may be a [`ControlError`].
+    pub async fn try_ask<T>(&self, call: Call<Result<T, ControlError>>, within: Duration) -> Result<T, ClientError> {
+        self.ask(call, within).await?.map_err(|error| match error {
+            ControlError::Incomplete(_) | ControlError::Waiting(_) => ClientError::Incomplete(error.to_string()),
+            ControlError::Internal(reason) => ClientError::Internal { address: self.address().to_owned(), reason },
+            ControlError::Invalid(_) | ControlError::AlreadyMember(_) => ClientError::Invalid(error.to_string()),
+        })
     }
 
     /// The status of this node.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn status(&self, within: Duration) -> Result<NodeStatus, ClientError> {
-        self.answer(self.service.status(call_within(within)).await)
+        self.ask(call::status(), within).await
     }
 
     /// The cluster as this node sees it.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn cluster(&self, within: Duration) -> Result<ClusterView, ClientError> {
-        self.answer(self.service.cluster(call_within(within)).await)
+        self.ask(call::cluster(), within).await
     }
 
     pub(crate) async fn try_cluster(&self, within: Duration) -> Result<ClusterView, NoAnswer> {
-        self.service.cluster(call_within(within)).await.map_err(|error| NoAnswer::of_call(&error))
+        self.connection.ask(call_within(within), &call::cluster()).await.map_err(|error| NoAnswer::of_call(&error))
     }
 
     /// Creates a cluster, and returns its first layout.
@@ -137,7 +142,7 @@ impl ControlClient {
     /// [`ClientError::Invalid`] if the request is not possible, [`ClientError::Incomplete`] if a member did not answer:
     /// run it again.
     pub async fn init(&self, init: Init, within: Duration) -> Result<Layout, ClientError> {
-        self.result(self.service.init(call_within(within), init).await)
+        self.try_ask(call::init(init), within).await
     }
 
     /// Stages changes of the ring on this node, after those already staged. Returns the plan for all of them.
@@ -146,10 +151,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the changes are not possible. None of them is staged then.
     pub async fn stage(&self, changes: Vec<Change>, within: Duration) -> Result<Plan, ClientError> {
-        if changes.iter().any(|change| matches!(change, Change::Rename { .. })) {
-            self.require(Features::RENAMING)?;
-        }
-        self.result(self.service.stage(call_within(within), changes).await)
+        self.try_ask(call::stage(changes), within).await
     }
 
     /// Discards the changes staged on this node, and returns them.
@@ -157,7 +159,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Internal`] if the node cannot store this.
     pub async fn unstage(&self, within: Duration) -> Result<Vec<Change>, ClientError> {
-        self.result(self.service.unstage(call_within(within)).await)
+        self.try_ask(call::unstage(), within).await
     }
 
     /// The plan for the changes staged on this node. None if nothing is staged.
@@ -165,7 +167,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the changes are no longer possible.
     pub async fn plan(&self, within: Duration) -> Result<Option<Plan>, ClientError> {
-        self.result(self.service.plan(call_within(within)).await)
+        self.try_ask(call::plan(), within).await
     }
 
     /// Proposes the staged plan with this checksum as the next layout.
@@ -174,7 +176,7 @@ impl ControlClient {
     /// [`ClientError::Invalid`] if another plan is staged, [`ClientError::Incomplete`] if too few members answer. The
     /// plan may still be chosen then.
     pub async fn commit(&self, plan: LayoutChecksum, within: Duration) -> Result<Committed, ClientError> {
-        self.result(self.service.commit(call_within(within), plan).await)
+        self.try_ask(call::commit(plan), within).await
     }
 
     /// The progress of the current layout change.
@@ -182,15 +184,12 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node belongs to no cluster.
     pub async fn transition(&self, within: Duration) -> Result<Transition, ClientError> {
-        self.result(self.service.transition(call_within(within)).await)
+        self.try_ask(call::transition(), within).await
     }
 
     /// The data that this node moves because the ring changed.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn transfers(&self, within: Duration) -> Result<Transfers, ClientError> {
-        self.answer(self.service.transfers(call_within(within)).await)
+        self.ask(call::transfers(), within).await
     }
 
     /// Starts anti-entropy on this node now. Returns a number for [`ControlClient::repair_progress`].
@@ -198,23 +197,17 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node does not serve.
     pub async fn repair(&self, scope: RepairScope, within: Duration) -> Result<u64, ClientError> {
-        self.result(self.service.repair(call_within(within), scope).await)
+        self.try_ask(call::repair(scope), within).await
     }
 
     /// The progress of a repair. None if it ended long ago, or before the node's last start.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn repair_progress(&self, number: u64, within: Duration) -> Result<Option<RepairProgress>, ClientError> {
-        self.answer(self.service.repairing(call_within(within), number).await)
+        self.ask(call::repair_progress(number), within).await
     }
 
     /// The progress of this node's rebuild after the loss of its disk (R8).
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn rebuild_progress(&self, within: Duration) -> Result<RebuildProgress, ClientError> {
-        self.answer(self.service.filling(call_within(within)).await)
+        self.ask(call::rebuild_progress(), within).await
     }
 
     /// The tombstones of the partitions for which this node leads tombstone GC.
@@ -222,15 +215,12 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node does not serve.
     pub async fn tombstones(&self, within: Duration) -> Result<Tombstones, ClientError> {
-        self.result(self.service.tombstones(call_within(within)).await)
+        self.try_ask(call::tombstones(), within).await
     }
 
     /// The plain settings of all buckets, as this node knows them.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn settings(&self, within: Duration) -> Result<Settings, ClientError> {
-        self.answer(self.service.settings(call_within(within)).await)
+        self.ask(call::settings(), within).await
     }
 
     /// Changes plain settings of a bucket. They reach the other nodes within seconds. Returns all settings of the
@@ -239,7 +229,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if a setting is not valid, or the node does not serve.
     pub async fn change_settings(&self, change: SettingsChange, within: Duration) -> Result<Registers, ClientError> {
-        self.result(self.service.set(call_within(within), change).await)
+        self.try_ask(call::change_settings(change), within).await
     }
 
     /// The plan for removing these members by force. Changes nothing.
@@ -247,114 +237,73 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if this is not possible, or not necessary.
     pub async fn force_plan(&self, dead: BTreeSet<NodeName>, within: Duration) -> Result<Plan, ClientError> {
-        self.result(self.service.force_plan(call_within(within), dead).await)
+        self.try_ask(call::force_plan(dead), within).await
     }
 
-    /// Removes members that are lost for good, with their data, although no majority is left without them. All
+    /// Removes members that are permanently lost, with their data, although no majority is left without them. All
     /// remaining members have to agree; they continue as a cluster with a new id.
     ///
     /// # Errors
     /// [`ClientError::Invalid`] like [`ControlClient::force_plan`]. [`ClientError::Incomplete`] if not all have agreed
     /// yet: repeat the call to continue.
     pub async fn force(&self, request: ForceRemove, within: Duration) -> Result<ForceRemoved, ClientError> {
-        self.result(self.service.force(call_within(within), request).await)
+        self.try_ask(call::force(request), within).await
     }
 
     /// Starts or ends draining: a drained node coordinates no requests and can be stopped. Returns the progress. Repeat
     /// the call to follow it.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn drain(&self, wanted: bool, within: Duration) -> Result<DrainStatus, ClientError> {
-        self.answer(self.service.drain(call_within(within), wanted).await)
+        self.ask(call::drain(wanted), within).await
     }
 
     /// The metrics of this node.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn metrics(&self, within: Duration) -> Result<NodeMetrics, ClientError> {
-        self.answer(self.service.vitals(call_within(within)).await)
+        self.ask(call::metrics(), within).await
     }
 
     /// Lets this node open a new connection to every other node that it knows, and returns the results.
-    ///
-    /// # Errors
-    /// [`ClientError::DeadlinePassed`]
     pub async fn probe_peers(&self, within: Duration) -> Result<Vec<PeerProbe>, ClientError> {
-        self.answer(self.service.reach(call_within(within)).await)
+        self.ask(call::probe_peers(), within).await
     }
 
     /// How well this node reaches each other member.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn peer_health(&self, within: Duration) -> Result<BTreeMap<NodeId, PeerHealth>, ClientError> {
-        self.require(Features::PEER_HEALTH)?;
-        self.answer(self.service.peer_health(call_within(within)).await)
+        self.ask(call::peer_health(), within).await
     }
 
-    /// The writes that this node has recently refused because of what their keys hold. One entry for each bucket.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
+    /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket.
     pub async fn refused_writes(&self, within: Duration) -> Result<Vec<RefusedWrites>, ClientError> {
-        self.require(Features::REFUSED_WRITES)?;
-        self.answer(self.service.refused_writes(call_within(within)).await)
+        self.ask(call::refused_writes(), within).await
     }
 
     /// Why this node cannot serve, will soon stop serving, or would not start again.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn problems(&self, within: Duration) -> Result<Vec<NodeProblem>, ClientError> {
-        self.require(Features::PROBLEMS)?;
-        self.answer(self.service.problems(call_within(within)).await)
+        self.ask(call::problems(), within).await
     }
 
     /// The CPU time, context switches and memory of this node's process since its start.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn process_usage(&self, within: Duration) -> Result<ProcessUsage, ClientError> {
-        self.require(Features::PROCESS_USAGE)?;
-        self.answer(self.service.process_usage(call_within(within)).await)
+        self.ask(call::process_usage(), within).await
     }
 
-    /// Running nodes that have lost their place to another directory.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
+    /// Running nodes whose data directory was replaced by another one.
     pub async fn displaced_nodes(&self, within: Duration) -> Result<Vec<PeerView>, ClientError> {
-        self.require(Features::DISPLACED_NODES)?;
-        self.answer(self.service.displaced_nodes(call_within(within)).await)
+        self.ask(call::displaced_nodes(), within).await
     }
 
     /// Where this node listens for HTTP; none if it does not.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn http_address(&self, within: Duration) -> Result<Option<SocketAddr>, ClientError> {
-        self.require(Features::TELEMETRY)?;
-        self.answer(self.service.http_address(call_within(within)).await)
+        self.ask(call::http_address(), within).await
     }
 
     /// The keys that clients have recently asked this node for most often.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn busiest_keys(&self, within: Duration) -> Result<BusiestKeys, ClientError> {
-        self.require(Features::TELEMETRY)?;
-        self.answer(self.service.busiest_keys(call_within(within)).await)
+        self.ask(call::busiest_keys(), within).await
     }
 
     /// The spans of a recent sampled trace that have ended on this node.
-    ///
-    /// # Errors
-    /// [`ClientError::Invalid`] if the node is too old for this.
     pub async fn spans(&self, trace: Trace, within: Duration) -> Result<Vec<Span>, ClientError> {
-        self.require(Features::TELEMETRY)?;
-        self.answer(self.service.spans(call_within(within), trace.id).await)
+        self.ask(call::spans(trace.id), within).await
     }
 
     /// Replaces the faults that this node injects, if any are given, and returns the current ones.
@@ -366,45 +315,42 @@ impl ControlClient {
         faults: Option<InjectedFaults>,
         within: Duration,
     ) -> Result<InjectedFaults, ClientError> {
-        self.result(self.service.trouble(call_within(within), faults).await)
+        self.try_ask(call::inject_faults(faults), within).await
     }
 
-    /// Lets this node take the place of the member whose name it has, although the member may come back. If another
-    /// directory has replaced the node's own by mistake, that one is given up, and the node brings back all its data.
-    /// Returns the directory with which it continues after a restart.
+    /// Makes this node the member whose name it has, although the member's old disk may come back. If another
+    /// directory has replaced the node's own by mistake, the replacement is given up, and the node brings back all its
+    /// data. Returns the id that the node's directory has after a restart.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if no place is free, or the node is of an earlier build.
+    /// [`ClientError::Invalid`] if no place is free.
     pub async fn take_place(&self, within: Duration) -> Result<DirectoryId, ClientError> {
-        self.require(Features::RESTORATION)?;
-        self.result(self.service.take_place(call_within(within)).await)
+        self.try_ask(call::take_place(), within).await
     }
 
     /// Lets the members of a cluster continue as a new cluster, because all of them run on copies of their directories.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if the cluster can heal itself, a copy is missing, or a node is of an earlier build.
+    /// [`ClientError::Invalid`] if the cluster can heal itself, or a copy is missing.
     /// Nothing has changed then.
     pub async fn restore_copies(
         &self,
         request: RestoreCopies,
         within: Duration,
     ) -> Result<RestoredCopies, ClientError> {
-        self.require(Features::RESTORATION)?;
-        self.result(self.service.restore_copies(call_within(within), request).await)
+        self.try_ask(call::restore_copies(request), within).await
     }
 
     /// Silences connections that this node has opened to others.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if the node was not started with `--chaos`, or is too old for this.
+    /// [`ClientError::Invalid`] if the node was not started with `--chaos`.
     pub async fn silence_connections(
         &self,
         connections: SilencedConnections,
         within: Duration,
     ) -> Result<(), ClientError> {
-        self.require(Features::SILENCE)?;
-        self.result(self.service.silence(call_within(within), connections).await)
+        self.try_ask(call::silence_connections(connections), within).await
     }
 
     /// Checks the data on this node's disk: some partitions, starting with this one.
@@ -412,7 +358,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Internal`] if the disk cannot be read.
     pub async fn verify(&self, from: Partition, within: Duration) -> Result<VerifiedPage, ClientError> {
-        self.result(self.service.verify(call_within(within), from).await)
+        self.try_ask(call::verify(from), within).await
     }
 
     /// The whole layout log.
@@ -425,7 +371,7 @@ impl ControlClient {
         loop {
             let after = log.last().map_or(Epoch(0), |last| last.epoch);
             let left = deadline.saturating_duration_since(Instant::now());
-            let page = self.result(self.service.log(call_within(left), after).await)?;
+            let page = self.try_ask(call::log(after), left).await?;
             if page.is_empty() {
                 return Ok(log);
             }
@@ -433,29 +379,16 @@ impl ControlClient {
         }
     }
 
-    /// Nodes of earlier builds do not know newer calls.
-    fn require(&self, features: Features) -> Result<(), ClientError> {
-        if self.features.include(features) {
-            return Ok(());
+    fn error_of(&self, error: &RpcError) -> ClientError {
+        let address = self.address().to_owned();
+        if let Some(denied) = denial_of(error) {
+            return NoAnswer::of_denied(&denied).into_error(&address);
         }
-        Err(ClientError::Invalid(format!("the node at {} is of an earlier build: upgrade it first", self.address)))
-    }
-
-    fn answer<T>(&self, answer: Result<T, RpcError>) -> Result<T, ClientError> {
-        answer.map_err(|error| {
-            if let Some(denied) = denial_of(&error) {
-                return NoAnswer::of_denied(&denied).into_error(&self.address);
-            }
-            let attempt = Attempt { address: self.address.clone(), reason: error.to_string() };
-            ClientError::DeadlinePassed { tried: vec![attempt] }
-        })
-    }
-
-    fn result<T>(&self, answer: Result<Result<T, ControlError>, RpcError>) -> Result<T, ClientError> {
-        self.answer(answer)?.map_err(|error| match error {
-            ControlError::Incomplete(_) | ControlError::Waiting(_) => ClientError::Incomplete(error.to_string()),
-            ControlError::Internal(reason) => ClientError::Internal { address: self.address.clone(), reason },
-            ControlError::Invalid(_) | ControlError::AlreadyMember(_) => ClientError::Invalid(error.to_string()),
-        })
+        match not_understood(error) {
+            Some(reason) => ClientError::Invalid(format!(
+                "the node at {address} is of an earlier build: upgrade it first ({reason})"
+            )),
+            None => ClientError::DeadlinePassed { tried: vec![Attempt { address, reason: error.to_string() }] },
+        }
     }
 }

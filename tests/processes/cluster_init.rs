@@ -8,8 +8,7 @@ use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::quorum::ReplicaCount;
 use starling_core::token::PartitionCount;
 use starling_proto::call_within;
-use starling_proto::connection::{client_limits, client_transport};
-use starling_proto::control::ControlServiceClient;
+use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::{Tcp, dial};
 use starling_tests::{Cluster, short_or_soak};
@@ -47,10 +46,12 @@ async fn an_interrupted_init_is_completed_by_the_next_one() {
     let id = ClusterId(0x51);
     let mut members = Vec::new();
     for index in 1..=3 {
-        members.push(control(&cluster, index).await.candidate(call_within(CALL_TIMEOUT), id).await.unwrap().unwrap());
+        members.push(
+            control(&cluster, index).await.ask(call_within(CALL_TIMEOUT), &call::candidate(id)).await.unwrap().unwrap(),
+        );
     }
     let layout = layout_of(id, members);
-    control(&cluster, 1).await.adopt(call_within(CALL_TIMEOUT), layout.clone()).await.unwrap().unwrap();
+    control(&cluster, 1).await.ask(call_within(CALL_TIMEOUT), &call::adopt(layout.clone())).await.unwrap().unwrap();
 
     assert_eq!(cluster.init_through(2, BTreeMap::new()).await.unwrap(), layout);
     assert_eq!(memberships(&cluster).await, [Some(id); 3]);
@@ -60,8 +61,10 @@ async fn an_interrupted_init_is_completed_by_the_next_one() {
 async fn a_node_reserved_for_one_cluster_refuses_the_layout_of_another() {
     let cluster = Cluster::start_uninitialised(2).await;
     let (ours, theirs) = (ClusterId(1), ClusterId(2));
-    let member = control(&cluster, 1).await.candidate(call_within(CALL_TIMEOUT), ours).await.unwrap().unwrap();
-    let adopted = control(&cluster, 1).await.adopt(call_within(CALL_TIMEOUT), layout_of(theirs, vec![member])).await;
+    let member =
+        control(&cluster, 1).await.ask(call_within(CALL_TIMEOUT), &call::candidate(ours)).await.unwrap().unwrap();
+    let adopted =
+        control(&cluster, 1).await.ask(call_within(CALL_TIMEOUT), &call::adopt(layout_of(theirs, vec![member]))).await;
     let refused = adopted.unwrap().unwrap_err().to_string();
     assert!(refused.contains("not kept free for this cluster"), "{refused}");
     assert_eq!(memberships(&cluster).await, [None; 2]);
@@ -72,10 +75,10 @@ fn layout_of(cluster: ClusterId, members: Vec<Member>) -> Layout {
     Layout::first(FirstLayout { cluster, partitions, replicas, members, buckets: BTreeMap::new() }).unwrap()
 }
 
-async fn control(cluster: &Cluster, index: usize) -> ControlServiceClient {
+async fn control(cluster: &Cluster, index: usize) -> ControlChannel {
     let hello = Hello::of_client(Class::Control, None);
-    let (stream, _welcome) = dial(&Tcp, cluster.address(index), &hello, CALL_TIMEOUT).await.unwrap();
-    ControlServiceClient::new(client_limits(Class::Control), client_transport(stream, Class::Control)).spawn()
+    let (stream, welcome) = dial(&Tcp, cluster.address(index), &hello, CALL_TIMEOUT).await.unwrap();
+    ControlChannel::spawn(stream, &welcome)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,9 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_gossip::{Announcement, Gossip, HintTargets, Settings, ShortText, Standing, Timing};
-use starling_proto::BUILD;
+use starling_proto::calls::{self, not_understood};
+use starling_proto::control::{ControlRequest, ControlResponse, call};
 use starling_proto::hello::{self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
+use starling_proto::network::Tcp;
+use starling_proto::{BUILD, call_within};
 use starling_tests::{Bucket, Cluster, Recorder, eventually, level};
+use tarpc::client::stub::Stub as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -225,4 +229,30 @@ async fn forged_gossip_does_not_separate_a_member_from_its_peers() {
     check_serves(&bucket, 2).await;
     let after = resident_bytes(&cluster).await;
     assert!(after < before + MAX_GROWTH, "the memory grew from {before} to {after} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_control_call_or_required_option_is_refused_in_words_and_the_connection_stays() {
+    starling_core::options! {
+        struct Later {
+            optional 1 => is_brief: bool,
+            required 2 => is_dry_run: bool,
+        }
+    }
+    let (cluster, within) = (Cluster::start_uninitialised(1).await, Duration::from_secs(30));
+    let hello = Hello::of_client(Class::Control, None);
+    let (stream, _) = starling_proto::network::dial(&Tcp, cluster.address(1), &hello, within).await.unwrap();
+    let (caller, calls) = calls::client::open::<ControlRequest, ControlResponse>(stream, Class::Control);
+    tokio::spawn(calls);
+    let status = async |number, options: Later| {
+        let response = caller.call(call_within(within), ControlRequest::new(number, &options)).await;
+        let response = response.map_err(|error| not_understood(&error).unwrap().to_owned())?;
+        Ok::<_, String>(call::status().reply(&response).unwrap())
+    };
+
+    let refused = status(9999, Later::default()).await.unwrap_err();
+    assert!(refused.ends_with("it has no control call with the number 9999; upgrade the node"), "{refused}");
+    let refused = status(0, Later { is_dry_run: true, is_brief: false }).await.unwrap_err();
+    assert!(refused.contains("it requires option 2"), "{refused}");
+    assert_eq!(status(0, Later { is_brief: true, is_dry_run: false }).await.unwrap().name.as_str(), "n1");
 }

@@ -4,90 +4,67 @@
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt as _;
-use starling_proto::connection::{client_limits, client_transport};
-use starling_proto::control::{ControlServiceRequest as Request, ControlServiceResponse as Response};
-use starling_proto::hello::{Class, Hello, HelloError, NodeIdentity, ServerHello};
+use starling_proto::control::{Call, ControlChannel};
+use starling_proto::hello::{Class, Hello, HelloError, NodeIdentity};
 use starling_proto::network::{Network, dial};
 use starling_proto::{CallContext, RpcError};
-use tarpc::client::stub::Stub;
-use tarpc::client::{Channel, NewClient};
-use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
 use crate::connection::{DIAL_TIMEOUT, lock};
 use crate::denial::has_login_ended;
 
 pub(super) struct ControlConnection {
-    address: String,
-    /// A replacement has to reach this same process: the caller may rely on what its earlier calls did there.
+    pub address: String,
+    /// A new connection has to reach this same process, because the caller may rely on the effects of its earlier calls.
     node: NodeIdentity,
     /// None if a new connection would have the same login.
     network: Option<Arc<dyn Network>>,
-    open: Mutex<Arc<Open>>,
-}
-
-struct Open {
-    channel: Channel<Request, Response>,
-    /// Carries the calls. Ends with the connection.
-    task: JoinHandle<()>,
+    channel: Mutex<Arc<ControlChannel>>,
 }
 
 impl ControlConnection {
-    pub async fn dial(network: &dyn Network, address: &str) -> Result<(ControlConnection, ServerHello), HelloError> {
-        let (open, welcome) = Open::dial(network, address).await?;
-        let (address, node) = (address.to_owned(), welcome.node.clone());
-        Ok((ControlConnection { address, node, network: network.for_new_login(), open: Mutex::new(open) }, welcome))
+    pub async fn dial(network: &dyn Network, address: &str) -> Result<ControlConnection, HelloError> {
+        let (channel, node) = open(network, address).await?;
+        let (address, network) = (address.to_owned(), network.for_new_login());
+        Ok(ControlConnection { address, node, network, channel: Mutex::new(channel) })
     }
 
-    /// Replaces the connection. The error is the refusal of the new login. None if there is no new connection for any
-    /// other reason.
-    async fn reopen(&self, network: &dyn Network, context: &CallContext) -> Option<Result<Arc<Open>, RpcError>> {
-        match timeout_at(context.deadline.into(), Open::dial(network, &self.address)).await.ok()? {
-            Ok((open, welcome)) if welcome.node == self.node => {
-                *lock(&self.open) = Arc::clone(&open);
-                Some(Ok(open))
+    /// Sends the call a second time only if the node has refused it because the login has ended.
+    pub async fn ask<R>(&self, context: CallContext, call: &Call<R>) -> Result<R, RpcError> {
+        let channel = Arc::clone(&lock(&self.channel));
+        let Some(network) = self.network.as_deref() else { return channel.ask(context, call).await };
+        // A node closes a connection some time after its login has ended.
+        let error = if channel.is_closed() {
+            RpcError::Shutdown
+        } else {
+            match channel.ask(context, call).await {
+                Err(error) if has_login_ended(&error) => error,
+                answer => return answer,
+            }
+        };
+        // Boxed, or the future of each command would contain the future of a dial.
+        let channel = self.reopen(network, &context).boxed().await.unwrap_or(Err(error))?;
+        channel.ask(context, call).await
+    }
+
+    /// Replaces the connection. Returns an error if the node refuses the new login, and none after any other failure.
+    async fn reopen(
+        &self,
+        network: &dyn Network,
+        context: &CallContext,
+    ) -> Option<Result<Arc<ControlChannel>, RpcError>> {
+        match timeout_at(context.deadline.into(), open(network, &self.address)).await.ok()? {
+            Ok((channel, node)) if node == self.node => {
+                *lock(&self.channel) = Arc::clone(&channel);
+                Some(Ok(channel))
             }
             Err(HelloError::Denied(denied)) => Some(Err(RpcError::Server(denied.into()))),
             Ok(_) | Err(_) => None,
         }
     }
-
-    /// A call is sent a second time only if the node has refused it without looking at it.
-    async fn send(&self, context: CallContext, request: Request) -> Result<Response, RpcError> {
-        let open = Arc::clone(&lock(&self.open));
-        let Some(network) = self.network.as_deref() else { return open.channel.call(context, request).await };
-        // A node closes a connection some time after its login has ended.
-        let error = if open.task.is_finished() {
-            RpcError::Shutdown
-        } else {
-            match open.channel.call(context, request.clone()).await {
-                Err(error) if has_login_ended(&error) => error,
-                answer => return answer,
-            }
-        };
-        let open = self.reopen(network, &context).await.unwrap_or(Err(error))?;
-        open.channel.call(context, request).await
-    }
 }
 
-impl Stub for ControlConnection {
-    type Req = Request;
-    type Resp = Response;
-
-    async fn call(&self, context: CallContext, request: Request) -> Result<Response, RpcError> {
-        // Boxed, or the future of each command would contain those of a dial.
-        self.send(context, request).boxed().await
-    }
-}
-
-impl Open {
-    async fn dial(network: &dyn Network, address: &str) -> Result<(Arc<Open>, ServerHello), HelloError> {
-        let hello = Hello::of_client(Class::Control, None);
-        let (stream, welcome) = dial(network, address, &hello, DIAL_TIMEOUT).await?;
-        let transport = client_transport(stream, Class::Control);
-        let NewClient { client, dispatch } = tarpc::client::new(client_limits(Class::Control), transport);
-        // Each call reports a broken connection itself.
-        let task = tokio::spawn(dispatch.map(drop));
-        Ok((Arc::new(Open { channel: client, task }), welcome))
-    }
+async fn open(network: &dyn Network, address: &str) -> Result<(Arc<ControlChannel>, NodeIdentity), HelloError> {
+    let (stream, welcome) = dial(network, address, &Hello::of_client(Class::Control, None), DIAL_TIMEOUT).await?;
+    Ok((Arc::new(ControlChannel::spawn(stream, &welcome)), welcome.node))
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::name::NodeName;
-use starling_proto::connection::{client_limits, client_transport};
-use starling_proto::control::ControlServiceClient;
+use starling_proto::control::ControlChannel;
 use starling_proto::hello::{Class, Hello, HelloError, NodeIdentity, ServerHello};
 use starling_proto::network::{Network, dial};
 
@@ -19,7 +18,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`HelloError`] if the node cannot be reached.
-    pub async fn control_at(&self, address: &str) -> Result<ControlServiceClient, HelloError> {
+    pub async fn control_at(&self, address: &str) -> Result<ControlChannel, HelloError> {
         Ok(self.control_and_hello_at(address).await?.0)
     }
 
@@ -27,7 +26,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As for [`Cluster::control_at`].
-    pub async fn control_and_hello_at(&self, address: &str) -> Result<(ControlServiceClient, ServerHello), HelloError> {
+    pub async fn control_and_hello_at(&self, address: &str) -> Result<(ControlChannel, ServerHello), HelloError> {
         self.dial_control(&*self.network, address).await
     }
 
@@ -36,11 +35,10 @@ impl Cluster {
         &self,
         network: &dyn Network,
         address: &str,
-    ) -> Result<(ControlServiceClient, ServerHello), HelloError> {
+    ) -> Result<(ControlChannel, ServerHello), HelloError> {
         let hello = Hello { from: Some(self.node_identity()), ..Hello::of_client(Class::Control, None) };
         let (stream, answer) = dial(network, address, &hello, DIAL_TIMEOUT).await?;
-        let transport = client_transport(stream, Class::Control);
-        Ok((ControlServiceClient::new(client_limits(Class::Control), transport).spawn(), answer))
+        Ok((ControlChannel::spawn(stream, &answer), answer))
     }
 
     /// A control connection to the node with this name, at the address that it advertises.
@@ -48,7 +46,7 @@ impl Cluster {
     /// # Errors
     /// The node cannot be reached, or another one answers there, because the configuration was copied. The answers of the
     /// other node must not be taken for those of this one.
-    pub async fn control_of_named(&self, name: &NodeName, address: &str) -> Result<ControlServiceClient, String> {
+    pub async fn control_of_named(&self, name: &NodeName, address: &str) -> Result<ControlChannel, String> {
         let (control, hello) = self.control_and_hello_at(address).await.map_err(|error| error.to_string())?;
         if hello.node.name == *name {
             return Ok(control);
@@ -61,7 +59,7 @@ impl Cluster {
     }
 
     /// A control connection to a node at any of its known addresses; none if it cannot be reached.
-    pub async fn control_of(&self, node: NodeId) -> Option<(ControlServiceClient, ServerHello)> {
+    pub async fn control_of(&self, node: NodeId) -> Option<(ControlChannel, ServerHello)> {
         self.control_over(&*self.network, node).await
     }
 
@@ -70,12 +68,12 @@ impl Cluster {
         &self,
         network: &dyn Network,
         node: NodeId,
-    ) -> Option<(ControlServiceClient, ServerHello)> {
+    ) -> Option<(ControlChannel, ServerHello)> {
         self.control_if(network, node, |found| !self.is_impostor(found)).await
     }
 
     /// As [`Cluster::control_of`], whatever name the node has. The caller has to check the name.
-    pub(super) async fn control_under_any_name(&self, node: NodeId) -> Option<(ControlServiceClient, ServerHello)> {
+    pub(super) async fn control_under_any_name(&self, node: NodeId) -> Option<(ControlChannel, ServerHello)> {
         self.control_if(&*self.network, node, |_| true).await
     }
 
@@ -84,7 +82,7 @@ impl Cluster {
         network: &dyn Network,
         node: NodeId,
         is_accepted: impl Fn(&NodeIdentity) -> bool,
-    ) -> Option<(ControlServiceClient, ServerHello)> {
+    ) -> Option<(ControlChannel, ServerHello)> {
         for address in self.addresses_of(node) {
             match self.dial_control(network, &address).await {
                 Ok((control, hello)) if hello.node.node == node && is_accepted(&hello.node) => {

@@ -14,7 +14,7 @@ use starling_core::paxos::Exclusion;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Entry, Epoch, Ring};
 use starling_proto::call_within;
-use starling_proto::control::ControlServiceClient;
+use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::trace::Trace;
@@ -227,11 +227,11 @@ impl Cluster {
     }
 }
 
-async fn read_log(control: &ControlServiceClient, after: Epoch) -> anyhow::Result<Vec<Entry>> {
+async fn read_log(control: &ControlChannel, after: Epoch) -> anyhow::Result<Vec<Entry>> {
     let mut log: Vec<Entry> = Vec::new();
     loop {
         let known = log.last().map_or(after, |entry| entry.epoch);
-        let page = control.log(call_within(CALL_TIMEOUT), known).await??;
+        let page = control.ask(call_within(CALL_TIMEOUT), &call::log(known)).await??;
         if page.is_empty() {
             return Ok(log);
         }

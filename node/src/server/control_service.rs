@@ -1,4 +1,4 @@
-//! The control service: translates the calls of operators and of `cluster init` for this node's services.
+//! The handlers of the control calls, which [`starling_proto::control::call`] declares with their permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::access::{Accounts, Need, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
@@ -15,24 +14,23 @@ use starling_core::name::{NodeName, ObjectKey};
 use starling_core::ring::{Entry, Epoch};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
-use starling_proto::CallContext;
 use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
+use starling_proto::calls::refusal;
+use starling_proto::control::call::ControlService;
 use starling_proto::control::{
-    BusiestKeys, ClusterView, Committed, ControlError, ControlService, ControlServiceRequest as Request,
-    ControlServiceResponse as Response, DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics,
-    NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration,
-    RegistrationError, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
-    Tombstones, Transfers, Transition, VerifiedPage,
+    Accepted, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus,
+    ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan,
+    ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope,
+    Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition,
+    VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
-use tarpc::ServerError;
-use tarpc::server::Serve as _;
+use starling_proto::{BUILD, ServerError};
+use tarpc::RequestName as _;
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
-use crate::server::acts;
-use crate::server::rights::authorize_control;
 use crate::services::stats;
 use crate::support::security::Caller;
 
@@ -47,18 +45,24 @@ impl Control {
         Control { node: Arc::clone(node), caller }
     }
 
-    /// Answers a call if the caller has the right, and records an administrative act.
-    pub async fn answer(self, context: CallContext, request: Request) -> Result<Response, ServerError> {
-        let (security, caller, tasks) =
-            (Arc::clone(&self.node.security), self.caller.clone(), self.node.cluster.tasks.clone());
-        authorize_control(&security, &caller, &request)?;
-        let act = security.tls().and_then(|_| acts::describe(&request));
-        let answering = self.serve().serve(context, request).boxed();
-        let Some(act) = act else { return answering.await };
-        // In a task, because the act continues if the caller goes.
-        let recorded = answering.inspect_ok(move |response| security.audit(&caller, &act, acts::outcome_of(response)));
-        let answer = tasks.spawn_for_request(recorded).await;
-        answer.unwrap_or_else(|panic| Err(ServerError::new(ErrorKind::Other, panic.to_string())))
+    /// Answers a call if the caller has the permission, and writes the audit record of a call that changes something.
+    pub async fn answer(self, request: ControlRequest) -> Result<ControlResponse, ServerError> {
+        let accepted = self.clone().accept(&request).map_err(|error| refusal(BUILD, error.reason()));
+        let Accepted { requirement, act, answer } = accepted?;
+        let (security, caller) = (Arc::clone(&self.node.security), self.caller);
+        match requirement {
+            Requirement::User(need) => security.authorize(&caller, &need, request.name())?,
+            Requirement::Peer => security.authorize_peer(&caller, request.name())?,
+            Requirement::CertifiedNode => security.authorize_certified_node(&caller, request.name())?,
+        }
+        let Some(act) = act.filter(|_| security.tls().is_some()) else { return Ok(answer.await.0) };
+        // A task of its own writes the record even if the caller disconnects.
+        let recorded = self.node.cluster.tasks.spawn_for_request(async move {
+            let (response, outcome) = answer.await;
+            security.audit(&caller, &act, outcome);
+            response
+        });
+        recorded.await.map_err(|panic| ServerError::new(ErrorKind::Other, panic.to_string()))
     }
 
     fn rights(&self) -> Arc<Rights> {
@@ -76,7 +80,7 @@ impl Control {
         self.node.chaos.as_deref().ok_or_else(|| ControlError::Invalid(refused.to_owned()))
     }
 
-    /// Runs a call to its end, even if the operator has gone: the cluster must not stay half changed.
+    /// Runs a call to its end, even if the operator disconnects, because the cluster must not stay half changed.
     async fn finish<T: Send + 'static, E: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, E>> + Send + 'static,
@@ -88,151 +92,151 @@ impl Control {
 }
 
 impl ControlService for Control {
-    async fn status(self, _: CallContext) -> NodeStatus {
+    async fn status(self) -> NodeStatus {
         self.node.stats.status()
     }
 
-    async fn cluster(self, _: CallContext) -> ClusterView {
+    async fn cluster(self) -> ClusterView {
         self.node.stats.cluster_view()
     }
 
-    async fn init(self, _: CallContext, request: Init) -> Result<Layout, ControlError> {
+    async fn init(self, request: Init) -> Result<Layout, ControlError> {
         let init = Arc::clone(&self.node.init);
         self.finish(async move { init.init(request).await }, ControlError::Internal).await
     }
 
-    async fn candidate(self, _: CallContext, cluster: ClusterId) -> Result<Member, ControlError> {
+    async fn candidate(self, cluster: ClusterId) -> Result<Member, ControlError> {
         self.node.init.candidate(cluster)
     }
 
-    async fn adopt(self, _: CallContext, layout: Layout) -> Result<LayoutChecksum, ControlError> {
+    async fn adopt(self, layout: Layout) -> Result<LayoutChecksum, ControlError> {
         self.node.init.adopt(layout).await
     }
 
-    async fn log(self, _: CallContext, after: Epoch) -> Result<Vec<Entry>, ControlError> {
+    async fn log(self, after: Epoch) -> Result<Vec<Entry>, ControlError> {
         let entries = self.node.cluster.log_page(after).await;
         entries.map_err(|error| ControlError::Internal(error.to_string()))
     }
 
-    async fn stage(self, _: CallContext, changes: Vec<Change>) -> Result<Plan, ControlError> {
+    async fn stage(self, changes: Vec<Change>) -> Result<Plan, ControlError> {
         self.node.ring_changes.stage(changes).await
     }
 
-    async fn unstage(self, _: CallContext) -> Result<Vec<Change>, ControlError> {
+    async fn unstage(self) -> Result<Vec<Change>, ControlError> {
         self.node.ring_changes.unstage().await
     }
 
-    async fn plan(self, _: CallContext) -> Result<Option<Plan>, ControlError> {
+    async fn plan(self) -> Result<Option<Plan>, ControlError> {
         self.node.ring_changes.plan().await
     }
 
-    async fn commit(self, _: CallContext, plan: LayoutChecksum) -> Result<Committed, ControlError> {
+    async fn commit(self, plan: LayoutChecksum) -> Result<Committed, ControlError> {
         let changes = Arc::clone(&self.node.ring_changes);
         self.finish(async move { changes.commit(plan).await }, ControlError::Internal).await
     }
 
-    async fn transition(self, _: CallContext) -> Result<Transition, ControlError> {
+    async fn transition(self) -> Result<Transition, ControlError> {
         self.node.ring_changes.transition().await
     }
 
-    async fn transfers(self, _: CallContext) -> Transfers {
+    async fn transfers(self) -> Transfers {
         self.node.streaming.transfers().await
     }
 
-    async fn repair(self, _: CallContext, scope: RepairScope) -> Result<u64, ControlError> {
+    async fn repair(self, scope: RepairScope) -> Result<u64, ControlError> {
         self.node.repairs.start(scope)
     }
 
-    async fn repairing(self, _: CallContext, number: u64) -> Option<RepairProgress> {
+    async fn repair_progress(self, number: u64) -> Option<RepairProgress> {
         self.node.repairs.progress(number)
     }
 
-    async fn verify(self, _: CallContext, from: Partition) -> Result<VerifiedPage, ControlError> {
+    async fn verify(self, from: Partition) -> Result<VerifiedPage, ControlError> {
         let (mut page, may_see) = (self.node.disk_check.verify_from(from).await?, self.may_see_key());
         page.flaws.iter_mut().for_each(|flaw| flaw.key = flaw.key.take().filter(&may_see));
         Ok(page)
     }
 
-    async fn register(self, _: CallContext, request: Registration) -> Result<NodeId, RegistrationError> {
+    async fn register(self, request: Registration) -> Result<NodeId, RegistrationError> {
         let disks = Arc::clone(&self.node.disks);
         self.finish(async move { disks.register(request, false).await }, RegistrationError::Unavailable).await
     }
 
-    async fn filling(self, _: CallContext) -> RebuildProgress {
+    async fn rebuild_progress(self) -> RebuildProgress {
         self.node.rebuild.progress()
     }
 
-    async fn tombstones(self, _: CallContext) -> Result<Tombstones, ControlError> {
+    async fn tombstones(self) -> Result<Tombstones, ControlError> {
         self.node.tombstone_gc.status().await
     }
 
-    async fn settings(self, _: CallContext) -> Settings {
+    async fn settings(self) -> Settings {
         let rights = self.rights();
         self.node.cluster.store.settings().only_of(|bucket| rights.sees(bucket))
     }
 
-    async fn set(self, _: CallContext, request: SettingsChange) -> Result<Registers, ControlError> {
+    async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
         self.node.settings.set(request).await
     }
 
-    async fn force_plan(self, _: CallContext, dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> {
+    async fn force_plan(self, dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> {
         self.node.forced_removal.plan(&dead).await
     }
 
-    async fn force(self, _: CallContext, request: ForceRemove) -> Result<ForceRemoved, ControlError> {
+    async fn force(self, request: ForceRemove) -> Result<ForceRemoved, ControlError> {
         let removal = Arc::clone(&self.node.forced_removal);
         self.finish(async move { removal.remove(request).await }, ControlError::Internal).await
     }
 
-    async fn drain(self, _: CallContext, wanted: bool) -> DrainStatus {
+    async fn drain(self, wanted: bool) -> DrainStatus {
         self.node.coordinator.drain(wanted)
     }
 
-    async fn vitals(self, _: CallContext) -> NodeMetrics {
+    async fn metrics(self) -> NodeMetrics {
         self.node.stats.metrics()
     }
 
-    async fn reach(self, _: CallContext) -> Vec<PeerProbe> {
+    async fn probe_peers(self) -> Vec<PeerProbe> {
         self.node.stats.reach_peers().await
     }
 
-    async fn peer_health(self, _: CallContext) -> BTreeMap<NodeId, PeerHealth> {
+    async fn peer_health(self) -> BTreeMap<NodeId, PeerHealth> {
         self.node.cluster.peer_health()
     }
 
-    async fn refused_writes(self, _: CallContext) -> Vec<RefusedWrites> {
+    async fn refused_writes(self) -> Vec<RefusedWrites> {
         let (mut refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
         refused.retain(|writes| may_see(&writes.key));
         refused
     }
 
-    async fn problems(self, _: CallContext) -> Vec<NodeProblem> {
+    async fn problems(self) -> Vec<NodeProblem> {
         self.node.health.problems_after_inspection().await.into_iter().map(NodeProblem::from).collect()
     }
 
-    async fn process_usage(self, _: CallContext) -> ProcessUsage {
+    async fn process_usage(self) -> ProcessUsage {
         stats::process_usage()
     }
 
-    async fn displaced_nodes(self, _: CallContext) -> Vec<PeerView> {
+    async fn displaced_nodes(self) -> Vec<PeerView> {
         self.node.stats.displaced_nodes()
     }
 
-    async fn http_address(self, _: CallContext) -> Option<SocketAddr> {
+    async fn http_address(self) -> Option<SocketAddr> {
         self.node.http_address.get().copied()
     }
 
-    async fn busiest_keys(self, _: CallContext) -> BusiestKeys {
+    async fn busiest_keys(self) -> BusiestKeys {
         let (mut busiest, may_see) = (self.node.telemetry.keys.busiest(Instant::now()), self.may_see_key());
         busiest.keys.retain(|busy| may_see(&busy.key));
         busiest
     }
 
-    async fn spans(self, _: CallContext, trace: u128) -> Vec<Span> {
+    async fn spans(self, trace: u128) -> Vec<Span> {
         self.node.telemetry.tracer.spans_of(trace)
     }
 
-    async fn trouble(self, _: CallContext, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {
+    async fn inject_faults(self, faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {
         let chaos = self.chaos()?;
         if let Some(faults) = faults {
             chaos.set(faults);
@@ -240,61 +244,61 @@ impl ControlService for Control {
         Ok(chaos.faults())
     }
 
-    async fn take_place(self, _: CallContext) -> Result<DirectoryId, ControlError> {
+    async fn take_place(self) -> Result<DirectoryId, ControlError> {
         let disks = Arc::clone(&self.node.disks);
         self.finish(async move { disks.take_place().await }, ControlError::Internal).await
     }
 
-    async fn register_confirmed(self, _: CallContext, request: Registration) -> Result<NodeId, RegistrationError> {
+    async fn register_confirmed(self, request: Registration) -> Result<NodeId, RegistrationError> {
         let disks = Arc::clone(&self.node.disks);
         self.finish(async move { disks.register(request, true).await }, RegistrationError::Unavailable).await
     }
 
-    async fn reaped_since(self, _: CallContext, epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> {
-        let reaped = self.node.cluster.store.read(move |store| store.partitions_reaped_since(epoch)).await;
-        reaped.map_err(|error| ControlError::Internal(error.to_string()))
+    async fn collected_since(self, epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> {
+        let collected = self.node.cluster.store.read(move |store| store.partitions_reaped_since(epoch)).await;
+        collected.map_err(|error| ControlError::Internal(error.to_string()))
     }
 
-    async fn restore_copies(self, _: CallContext, request: RestoreCopies) -> Result<RestoredCopies, ControlError> {
+    async fn restore_copies(self, request: RestoreCopies) -> Result<RestoredCopies, ControlError> {
         let restoration = Arc::clone(&self.node.restoration);
         self.finish(async move { restoration.restore(request).await }, ControlError::Internal).await
     }
 
-    async fn prepare_restored(self, _: CallContext, log: Vec<Entry>) -> Result<(), ControlError> {
+    async fn prepare_restored(self, log: Vec<Entry>) -> Result<(), ControlError> {
         self.node.restoration.prepare(log).await
     }
 
-    async fn silence(self, _: CallContext, connections: SilencedConnections) -> Result<(), ControlError> {
+    async fn silence_connections(self, connections: SilencedConnections) -> Result<(), ControlError> {
         self.chaos()?.silence(connections);
         Ok(())
     }
 
-    async fn layout(self, _: CallContext) -> Option<Layout> {
+    async fn layout(self) -> Option<Layout> {
         let rights = self.rights();
         self.node.cluster.store.layout().map(|layout| layout.with_rules_of(|bucket| rights.sees(bucket)))
     }
 
-    async fn whoami(self, _: CallContext) -> Whoami {
+    async fn whoami(self) -> Whoami {
         self.node.security.whoami(&self.caller)
     }
 
-    async fn oidc_login(self, _: CallContext) -> Option<OidcLogin> {
+    async fn oidc_login(self) -> Option<OidcLogin> {
         self.node.security.oidc_login(&self.caller)
     }
 
-    async fn accounts(self, _: CallContext) -> Result<Accounts, AccessError> {
+    async fn accounts(self) -> Result<Accounts, AccessError> {
         self.node.security.accounts()
     }
 
-    async fn change_access(self, _: CallContext, request: AccessRequest) -> Result<AccessReply, AccessError> {
+    async fn change_access(self, request: AccessRequest) -> Result<AccessReply, AccessError> {
         self.node.security.change_access(&self.caller, request).await
     }
 
-    async fn keyrings(self, _: CallContext) -> Result<KeySummaries, AccessError> {
+    async fn keyrings(self) -> Result<KeySummaries, AccessError> {
         self.node.security.keyrings()
     }
 
-    async fn exchange_security(self, _: CallContext, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
+    async fn exchange_security(self, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
         self.node.security.exchange(offer).await
     }
 }

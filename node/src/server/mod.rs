@@ -1,7 +1,6 @@
 //! Accepts connections: TLS and the login (`login.rs`), the hello, the decision whether the other side may connect, and the
 //! service that the connection is for. `rights.rs` says who may make which call.
 
-mod acts;
 mod compat;
 mod control_service;
 mod data_service;
@@ -81,6 +80,7 @@ struct Accepted {
     /// The cluster that the other side belongs to, if it knows one.
     cluster: Option<ClusterId>,
     features: Features,
+    protocol: u16,
 }
 
 /// Accepts connections until the node stops.
@@ -148,7 +148,7 @@ impl Server {
     }
 
     async fn serve_calls(&self, accepted: Accepted) {
-        let Accepted { stream, caller, class, slot, node, cluster, features } = accepted;
+        let Accepted { stream, caller, class, slot, node, cluster, features, protocol } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -179,17 +179,22 @@ impl Server {
             }
             (Class::Control, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
-                evicted.run_until_cancelled(self.serve_control(TrackedStream { stream, slot }, caller)).await;
+                evicted.run_until_cancelled(self.serve_control(TrackedStream { stream, slot }, caller, protocol)).await;
             }
-            (Class::Control, _slot) => self.serve_control(stream, caller).await,
+            (Class::Control, _slot) => self.serve_control(stream, caller, protocol).await,
             (Class::Data, Slot::Other { .. }) => {}
         }
     }
 
-    async fn serve_control(&self, stream: impl ByteStream, caller: Caller) {
+    async fn serve_control(&self, stream: impl ByteStream, caller: Caller, protocol: u16) {
         let service = Control::new(&self.node, caller);
-        let answer = tarpc::server::serve(move |context, request| service.answer(context, request));
-        drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
+        if protocol == starling_proto::compat::PROTOCOL {
+            let answer = tarpc::server::serve(move |_, request| compat::control::answer(service, request));
+            drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
+        } else {
+            let answer = tarpc::server::serve(move |_, request| service.answer(request));
+            drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
+        }
     }
 
     /// The acceptor's side of TLS, the login and the hello. None if the connection was refused.
@@ -228,8 +233,9 @@ impl Server {
         };
         let store = &self.node.cluster.store;
         let is_unrecorded = hello.from.as_ref().is_some_and(|from| store.has_unrecorded_run(from.run.directory));
+        let protocol = PROTOCOLS.common(hello.protocols).unwrap_or(PROTOCOLS.newest);
         let welcome = ServerHello {
-            protocol: PROTOCOLS.common(hello.protocols).unwrap_or(PROTOCOLS.newest),
+            protocol,
             cluster: store.cluster(),
             node: self.node.cluster.node_identity(),
             features: if is_unrecorded { Features::ALL.with(Features::UNRECORDED_RUN) } else { Features::ALL },
@@ -237,7 +243,16 @@ impl Server {
         };
         hello::answer(&mut stream, &Ok(welcome)).await?;
         let Hello { class, cluster, from, features, .. } = hello;
-        Ok(Some(Accepted { stream, caller, class, slot, node: from.map(|from| from.node), cluster, features }))
+        Ok(Some(Accepted {
+            stream,
+            caller,
+            class,
+            slot,
+            node: from.map(|from| from.node),
+            cluster,
+            features,
+            protocol,
+        }))
     }
 
     fn slot_for(&self, class: Class, caller: &Caller) -> Option<Slot> {

@@ -2,10 +2,8 @@
 
 use starling_core::access::Need;
 use starling_core::name::ObjectKey;
-use starling_proto::control::ControlServiceRequest as Control;
 use starling_proto::data::DataServiceRequest as Data;
 use starling_proto::login::Denied;
-use tarpc::RequestName as _;
 
 use crate::config::TlsMode;
 use crate::support::security::{Caller, Security};
@@ -31,55 +29,5 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         // Their answers are filtered.
         Data::Buckets {} => check(Need::Login, "list buckets"),
         Data::Layout {} => check(Need::Login, "read the layout"),
-    }
-}
-
-pub fn authorize_control(security: &Security, caller: &Caller, request: &Control) -> Result<(), Denied> {
-    let check = |need| security.authorize(caller, &need, request.name());
-    match request {
-        // The answers to `layout` and `settings` are filtered.
-        Control::Whoami {} | Control::OidcLogin {} | Control::Layout {} | Control::Settings {} => check(Need::Login),
-        Control::Set { request } => check(Need::Settings(request.bucket.clone())),
-        Control::Status {}
-        | Control::Cluster {}
-        | Control::Log { .. }
-        | Control::Plan {}
-        | Control::Transition {}
-        | Control::Transfers {}
-        | Control::Repairing { .. }
-        | Control::Filling {}
-        | Control::Tombstones {}
-        | Control::Vitals {}
-        | Control::Reach {}
-        | Control::PeerHealth {}
-        | Control::RefusedWrites {}
-        | Control::ProcessUsage {}
-        | Control::DisplacedNodes {}
-        | Control::HttpAddress {}
-        | Control::BusiestKeys {}
-        | Control::Spans { .. }
-        | Control::Problems {}
-        | Control::Keyrings {} => check(Need::Metrics),
-        Control::Init { .. }
-        | Control::Stage { .. }
-        | Control::Unstage {}
-        | Control::Commit { .. }
-        | Control::Repair { .. }
-        | Control::Verify { .. }
-        | Control::ForcePlan { .. }
-        | Control::Force { .. }
-        | Control::Drain { .. }
-        | Control::Trouble { .. }
-        | Control::Silence { .. }
-        | Control::TakePlace {}
-        | Control::RestoreCopies { .. } => check(Need::Operate),
-        Control::Accounts {} | Control::ChangeAccess { .. } => check(Need::Admin),
-        Control::Candidate { .. }
-        | Control::Adopt { .. }
-        | Control::Register { .. }
-        | Control::RegisterConfirmed { .. }
-        | Control::ReapedSince { .. }
-        | Control::PrepareRestored { .. } => security.authorize_peer(caller, request.name()),
-        Control::ExchangeSecurity { .. } => security.authorize_certified_node(caller, request.name()),
     }
 }

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::settings::{Registers, Setting, SettingsChecksum};
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, NodeStanding, SettingsChange};
+use starling_proto::control::{ControlError, NodeStanding, SettingsChange, call};
 use starling_proto::hello::Features;
 use starling_storage::SetError;
 
@@ -127,7 +127,7 @@ impl SettingsSync {
     pub async fn merge_from(&self, address: &str, cluster: ClusterId) -> anyhow::Result<()> {
         let (control, hello) = self.cluster.control_and_hello_at(address).await?;
         anyhow::ensure!(hello.cluster == Some(cluster), "a node of another cluster answers at {address}");
-        let theirs = control.settings(call_within(CALL_TIMEOUT)).await?;
+        let theirs = control.ask(call_within(CALL_TIMEOUT), &call::settings()).await?;
         Ok(self.cluster.store.change(move |store| store.learn_settings(&theirs)).await?)
     }
 }

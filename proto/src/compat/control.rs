@@ -1,1 +1,154 @@
-//! The control service of protocol 1.
+//! The control service of protocol 1, and its translation to and from today's calls.
+//!
+//! Each method has the number, the arguments and the reply of one of today's [calls](crate::control::call). A message of
+//! protocol 1 is therefore the number of the call, followed by today's bytes without the options.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use starling_core::access::Accounts;
+use starling_core::change::Change;
+use starling_core::codec::{self, DecodeError};
+use starling_core::ids::{ClusterId, DirectoryId, NodeId};
+use starling_core::layout::{Layout, LayoutChecksum, Member};
+use starling_core::name::NodeName;
+use starling_core::options::NoOptions;
+use starling_core::ring::{Entry, Epoch};
+use starling_core::settings::{Registers, Settings};
+use starling_core::token::Partition;
+use tarpc::client::Channel;
+
+use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
+use crate::calls::refusal;
+use crate::control::{
+    BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus, ForceRemove,
+    ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage,
+    RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies,
+    RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage, call,
+};
+use crate::trace::Span;
+use crate::{CallContext, RpcError};
+
+/// The number of methods of [`ControlService`].
+const METHODS: u32 = 45;
+
+#[tarpc::service]
+pub trait ControlService {
+    async fn status() -> NodeStatus;
+    async fn cluster() -> ClusterView;
+    async fn init(request: Init) -> Result<Layout, ControlError>;
+    async fn candidate(cluster: ClusterId) -> Result<Member, ControlError>;
+    async fn adopt(layout: Layout) -> Result<LayoutChecksum, ControlError>;
+    async fn layout() -> Option<Layout>;
+    async fn log(after: Epoch) -> Result<Vec<Entry>, ControlError>;
+    async fn stage(changes: Vec<Change>) -> Result<Plan, ControlError>;
+    async fn unstage() -> Result<Vec<Change>, ControlError>;
+    async fn plan() -> Result<Option<Plan>, ControlError>;
+    async fn commit(plan: LayoutChecksum) -> Result<Committed, ControlError>;
+    async fn transition() -> Result<Transition, ControlError>;
+    async fn transfers() -> Transfers;
+    async fn repair(scope: RepairScope) -> Result<u64, ControlError>;
+    async fn repairing(number: u64) -> Option<RepairProgress>;
+    async fn verify(from: Partition) -> Result<VerifiedPage, ControlError>;
+    async fn register(request: Registration) -> Result<NodeId, RegistrationError>;
+    async fn filling() -> RebuildProgress;
+    async fn tombstones() -> Result<Tombstones, ControlError>;
+    async fn settings() -> Settings;
+    async fn set(request: SettingsChange) -> Result<Registers, ControlError>;
+    async fn force_plan(dead: BTreeSet<NodeName>) -> Result<Plan, ControlError>;
+    async fn force(request: ForceRemove) -> Result<ForceRemoved, ControlError>;
+    async fn drain(wanted: bool) -> DrainStatus;
+    async fn vitals() -> NodeMetrics;
+    async fn reach() -> Vec<PeerProbe>;
+    async fn trouble(troubles: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError>;
+    async fn take_place() -> Result<DirectoryId, ControlError>;
+    async fn register_confirmed(request: Registration) -> Result<NodeId, RegistrationError>;
+    async fn reaped_since(epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError>;
+    async fn restore_copies(request: RestoreCopies) -> Result<RestoredCopies, ControlError>;
+    async fn prepare_restored(log: Vec<Entry>) -> Result<(), ControlError>;
+    async fn silence(connections: SilencedConnections) -> Result<(), ControlError>;
+    async fn peer_health() -> BTreeMap<NodeId, PeerHealth>;
+    async fn refused_writes() -> Vec<RefusedWrites>;
+    async fn process_usage() -> ProcessUsage;
+    async fn displaced_nodes() -> Vec<PeerView>;
+    async fn http_address() -> Option<SocketAddr>;
+    async fn busiest_keys() -> BusiestKeys;
+    async fn spans(trace: u128) -> Vec<Span>;
+    async fn whoami() -> Whoami;
+    async fn accounts() -> Result<Accounts, AccessError>;
+    async fn change_access(request: AccessRequest) -> Result<AccessReply, AccessError>;
+    async fn keyrings() -> Result<KeySummaries, AccessError>;
+    async fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError>;
+}
+
+/// The names in 227e1fb of the types that the signatures of its client reach.
+pub(crate) mod former_names {
+    pub use crate::control::{
+        CopyProgress as Copying, DrainStatus as Drain, ForceRemove as Force, ForceRemoved as Forced,
+        GcBlocker as HeldUp, GcRound as ReapingRound, HintBacklog as HeldNow, InjectedFaults as Troubles,
+        LatencyHistogram as Timings, LinkFault as Way, NodeMetrics as Vitals, PeerProbe as Reached,
+        RebuildProgress as FillingUp, RepairProgress as Repairing, SettingsChange as Set, UndeliveredHints as HeldFor,
+        Usage as Fullness,
+    };
+}
+
+/// Makes one of today's calls on a node of 5c3b54d.
+pub(crate) async fn send(
+    channel: &Channel<ControlServiceRequest, ControlServiceResponse>,
+    context: CallContext,
+    request: ControlRequest,
+) -> Result<ControlResponse, RpcError> {
+    // Such a node accepts JWTs, but cannot say how it has read them.
+    if request.number == call::oidc_login().request().number {
+        return Ok(ControlResponse::new(&(None::<()>, NoOptions {})));
+    }
+    let request = ControlServiceRequest::try_from(&request).map_err(|error| refusal("5c3b54d", error.reason()))?;
+    Ok(ControlResponse::from(&channel.call(context, request).await?))
+}
+
+impl From<&ControlServiceRequest> for ControlRequest {
+    fn from(request: &ControlServiceRequest) -> ControlRequest {
+        let (number, body) = add_options(request);
+        ControlRequest { number, body }
+    }
+}
+
+impl TryFrom<&ControlRequest> for ControlServiceRequest {
+    type Error = DecodeError;
+
+    fn try_from(request: &ControlRequest) -> Result<ControlServiceRequest, DecodeError> {
+        if request.number >= METHODS {
+            return Err(request.unknown());
+        }
+        drop_options(request.number, &request.body)
+    }
+}
+
+impl From<&ControlServiceResponse> for ControlResponse {
+    fn from(response: &ControlServiceResponse) -> ControlResponse {
+        ControlResponse(add_options(response).1)
+    }
+}
+
+impl ControlServiceResponse {
+    /// Translates today's response to `request`. Fails if the response holds something that protocol 1 cannot express.
+    pub fn to(request: &ControlRequest, response: &ControlResponse) -> Result<ControlServiceResponse, DecodeError> {
+        drop_options(request.number, &response.0)
+    }
+}
+
+/// Returns the number of the method, and the rest of the message with empty options.
+fn add_options(message: &impl Serialize) -> (u32, Bytes) {
+    let bytes = Bytes::from(codec::encode(&(message, NoOptions {})));
+    // bincode writes a number below 251 as one byte.
+    (bytes[0].into(), bytes.slice(1..))
+}
+
+/// Fails if one of the options is required.
+fn drop_options<T: DeserializeOwned>(number: u32, body: &[u8]) -> Result<T, DecodeError> {
+    let bytes = [&codec::encode(&number), body].concat();
+    codec::decode(&bytes, bytes.len(), "a control message of protocol 1").map(|(message, NoOptions {})| message)
+}

@@ -1,4 +1,4 @@
-//! The control service.
+//! The control service of protocol 1, and the types that both protocols share.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use starling_core::token::{Partition, PartitionCount};
 use starling_core::tombstone_gc::Stage;
 use starling_core::transition::WaitReason;
 use starling_core::wall::{ClockSkew, WallTime};
+use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::control::{
-    BusiestKeys, BusyKey, ClusterView, Committed, ControlError, ControlServiceRequest, ControlServiceResponse,
-    CopyProgress, DrainStatus, Flaw, FlawKind, ForceRemove, ForceRemoved, GcBlocker, GcRound, GossipContact,
-    HintBacklog, HintsFor, Init, InjectedFaults, KeyLimit, LatencyHistogram, LinkFault, LostTraffic, NodeMetrics,
-    NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RecentRequests,
-    RefusedWrites, Registration, RepairProgress, RepairScope, RestoreCopies, RestoredCopies, SettingsChange,
-    SilencedConnections, Tombstones, Transfers, Transition, UndeliveredHints, Usage, VerifiedPage,
+    BusiestKeys, BusyKey, ClusterView, Committed, ControlError, CopyProgress, DrainStatus, Flaw, FlawKind, ForceRemove,
+    ForceRemoved, GcBlocker, GcRound, GossipContact, HintBacklog, HintsFor, Init, InjectedFaults, KeyLimit,
+    LatencyHistogram, LinkFault, LostTraffic, NodeMetrics, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView,
+    Plan, ProcessUsage, RebuildProgress, RecentRequests, RefusedWrites, Registration, RepairProgress, RepairScope,
+    RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition,
+    UndeliveredHints, Usage, VerifiedPage,
 };
-use starling_proto::problems::{Impact, NodeProblem};
 use starling_proto::trace::{Span, SpanKind};
 
 use crate::access;
@@ -57,7 +57,7 @@ pub fn add_rows(table: &mut Table) {
         Drain => ControlServiceRequest::Drain { wanted: true },
         Vitals => ControlServiceRequest::Vitals {},
         Reach => ControlServiceRequest::Reach {},
-        Trouble => ControlServiceRequest::Trouble { troubles: Some(troubles()) },
+        Trouble => ControlServiceRequest::Trouble { troubles: Some(faults()) },
         TakePlace => ControlServiceRequest::TakePlace {},
         RegisterConfirmed => ControlServiceRequest::RegisterConfirmed { request: registration() },
         ReapedSince => ControlServiceRequest::ReapedSince { epoch: Epoch(3) },
@@ -78,8 +78,6 @@ pub fn add_rows(table: &mut Table) {
         ChangeAccess => ControlServiceRequest::ChangeAccess { request: access::request() },
         Keyrings => ControlServiceRequest::Keyrings {},
         ExchangeSecurity => ControlServiceRequest::ExchangeSecurity { offer: access::offer(None) },
-        Problems => ControlServiceRequest::Problems {},
-        OidcLogin => ControlServiceRequest::OidcLogin {},
     });
     table.heading("control: responses");
     every!(table, ControlServiceResponse {
@@ -148,12 +146,12 @@ pub fn add_rows(table: &mut Table) {
             under_way: 3,
             hints: vec![UndeliveredHints { target: NodeId(4), count: 5, alive: false }],
         }),
-        Vitals => ControlServiceResponse::Vitals(vitals()),
+        Vitals => ControlServiceResponse::Vitals(metrics()),
         Reach => ControlServiceResponse::Reach(vec![
             PeerProbe { node: NodeId(4), address: text(), outcome: Ok(Duration::from_millis(2)) },
             PeerProbe { node: NodeId(5), address: text(), outcome: Err(text()) },
         ]),
-        Trouble => ControlServiceResponse::Trouble(Ok(troubles())),
+        Trouble => ControlServiceResponse::Trouble(Ok(faults())),
         TakePlace => ControlServiceResponse::TakePlace(Ok(DirectoryId(2))),
         RegisterConfirmed => ControlServiceResponse::RegisterConfirmed(Ok(NodeId(4))),
         ReapedSince => ControlServiceResponse::ReapedSince(Ok([Partition(300)].into())),
@@ -193,21 +191,6 @@ pub fn add_rows(table: &mut Table) {
         ChangeAccess => ControlServiceResponse::ChangeAccess(Ok(access::reply())),
         Keyrings => ControlServiceResponse::Keyrings(Ok(access::summaries())),
         ExchangeSecurity => ControlServiceResponse::ExchangeSecurity(Ok(access::offer(Some(access::state())))),
-        Problems => ControlServiceResponse::Problems(vec![NodeProblem {
-            name: "a".to_owned(),
-            check: "b".to_owned(),
-            impact: Impact::Critical,
-            finding: "c".to_owned(),
-            advice: "d".to_owned(),
-        }]),
-        OidcLogin => ControlServiceResponse::OidcLogin(Some(access::oidc_login())),
-    });
-    table.heading("Impact");
-    every!(table, Impact {
-        Warning => Impact::Warning,
-        Critical => Impact::Critical,
-        Paused => Impact::Paused,
-        Down => Impact::Down,
     });
     table.heading("KeyLimit");
     every!(table, KeyLimit { Siblings => KeyLimit::Siblings, Bytes => KeyLimit::Bytes });
@@ -236,11 +219,11 @@ pub fn add_rows(table: &mut Table) {
     table.row("Init, failed", &ControlServiceResponse::Init(Err(ControlError::Incomplete("n2".to_owned()))));
 }
 
-fn change() -> Change {
+pub fn change() -> Change {
     Change::Leave("n1".parse().unwrap())
 }
 
-fn changes() -> Changes {
+pub fn changes() -> Changes {
     [("r".to_owned(), Some("one".to_owned())), ("ttl".to_owned(), None)].into()
 }
 
@@ -283,7 +266,7 @@ fn transfers() -> Transfers {
     Transfers { epoch: Some(Epoch(2)), copying: Some(copying), held: 8, most_bytes_a_second: 9 }
 }
 
-fn init() -> Init {
+pub fn init() -> Init {
     Init {
         members: vec!["n1".parse().unwrap()],
         weights: [("n1".parse().unwrap(), 2)].into(),
@@ -315,7 +298,7 @@ pub fn status() -> NodeStatus {
     }
 }
 
-fn troubles() -> InjectedFaults {
+pub fn faults() -> InjectedFaults {
     InjectedFaults {
         cut_from: [text()].into(),
         ways: [(text(), LinkFault { delay: Duration::from_millis(2), loss: 300 })].into(),
@@ -331,11 +314,11 @@ fn span(kind: SpanKind) -> Span {
     Span { trace: 7, id: 8, parent: 9, kind, name, replica: Some(text()), start, took, outcome, has_failed: true }
 }
 
-fn silenced() -> SilencedConnections {
+pub fn silenced() -> SilencedConnections {
     SilencedConnections { to: [text()].into(), lost: LostTraffic::Answers }
 }
 
-fn vitals() -> NodeMetrics {
+fn metrics() -> NodeMetrics {
     NodeMetrics {
         uptime: Duration::new(5, 6),
         reads: LatencyHistogram(vec![(120, 3), (4_500, 1)]),
@@ -372,7 +355,7 @@ fn cluster() -> ClusterView {
     ClusterView { seen_by: "n2".parse().unwrap(), layout: Some(layout()), peers: vec![peer] }
 }
 
-fn registration() -> Registration {
+pub fn registration() -> Registration {
     let name = "n1".parse().unwrap();
     Registration { name, directory: DirectoryId(2), in_place_of: Some(DirectoryId(3)) }
 }

@@ -7,6 +7,7 @@
 
 mod access;
 mod control;
+mod control_calls;
 mod data;
 mod enums;
 mod errors;

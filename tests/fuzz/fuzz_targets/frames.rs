@@ -6,8 +6,9 @@ use std::io::Cursor;
 
 use futures::StreamExt as _;
 use libfuzzer_sys::fuzz_target;
+use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel};
-use starling_proto::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::hello::{self, Class};
 use starling_proto::login;
@@ -27,5 +28,10 @@ fuzz_target!(|bytes: &[u8]| {
         let mut control =
             channel::<_, ControlServiceRequest, ControlServiceResponse>(stream(), Class::Control, &budget);
         while let Some(Ok(_)) = control.next().await {}
+        let mut control = channel::<_, ControlRequest, ControlResponse>(stream(), Class::Control, &budget);
+        while let Some(Ok(call)) = control.next().await {
+            // Decodes the arguments and the options.
+            let _ = ControlServiceRequest::try_from(&call.request.message);
+        }
     });
 });

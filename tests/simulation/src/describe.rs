@@ -3,7 +3,6 @@
 use starling_core::condition::Condition;
 use starling_core::name::ObjectKey;
 use starling_core::report::Role;
-use starling_proto::control::ControlServiceRequest;
 use starling_proto::data::{
     ConditionalPut, DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Put,
     PutReply, PutReplyWithExpiry, Ttl,
@@ -58,7 +57,7 @@ impl MessageDescriber<'_> {
                 let is_expected = *reason == HelloRefused::OtherCluster(None);
                 Some(if is_expected { Detail::Verbose(text) } else { Detail::Main(text) })
             }
-            Body::ControlRequest(request) => Some(Detail::Verbose(control_request(request))),
+            Body::ControlRequest(request) => Some(Detail::Verbose(format!("{request:?}"))),
             Body::ControlResponse => None,
         }
     }
@@ -219,12 +218,6 @@ fn gc_step(step: &GcStep) -> String {
         GcStep::Mark { id, keys } => format!("marks tombstones for deletion (round {}): {}", id.number, list(keys)),
         GcStep::End { id, keys } => format!("ends round {} and deletes tombstones: {}", id.number, list(keys)),
     }
-}
-
-/// The name of the request.
-fn control_request(request: &ControlServiceRequest) -> String {
-    let text = format!("{request:?}");
-    text.split([' ', '{']).next().unwrap_or_default().to_lowercase()
 }
 
 fn client_request(request: &DataServiceRequest) -> Option<String> {

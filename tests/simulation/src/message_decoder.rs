@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf as _, BytesMut};
 use serde::de::DeserializeOwned;
 use starling_core::codec;
-use starling_proto::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::hello::{Class, Hello, Reply};
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse};
@@ -50,7 +50,7 @@ pub enum Body {
     PeerResponse(PeerServiceResponse),
     ClientRequest(DataServiceRequest),
     ClientResponse(DataServiceResponse),
-    ControlRequest(ControlServiceRequest),
+    ControlRequest(ControlRequest),
     ControlResponse,
     /// The caller no longer waits for the response.
     Cancelled,
@@ -146,7 +146,7 @@ impl Connection {
             (Class::Data, true) => request(body, Body::ClientRequest),
             (Class::Data, false) => response(body, Body::ClientResponse),
             (Class::Control, true) => request(body, Body::ControlRequest),
-            (Class::Control, false) => response(body, |_: ControlServiceResponse| Body::ControlResponse),
+            (Class::Control, false) => response(body, |_: ControlResponse| Body::ControlResponse),
         }
     }
 }

@@ -26,8 +26,7 @@ use starling_core::replacement::difference;
 use starling_core::ring::{Decree, Epoch, Ring};
 use starling_gossip::Peer;
 use starling_proto::call_within;
-use starling_proto::control::Registration;
-use starling_proto::hello::Features;
+use starling_proto::control::{Registration, call};
 use starling_storage::{Health, Identity, StoreError};
 use tokio::sync::watch;
 
@@ -113,7 +112,7 @@ impl DiskReplacement {
     pub async fn ask_to_replace(&self, ring: &Ring, member: &Member, address: &str) {
         let (own, cluster) = (self.cluster.store.identity().clone(), ring.cluster());
         let asked = Registration { name: own.name.clone(), directory: own.directory, in_place_of: None };
-        match self.ask_to_register_newcomer(address, asked).await {
+        match self.ask_to_register(address, asked).await {
             // The answering member knows a newer log, which names this directory.
             Ok(node) if node == own.node => {}
             Ok(node) => {
@@ -280,21 +279,12 @@ impl DiskReplacement {
         others.map(|peer| peer.announcement.address.as_str().to_owned()).collect()
     }
 
-    /// Asks a member to register a new directory. Earlier builds are not asked, because they would not give the old
-    /// directory time to come back (`replace_disk_after`).
-    async fn ask_to_register_newcomer(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
-        let (_, hello) = self.cluster.control_and_hello_at(address).await.map_err(|error| error.to_string())?;
-        if !hello.features.include(Features::RESTORATION) {
-            return Err(format!("{} is of an earlier build: upgrade it first", hello.node.name));
-        }
-        self.ask_to_register(address, asked).await
-    }
-
     async fn ask_to_register(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
         let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
         // Longer than the member itself waits for a majority, so that its answer arrives in any case.
         let timeout = PROPOSAL_TIMEOUT + INTERVAL;
-        let answer = control.register(call_within(timeout), asked).await.map_err(|error| error.to_string())?;
+        let answer =
+            control.ask(call_within(timeout), &call::register(asked)).await.map_err(|error| error.to_string())?;
         answer.map_err(|refused| refused.to_string())
     }
 }

@@ -19,8 +19,7 @@ use starling_core::restoration::{CopyState, check_copies, log_of_copies};
 use starling_core::ring::{Entry, Epoch, Ring};
 use starling_gossip::View;
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, ControlServiceClient, NodeStanding, RestoreCopies, RestoredCopies};
-use starling_proto::hello::Features;
+use starling_proto::control::{ControlError, NodeStanding, RestoreCopies, RestoredCopies, call};
 use starling_storage::Identity;
 
 use crate::cluster::Cluster;
@@ -129,7 +128,7 @@ impl Restoration {
         let others = ring.members().into_keys().filter(|node| *node != self.cluster.id());
         let asked = others.map(|node| async move {
             let (control, _) = self.cluster.control_of(node).await?;
-            let status = control.status(call_within(CALL_TIMEOUT)).await.ok()?;
+            let status = control.ask(call_within(CALL_TIMEOUT), &call::status()).await.ok()?;
             let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.unwrap_or_default();
             Some((node, copy_state(&status.standing), log))
         });
@@ -164,12 +163,8 @@ impl Restoration {
     }
 
     async fn prepare_at(&self, node: NodeId, log: &[Entry]) -> Result<(), String> {
-        let connected = self.cluster.control_of(node).await;
-        let (control, welcome): (ControlServiceClient, _) = connected.ok_or("it cannot be reached")?;
-        if !welcome.features.include(Features::RESTORATION) {
-            return Err("it is of an earlier build: upgrade it first".to_owned());
-        }
-        let prepared = control.prepare_restored(call_within(CALL_TIMEOUT), log.to_vec()).await;
+        let (control, _) = self.cluster.control_of(node).await.ok_or("it cannot be reached")?;
+        let prepared = control.ask(call_within(CALL_TIMEOUT), &call::prepare_restored(log.to_vec())).await;
         prepared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -17,7 +17,7 @@ use starling_core::name::NodeName;
 use starling_core::paxos::Exclusion;
 use starling_core::ring::{Decree, Epoch, Ring};
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, ForceRemove, ForceRemoved, NodeStanding, Plan};
+use starling_proto::control::{ControlError, ForceRemove, ForceRemoved, NodeStanding, Plan, call};
 
 use crate::cluster::Cluster;
 use crate::cluster::standing::IF_ALL_ARE_COPIES;
@@ -147,8 +147,8 @@ impl ForcedRemoval {
 
     async fn ask_report(&self, node: NodeId) -> Option<Report> {
         let (control, _) = self.cluster.control_of(node).await?;
-        let status = control.status(call_within(STATUS_TIMEOUT)).await.ok()?;
-        let view = control.cluster(call_within(STATUS_TIMEOUT)).await.ok()?;
+        let status = control.ask(call_within(STATUS_TIMEOUT), &call::status()).await.ok()?;
+        let view = control.ask(call_within(STATUS_TIMEOUT), &call::cluster()).await.ok()?;
         let alive = view.peers.iter().filter(|peer| peer.alive).map(|peer| peer.node).collect();
         Some(Report { node, standing: status.standing, alive })
     }

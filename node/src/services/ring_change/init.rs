@@ -15,7 +15,7 @@ use starling_core::ids::ClusterId;
 use starling_core::layout::{FirstLayout, Layout, LayoutChecksum, LayoutError, Member};
 use starling_core::name::NodeName;
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, Init, NodeStanding};
+use starling_proto::control::{ControlError, Init, NodeStanding, call};
 use starling_storage::AdoptError;
 
 use crate::cluster::Cluster;
@@ -170,7 +170,10 @@ impl ClusterInit {
             } else {
                 let control = self.cluster.control_of_named(name, &self.address_named(name)?).await;
                 let control = control.map_err(|error| unreachable(name, &error))?;
-                control.layout(call_within(CALL_TIMEOUT)).await.map_err(|error| unreachable(name, &error))?
+                control
+                    .ask(call_within(CALL_TIMEOUT), &call::layout())
+                    .await
+                    .map_err(|error| unreachable(name, &error))?
             };
             let Some(layout) = found else { continue };
             let same: BTreeSet<&NodeName> = layout.members().iter().map(|member| &member.name).collect();
@@ -212,7 +215,10 @@ impl ClusterInit {
         }
         let control = self.cluster.control_of_named(name, &self.address_named(name)?).await;
         let control = control.map_err(|error| unreachable(name, &error))?;
-        control.candidate(call_within(CALL_TIMEOUT), cluster).await.map_err(|error| unreachable(name, &error))
+        control
+            .ask(call_within(CALL_TIMEOUT), &call::candidate(cluster))
+            .await
+            .map_err(|error| unreachable(name, &error))
     }
 
     async fn adopt_everywhere(&self, layout: &Layout) -> Result<(), ControlError> {
@@ -230,7 +236,7 @@ impl ClusterInit {
 
     async fn adopt_at(&self, address: &str, layout: &Layout) -> Result<(), String> {
         let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
-        let adopted = control.adopt(call_within(CALL_TIMEOUT), layout.clone()).await;
+        let adopted = control.ask(call_within(CALL_TIMEOUT), &call::adopt(layout.clone())).await;
         adopted.map_err(|error| error.to_string())?.map(drop).map_err(|error| error.to_string())
     }
 
@@ -251,7 +257,7 @@ impl ClusterInit {
             return self.cluster.links.connected().len();
         }
         let Ok(control) = self.cluster.control_at(&member.address).await else { return 0 };
-        control.status(call_within(CALL_TIMEOUT)).await.map_or(0, |status| status.connected.len())
+        control.ask(call_within(CALL_TIMEOUT), &call::status()).await.map_or(0, |status| status.connected.len())
     }
 
     fn address_named(&self, name: &NodeName) -> Result<String, ControlError> {

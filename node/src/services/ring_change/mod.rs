@@ -20,7 +20,7 @@ use starling_core::ring::{Decree, Ring};
 use starling_core::transition::Waiting;
 use starling_gossip::Peer;
 use starling_proto::call_within;
-use starling_proto::control::{Committed, ControlError, Plan, Transition};
+use starling_proto::control::{Committed, ControlError, Plan, Transition, call};
 use starling_storage::StoreError;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -216,7 +216,7 @@ impl RingChanges {
         let Some(address) = only_address(name, &new.collect())?.or_else(any) else { return Ok(None) };
         let control = self.cluster.control_of_named(name, address).await;
         let control = control.map_err(|error| ControlError::Invalid(format!("{name}: {error}")))?;
-        let candidate = control.candidate(call_within(CALL_TIMEOUT), ring.cluster()).await;
+        let candidate = control.ask(call_within(CALL_TIMEOUT), &call::candidate(ring.cluster())).await;
         let candidate = candidate.map_err(|error| ControlError::Invalid(format!("{name} did not answer: {error}")))?;
         candidate.map(Some).map_err(|error| ControlError::Invalid(format!("{name}: {error}")))
     }

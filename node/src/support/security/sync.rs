@@ -14,7 +14,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_proto::access::{AccessError, SecurityOffer, SecurityState};
 use starling_proto::call_within;
-use starling_proto::control::ControlServiceClient;
+use starling_proto::control::{ControlChannel, call};
 use starling_proto::network::Network;
 use starling_security::PlainText;
 use tokio::time::{sleep, timeout};
@@ -201,19 +201,20 @@ impl SecuritySync {
         // Completeness is read first, because the peer may catch up after it has sent a stale state.
         let is_behind = !self.catch_up().is_done();
         let their_state = if is_behind { Some(completeness_of(&control).await?) } else { None };
-        let theirs = control.exchange_security(call_within(EXCHANGE_TIMEOUT), self.offer(opening)).await??;
+        let theirs =
+            control.ask(call_within(EXCHANGE_TIMEOUT), &call::exchange_security(self.offer(opening))).await??;
         self.learn(&theirs)?;
         if let Some(their_state) = their_state.filter(|_| theirs.cluster.is_some() && peer != self.cluster.id()) {
             self.catch_up().hear(peer, their_state, period);
             self.judge();
         }
         if opening == Opening::Checksum && theirs.checksum != self.store.current().checksum {
-            control.exchange_security(call_within(EXCHANGE_TIMEOUT), self.offer(Opening::State)).await??;
+            control.ask(call_within(EXCHANGE_TIMEOUT), &call::exchange_security(self.offer(Opening::State))).await??;
         }
         Ok(())
     }
 
-    async fn connect(&self, target: &Target) -> anyhow::Result<(ControlServiceClient, NodeId)> {
+    async fn connect(&self, target: &Target) -> anyhow::Result<(ControlChannel, NodeId)> {
         let (control, hello) = match target {
             Target::Node(node) => {
                 self.cluster.control_over(&*self.network, *node).await.context("it cannot be reached")?
@@ -274,8 +275,9 @@ impl SecuritySync {
     }
 }
 
-async fn completeness_of(peer: &ControlServiceClient) -> anyhow::Result<Completeness> {
-    let security = peer.status(call_within(EXCHANGE_TIMEOUT)).await?.security().context("it has no TLS")?;
+async fn completeness_of(peer: &ControlChannel) -> anyhow::Result<Completeness> {
+    let security =
+        peer.ask(call_within(EXCHANGE_TIMEOUT), &call::status()).await?.security().context("it has no TLS")?;
     Ok(if security.has_incomplete_accounts { Completeness::Incomplete } else { Completeness::Complete })
 }
 

@@ -12,9 +12,10 @@ use starling_core::codec;
 use starling_proto::access::AccessRequest;
 use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
-use starling_proto::control::{ControlServiceRequest as Control, ControlServiceResponse};
+use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse};
-use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity};
+use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
@@ -26,6 +27,7 @@ use tarpc::client::stub::Stub as _;
 use crate::security::WITHIN;
 
 const GOLDEN: &str = include_str!("../../../../proto/tests/wire.golden");
+const CONTROL_GOLDEN: &str = include_str!("../../../../proto/tests/control.golden");
 
 /// The bucket of all examples is `carts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,63 +101,53 @@ impl Right {
         }
     }
 
-    fn of_control(request: &Control) -> Right {
-        match request {
-            Control::Whoami {} | Control::OidcLogin {} | Control::Layout {} | Control::Settings {} => Right::Login,
-            Control::Set { .. } => Right::Settings,
-            Control::Status {}
-            | Control::Cluster {}
-            | Control::Log { .. }
-            | Control::Plan {}
-            | Control::Transition {}
-            | Control::Transfers {}
-            | Control::Repairing { .. }
-            | Control::Filling {}
-            | Control::Tombstones {}
-            | Control::Vitals {}
-            | Control::Reach {}
-            | Control::PeerHealth {}
-            | Control::RefusedWrites {}
-            | Control::ProcessUsage {}
-            | Control::DisplacedNodes {}
-            | Control::HttpAddress {}
-            | Control::BusiestKeys {}
-            | Control::Spans { .. }
-            | Control::Problems {}
-            | Control::Keyrings {} => Right::Metrics,
-            Control::Init { .. }
-            | Control::Stage { .. }
-            | Control::Unstage {}
-            | Control::Commit { .. }
-            | Control::Repair { .. }
-            | Control::Verify { .. }
-            | Control::ForcePlan { .. }
-            | Control::Force { .. }
-            | Control::Drain { .. }
-            | Control::Trouble { .. }
-            | Control::Silence { .. }
-            | Control::TakePlace {}
-            | Control::RestoreCopies { .. } => Right::Operate,
-            Control::Accounts {} | Control::ChangeAccess { .. } => Right::Admin,
-            Control::Candidate { .. }
-            | Control::Adopt { .. }
-            | Control::Register { .. }
-            | Control::RegisterConfirmed { .. }
-            | Control::ReapedSince { .. }
-            | Control::PrepareRestored { .. }
-            | Control::ExchangeSecurity { .. } => Right::Node,
+    fn of_control(request: &ControlRequest) -> Right {
+        match request.name().strip_prefix("ControlService.").unwrap() {
+            "whoami" | "oidc_login" | "layout" | "settings" => Right::Login,
+            "change_settings" => Right::Settings,
+            "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
+            | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
+            | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
+            | "keyrings" => Right::Metrics,
+            "init"
+            | "stage"
+            | "unstage"
+            | "commit"
+            | "repair"
+            | "verify"
+            | "force_plan"
+            | "force"
+            | "drain"
+            | "inject_faults"
+            | "silence_connections"
+            | "take_place"
+            | "restore_copies" => Right::Operate,
+            "accounts" | "change_access" => Right::Admin,
+            "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
+            | "exchange_security" => Right::Node,
+            other => panic!("add the permission that `{other}` needs"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_method_of_the_data_service_needs_its_right_and_no_other() {
-    check_service::<Data, DataServiceResponse>(Class::Data, "[data: requests]", Right::of_data).await;
+    let examples = examples::<Data>("[data: requests]");
+    check_service::<Data, DataServiceResponse>(Class::Data, 1, &examples, Right::of_data).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_method_of_the_control_service_needs_its_right_and_no_other() {
-    check_service::<Control, ControlServiceResponse>(Class::Control, "[control: requests]", Right::of_control).await;
+    let examples = rows(CONTROL_GOLDEN, "[requests]");
+    assert_eq!(examples.len(), starling_proto::control::call::NAMES.len());
+    check_service::<ControlRequest, ControlResponse>(Class::Control, 2, &examples, Right::of_control).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_control_method_of_protocol_1_needs_its_right_and_no_other() {
+    let examples = examples::<ControlServiceRequest>("[control: requests]");
+    let right_of = |request: &ControlServiceRequest| Right::of_control(&request.into());
+    check_service::<_, ControlServiceResponse>(Class::Control, 1, &examples, right_of).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,16 +170,17 @@ async fn the_peer_service_answers_a_member_and_not_even_root() {
     }
 }
 
-async fn check_service<Req, Resp>(class: Class, heading: &str, right_of: fn(&Req) -> Right)
+async fn check_service<Req, Resp>(class: Class, protocol: u16, examples: &[Vec<u8>], right_of: fn(&Req) -> Right)
 where
     Req: Serialize + DeserializeOwned + RequestName + 'static,
     Resp: DeserializeOwned + Send + 'static,
 {
     let cluster = Cluster::start_secure(1).await;
-    let callers = connect_all::<Req, Resp>(&cluster, class).await;
-    let examples = examples::<Req>(heading);
+    let protocols = ProtocolRange { oldest: protocol, newest: protocol };
+    let hello = Hello { protocols, ..Hello::of_client(class, None) };
+    let callers = connect_all::<Req, Resp>(&cluster, &hello).await;
     // All refusals first: an admitted call may drain the node, or change its ring.
-    for example in &examples {
+    for example in examples {
         let request = decode::<Req>(example);
         let refused = call(&callers[REMOVED], example).await;
         assert!(refused.is_err(), "{} is answered for a removed user", request.name());
@@ -197,25 +190,25 @@ where
             assert!(denied.message.starts_with(&format!("permission denied: {user} may not ")), "{denied}");
         }
     }
-    for example in &examples {
+    for example in examples {
         let request = decode::<Req>(example);
         let user = right_of(&request).callers().0;
         assert_eq!(call(&callers[user], example).await, Ok(()), "{}", request.name());
     }
 }
 
-async fn connect_all<Req: 'static, Resp>(cluster: &Cluster, class: Class) -> BTreeMap<&'static str, Caller<Req, Resp>>
+async fn connect_all<Req: 'static, Resp>(cluster: &Cluster, hello: &Hello) -> BTreeMap<&'static str, Caller<Req, Resp>>
 where
     Resp: DeserializeOwned + Send + 'static,
 {
-    let (hello, mut callers) = (Hello::of_client(class, None), BTreeMap::new());
+    let mut callers = BTreeMap::new();
     for (user, grants) in USERS.into_iter().chain([(REMOVED, &["admin"][..])]) {
         cluster.add_user(user, grants, None).await;
-        callers.insert(user, open(cluster, &cluster.tls_of(user), &hello).await);
+        callers.insert(user, open(cluster, &cluster.tls_of(user), hello).await);
     }
     cluster.change_access(AccessRequest::RemoveUser(REMOVED.parse().unwrap())).await;
-    callers.insert("root", open(cluster, &cluster.tls_of("root"), &hello).await);
-    callers.insert(NODE, open(cluster, &*network_of_node(cluster, 1), &hello).await);
+    callers.insert("root", open(cluster, &cluster.tls_of("root"), hello).await);
+    callers.insert(NODE, open(cluster, &*network_of_node(cluster, 1), hello).await);
     callers
 }
 
@@ -244,8 +237,7 @@ where
 
 /// The encoded requests under a heading of `wire.golden`. The first byte of each is the number of its method.
 fn examples<Req: DeserializeOwned>(heading: &str) -> Vec<Vec<u8>> {
-    let rows = GOLDEN.lines().skip_while(|line| *line != heading).skip(1).take_while(|line| !line.is_empty());
-    let examples: Vec<Vec<u8>> = rows.map(|row| bytes_of(row.rsplit(' ').next().unwrap())).collect();
+    let examples = rows(GOLDEN, heading);
     let methods = u8::try_from(examples.len()).unwrap();
     assert!(examples.iter().map(|example| example[0]).eq(0..methods), "{heading} has one row for each method");
     let beyond = codec::decode::<Req>(&[methods], 1, "a request").err().map(|error| format!("{error:?}"));
@@ -254,6 +246,11 @@ fn examples<Req: DeserializeOwned>(heading: &str) -> Vec<Vec<u8>> {
         "{heading} lacks a method: {beyond:?}"
     );
     examples
+}
+
+fn rows(golden: &str, heading: &str) -> Vec<Vec<u8>> {
+    let rows = golden.lines().skip_while(|line| *line != heading).skip(1).take_while(|line| !line.is_empty());
+    rows.map(|row| bytes_of(row.rsplit(' ').next().unwrap())).collect()
 }
 
 fn decode<Req: DeserializeOwned>(example: &[u8]) -> Req {

@@ -9,7 +9,7 @@ use starling_core::replacement::{Claim, Holder, NotNow};
 use starling_core::ring::{Decree, Ring};
 use starling_gossip::{Conflict, Standing};
 use starling_proto::call_within;
-use starling_proto::control::{Registration, RegistrationError};
+use starling_proto::control::{Registration, RegistrationError, call};
 use starling_proto::hello::Class;
 
 use super::{DiskReplacement, member_named};
@@ -97,7 +97,7 @@ impl DiskReplacement {
         let others = ring.acceptors().into_iter().filter(|acceptor| *acceptor != own && *acceptor != node);
         let asked = others.map(|acceptor| async move {
             let (control, _) = self.cluster.control_of(acceptor).await?;
-            let view = control.cluster(call_within(VIEW_TIMEOUT)).await.ok()?;
+            let view = control.ask(call_within(VIEW_TIMEOUT), &call::cluster()).await.ok()?;
             Some((acceptor, view.peers.iter().any(|peer| peer.node == node && peer.alive)))
         });
         // This node does not see the member, or it would have refused already.

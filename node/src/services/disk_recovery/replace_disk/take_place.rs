@@ -15,8 +15,7 @@ use starling_core::ring::{Epoch, Membership};
 use starling_core::token::Partition;
 use starling_gossip::{Peer, View};
 use starling_proto::call_within;
-use starling_proto::control::{ControlError, Registration};
-use starling_proto::hello::Features;
+use starling_proto::control::{ControlError, Registration, call};
 use starling_storage::{Health, Identity};
 
 use super::{DiskReplacement, INTERVAL, NotYet};
@@ -96,12 +95,8 @@ impl DiskReplacement {
     }
 
     async fn ask_to_register_confirmed(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
-        let connected = self.cluster.control_and_hello_at(address).await;
-        let (control, hello) = connected.map_err(|error| error.to_string())?;
-        if !hello.features.include(Features::RESTORATION) {
-            return Err(format!("{} is of an earlier build: upgrade it first", hello.node.name));
-        }
-        let answer = control.register_confirmed(call_within(PROPOSAL_TIMEOUT + INTERVAL), asked).await;
+        let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
+        let answer = control.ask(call_within(PROPOSAL_TIMEOUT + INTERVAL), &call::register_confirmed(asked)).await;
         answer.map_err(|error| error.to_string())?.map_err(|refused| refused.to_string())
     }
 
@@ -132,11 +127,8 @@ impl DiskReplacement {
             return Ok(BTreeSet::new());
         }
         let asked = witnesses.into_iter().map(|node| async move {
-            let (control, hello) = self.cluster.control_of(node).await?;
-            if !hello.features.include(Features::RESTORATION) {
-                return None;
-            }
-            control.reaped_since(call_within(CALL_TIMEOUT), epoch).await.ok()?.ok()
+            let (control, _) = self.cluster.control_of(node).await?;
+            control.ask(call_within(CALL_TIMEOUT), &call::collected_since(epoch)).await.ok()?.ok()
         });
         let answers: Vec<BTreeSet<Partition>> = futures::future::join_all(asked).await.into_iter().flatten().collect();
         if answers.is_empty() { Err(NotYet::NoWitness) } else { Ok(answers.into_iter().flatten().collect()) }

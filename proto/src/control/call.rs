@@ -1,0 +1,185 @@
+//! Every call of the control service. Each declaration makes a function that returns the [`Call`](super::Call), and a method
+//! of [`ControlService`], which the node implements.
+//!
+//! ```text
+//! NUMBER => fn NAME(ARGUMENTS) [options: OPTIONS] -> REPLY [REPLY_OPTIONS] { needs: PERMISSION, audit: TEXT, if CONDITION }
+//! ```
+//!
+//! - `needs` says [who may make the call](super::Requirement).
+//! - `audit` is the text for the audit log, for a call that changes something. With `if`, only some of the calls are recorded.
+//! - The number, the arguments and the reply of a released call never change. To extend a call, add
+//!   [options](mod@starling_core::options) in brackets. With `REPLY_OPTIONS`, the reply becomes a pair.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::net::SocketAddr;
+
+use starling_core::access::Need::{Admin, Login, Metrics, Operate};
+use starling_core::access::{Accounts, Need};
+use starling_core::change::Change;
+use starling_core::ids::{ClusterId, DirectoryId, NodeId};
+use starling_core::layout::{Layout, LayoutChecksum, Member};
+use starling_core::name::NodeName;
+use starling_core::ring::{Entry, Epoch};
+use starling_core::settings::{Registers, Settings};
+use starling_core::token::Partition;
+
+use super::Requirement::{CertifiedNode, Peer};
+use super::dispatch::calls;
+use super::*;
+use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
+use crate::problems::NodeProblem;
+use crate::trace::Span;
+
+calls! {
+    // The state of the node and of the cluster.
+
+    /// The status of this node.
+    0 => fn status() -> NodeStatus { needs: Metrics }
+    /// The cluster as this node sees it.
+    1 => fn cluster() -> ClusterView { needs: Metrics }
+    /// The metrics of this node. They come from memory, so the node answers even if its disk hangs.
+    24 => fn metrics() -> NodeMetrics { needs: Metrics }
+    /// Opens a new connection to every other known node, and reports the results.
+    25 => fn probe_peers() -> Vec<PeerProbe> { needs: Metrics }
+    /// How well this node reaches each other member.
+    33 => fn peer_health() -> BTreeMap<NodeId, PeerHealth> { needs: Metrics }
+    /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket.
+    34 => fn refused_writes() -> Vec<RefusedWrites> { needs: Metrics }
+    /// The resources that the node's process has used since its start.
+    35 => fn process_usage() -> ProcessUsage { needs: Metrics }
+    /// Running nodes whose directory was replaced. A [`ClusterView`] shows only the replacement, because both have the same id.
+    36 => fn displaced_nodes() -> Vec<PeerView> { needs: Metrics }
+    /// The address of this node's HTTP listener, if it has one.
+    37 => fn http_address() -> Option<SocketAddr> { needs: Metrics }
+    /// The keys that clients have recently asked this node for most often.
+    38 => fn busiest_keys() -> BusiestKeys { needs: Metrics }
+    /// The spans of a recent trace that have ended on this node.
+    39 => fn spans(trace: u128) -> Vec<Span> { needs: Metrics }
+    /// Why this node cannot serve, will soon stop serving, or would not start again. The node checks its files for this.
+    45 => fn problems() -> Vec<NodeProblem> { needs: Metrics }
+
+    // The ring and the settings.
+
+    /// Creates a cluster: makes the first layout, and has every member adopt it.
+    2 => fn init(init: Init) -> Result<Layout, ControlError> { needs: Operate, audit: "create the cluster" }
+    /// Describes this node as a possible member of a cluster. The node then accepts no other cluster for 10 s.
+    3 => fn candidate(cluster: ClusterId) -> Result<Member, ControlError> { needs: Peer }
+    /// Adopts the first layout of a new cluster, which contains this node.
+    4 => fn adopt(layout: Layout) -> Result<LayoutChecksum, ControlError> {
+        needs: Peer, audit: format!("adopt the first layout of cluster {}", layout.cluster())
+    }
+    /// The layout, with the rules of only those buckets that the caller may see.
+    5 => fn layout() -> Option<Layout> { needs: Login }
+    /// A page of the layout log, after an epoch. An empty page marks the end of the log.
+    6 => fn log(after: Epoch) -> Result<Vec<Entry>, ControlError> { needs: Metrics }
+    /// Stages changes of the ring on this node, after those already staged. Returns the plan for all of them.
+    7 => fn stage(changes: Vec<Change>) -> Result<Plan, ControlError> {
+        needs: Operate, audit: format!("stage: {}", list(&changes))
+    }
+    /// Discards the changes staged on this node, and returns them.
+    8 => fn unstage() -> Result<Vec<Change>, ControlError> { needs: Operate, audit: "discard the staged changes" }
+    /// The plan for the changes staged on this node. None if nothing is staged.
+    9 => fn plan() -> Result<Option<Plan>, ControlError> { needs: Metrics }
+    /// Proposes the staged plan with this checksum as the next layout.
+    10 => fn commit(plan: LayoutChecksum) -> Result<Committed, ControlError> {
+        needs: Operate, audit: "commit the staged changes"
+    }
+    /// The progress of the current layout change.
+    11 => fn transition() -> Result<Transition, ControlError> { needs: Metrics }
+    /// The data that this node moves because the ring changed.
+    12 => fn transfers() -> Transfers { needs: Metrics }
+    /// The plain settings of the buckets that the caller may see.
+    19 => fn settings() -> Settings { needs: Login }
+    /// Changes plain settings of a bucket, and returns all its settings. The change reaches the other nodes within seconds.
+    20 => fn change_settings(change: SettingsChange) -> Result<Registers, ControlError> {
+        needs: Need::Settings(change.bucket.clone()),
+        audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.as_str())
+    }
+
+    // Maintenance.
+
+    /// Starts anti-entropy with all peers now. Returns a number for [`repair_progress`].
+    13 => fn repair(scope: RepairScope) -> Result<u64, ControlError> {
+        needs: Operate,
+        audit: scope.bucket.as_ref().map_or("repair".to_owned(), |bucket| format!("repair bucket {}", bucket.as_str()))
+    }
+    /// The progress of a repair. None if the repair ended long ago, or before this node's last start.
+    14 => fn repair_progress(number: u64) -> Option<RepairProgress> { needs: Metrics }
+    /// Checks the data on this node's disk: some partitions, starting with `from`.
+    15 => fn verify(from: Partition) -> Result<VerifiedPage, ControlError> { needs: Operate }
+    /// The tombstones of the partitions for which this node leads tombstone GC.
+    18 => fn tombstones() -> Result<Tombstones, ControlError> { needs: Metrics }
+    /// Starts or ends draining, and returns the progress. Safe to repeat.
+    23 => fn drain(wanted: bool) -> DrainStatus {
+        needs: Operate, audit: if wanted { "drain the node" } else { "end the drain of the node" }
+    }
+
+    // Recovery.
+
+    /// Replaces a member's lost data directory by another one, and returns the member's id. Safe to repeat.
+    16 => fn register(registration: Registration) -> Result<NodeId, RegistrationError> {
+        needs: Peer, audit: describe(&registration)
+    }
+    /// Like [`register`], but confirmed by an operator, so the member need not have been away for long. If `in_place_of` names
+    /// the member's registered directory, that directory is given up even if it is in use.
+    28 => fn register_confirmed(registration: Registration) -> Result<NodeId, RegistrationError> {
+        needs: Peer, audit: describe(&registration)
+    }
+    /// Makes this node the member whose name it has, and returns the id of its directory. If another directory has replaced
+    /// the node's own, the node brings back all its data.
+    27 => fn take_place() -> Result<DirectoryId, ControlError> { needs: Operate, audit: "replace the member's disk" }
+    /// The partitions in which tombstone GC may have deleted something in this epoch or later.
+    29 => fn collected_since(epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> { needs: Peer }
+    /// The progress of this node's rebuild (R8). Empty if the node lacks nothing.
+    17 => fn rebuild_progress() -> RebuildProgress { needs: Metrics }
+    /// The plan for removing these members by force. Changes nothing.
+    21 => fn force_plan(dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> { needs: Operate }
+    /// Removes members that are permanently lost, although no majority is left without them. All remaining members have to
+    /// agree. They continue as a cluster with a new id.
+    22 => fn force(removal: ForceRemove) -> Result<ForceRemoved, ControlError> {
+        needs: Operate, audit: format!("remove {} by force", list(&removal.dead))
+    }
+    /// Lets members that all run on copies of their directories continue as a new cluster.
+    30 => fn restore_copies(copies: RestoreCopies) -> Result<RestoredCopies, ControlError> {
+        needs: Operate, audit: "restore the cluster from copies"
+    }
+    /// Stores the layout log of the restored cluster. This node switches to that log as soon as another member has.
+    31 => fn prepare_restored(log: Vec<Entry>) -> Result<(), ControlError> {
+        needs: Peer, audit: "restore the cluster from copies"
+    }
+
+    // Injected faults. A node that was not started with `--chaos` refuses these calls.
+
+    /// Replaces the faults that this node injects, if any are given, and returns the current faults.
+    26 => fn inject_faults(faults: Option<InjectedFaults>) -> Result<InjectedFaults, ControlError> {
+        needs: Operate, audit: "inject faults", if faults.is_some()
+    }
+    /// Silences connections that this node has opened.
+    32 => fn silence_connections(connections: SilencedConnections) -> Result<(), ControlError> {
+        needs: Operate, audit: "inject faults"
+    }
+
+    // Users and keys.
+
+    /// Who the caller is, and which permissions the caller has.
+    40 => fn whoami() -> Whoami { needs: Login }
+    /// How the node has read the caller's JWT. None for other logins.
+    46 => fn oidc_login() -> Option<OidcLogin> { needs: Login }
+    /// The users, roles and tokens that this node knows.
+    41 => fn accounts() -> Result<Accounts, AccessError> { needs: Admin }
+    /// Changes users, roles, tokens or keys on a majority of the members. The handler writes the audit record.
+    42 => fn change_access(change: AccessRequest) -> Result<AccessReply, AccessError> { needs: Admin }
+    /// The generations of the keys that this node has.
+    43 => fn keyrings() -> Result<KeySummaries, AccessError> { needs: Metrics }
+    /// Merges another node's users and keys into those of this node, and returns the result.
+    44 => fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError> { needs: CertifiedNode }
+}
+
+fn describe(registration: &Registration) -> String {
+    format!("register directory {} for {}", registration.directory, registration.name)
+}
+
+fn list(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,124 @@
+//! The state of a node, and how the node sees the cluster and its peers.
+
+use std::collections::BTreeMap;
+use std::iter::Sum;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use starling_core::ids::{ClusterId, NodeId, Run};
+use starling_core::layout::{Layout, LayoutVersion};
+use starling_core::name::{NodeName, Zone};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub name: NodeName,
+    pub node: NodeId,
+    pub run: Run,
+    pub zone: Zone,
+    pub address: String,
+    pub standing: NodeStanding,
+    pub cluster: Option<ClusterId>,
+    pub layout: Option<LayoutVersion>,
+    pub build: String,
+    pub uptime: Duration,
+    /// Partitions of which this node is a primary.
+    pub partitions: usize,
+    pub disk_used_bytes: u64,
+    pub disk_free_bytes: Option<u64>,
+    pub resident_bytes: Option<u64>,
+    pub hints: Vec<HintsFor>,
+    /// Members to which this node has an open connection.
+    pub connected: Vec<NodeId>,
+    /// Counters since the start, by name.
+    pub counters: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeStanding {
+    /// It belongs to no cluster yet.
+    Uninitialised,
+    Serving,
+    /// It serves nothing: another node has its name in the layout, or it runs on an old copy of its directory.
+    Excluded(String),
+    /// A sync failed. It serves nothing until it is restarted.
+    Failed(String),
+    Stopping,
+    /// It has left the cluster, and delivers the copies that it still holds.
+    Left,
+}
+
+/// The number of hints that a node holds for another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HintsFor {
+    pub target: NodeId,
+    pub count: u64,
+}
+
+/// The cluster as one node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterView {
+    /// The node that answers.
+    pub seen_by: NodeName,
+    pub layout: Option<Layout>,
+    pub peers: Vec<PeerView>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerView {
+    pub name: NodeName,
+    pub node: NodeId,
+    pub zone: Zone,
+    pub address: String,
+    pub alive: bool,
+    pub standing: String,
+    pub cluster: Option<ClusterId>,
+    pub layout: Option<LayoutVersion>,
+    pub build: String,
+    /// Nodes for which it holds hints.
+    pub hints_for: Vec<NodeId>,
+}
+
+/// The result of connecting to a peer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerProbe {
+    pub node: NodeId,
+    pub address: String,
+    /// The time it took, or the reason of the failure.
+    pub outcome: Result<Duration, String>,
+}
+
+/// How well a node reaches another member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerHealth {
+    pub gossip: GossipContact,
+    /// Those of the last minute, in the member's present run.
+    pub requests: RecentRequests,
+}
+
+/// What gossip says of a member, since the start of the node that reports it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GossipContact {
+    Alive,
+    /// Gossip has not found the member yet.
+    NeverSeen,
+    /// The member was alive, and has fallen silent.
+    Lost,
+}
+
+/// Requests of a node to another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RecentRequests {
+    /// Without those that were given up too soon for an answer.
+    pub sent: u64,
+    /// Answered in time, and not refused because of overload.
+    pub answered: u64,
+}
+
+impl Sum for RecentRequests {
+    fn sum<I: Iterator<Item = RecentRequests>>(all: I) -> RecentRequests {
+        all.fold(RecentRequests::default(), |sum, each| RecentRequests {
+            sent: sum.sent + each.sent,
+            answered: sum.answered + each.answered,
+        })
+    }
+}

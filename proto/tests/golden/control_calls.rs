@@ -1,0 +1,141 @@
+//! Compares each control call with `control.golden`, and its translation with the bytes of protocol 1 in `wire.golden`.
+
+use serde::Serialize;
+use starling_core::codec;
+use starling_core::ids::ClusterId;
+use starling_core::layout::LayoutChecksum;
+use starling_core::options::NoOptions;
+use starling_core::ring::{Epoch, Ring};
+use starling_core::token::Partition;
+use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::control::{
+    Call, ControlRequest, ControlResponse, ForceRemove, RepairScope, RestoreCopies, SettingsChange, call,
+};
+use starling_proto::problems::{Impact, NodeProblem};
+use tarpc::RequestName as _;
+
+use crate::access;
+use crate::control::{change, changes, faults, init, registration, silenced};
+use crate::examples::{bucket, layout};
+use crate::table::{Table, every};
+
+#[test]
+fn the_control_calls_have_not_changed() {
+    let mut calls = Examples::default();
+    calls_of_protocol_1(&mut calls);
+    let problem = NodeProblem {
+        name: "a".to_owned(),
+        check: "b".to_owned(),
+        impact: Impact::Critical,
+        finding: "c".to_owned(),
+        advice: "d".to_owned(),
+    };
+    calls.add(&call::problems(), &vec![problem]);
+    calls.add(&call::oidc_login(), &Some(access::oidc_login()));
+
+    let mut table = calls.into_table();
+    table.heading("Impact");
+    every!(table, Impact {
+        Warning => Impact::Warning,
+        Critical => Impact::Critical,
+        Paused => Impact::Paused,
+        Down => Impact::Down,
+    });
+    table.compare("control.golden");
+}
+
+fn calls_of_protocol_1(calls: &mut Examples) {
+    let n4 = || ["n4".parse().unwrap()].into();
+    calls.add_released(&call::status());
+    calls.add_released(&call::cluster());
+    calls.add_released(&call::init(init()));
+    calls.add_released(&call::candidate(ClusterId(9)));
+    calls.add_released(&call::adopt(layout()));
+    calls.add_released(&call::layout());
+    calls.add_released(&call::log(Epoch(1)));
+    calls.add_released(&call::stage(vec![change()]));
+    calls.add_released(&call::unstage());
+    calls.add_released(&call::plan());
+    calls.add_released(&call::commit(LayoutChecksum(0x0102_0304_0506_0708)));
+    calls.add_released(&call::transition());
+    calls.add_released(&call::transfers());
+    calls.add_released(&call::repair(RepairScope { bucket: None, partition: Some(Partition(300)) }));
+    calls.add_released(&call::repair_progress(7));
+    calls.add_released(&call::verify(Partition(300)));
+    calls.add_released(&call::register(registration()));
+    calls.add_released(&call::rebuild_progress());
+    calls.add_released(&call::tombstones());
+    calls.add_released(&call::settings());
+    calls.add_released(&call::change_settings(SettingsChange { bucket: bucket(), changes: changes() }));
+    calls.add_released(&call::force_plan(n4()));
+    calls.add_released(&call::force(ForceRemove { dead: n4(), cluster: ClusterId(9) }));
+    calls.add_released(&call::drain(true));
+    calls.add_released(&call::metrics());
+    calls.add_released(&call::probe_peers());
+    calls.add_released(&call::inject_faults(Some(faults())));
+    calls.add_released(&call::take_place());
+    calls.add_released(&call::register_confirmed(registration()));
+    calls.add_released(&call::collected_since(Epoch(3)));
+    calls.add_released(&call::restore_copies(RestoreCopies { cluster: ClusterId(9), without: n4() }));
+    calls.add_released(&call::prepare_restored(vec![Ring::first_entry(layout())]));
+    calls.add_released(&call::silence_connections(silenced()));
+    calls.add_released(&call::peer_health());
+    calls.add_released(&call::refused_writes());
+    calls.add_released(&call::process_usage());
+    calls.add_released(&call::displaced_nodes());
+    calls.add_released(&call::http_address());
+    calls.add_released(&call::busiest_keys());
+    calls.add_released(&call::spans(7));
+    calls.add_released(&call::whoami());
+    calls.add_released(&call::accounts());
+    calls.add_released(&call::change_access(access::request()));
+    calls.add_released(&call::keyrings());
+    calls.add_released(&call::exchange_security(access::offer(None)));
+}
+
+/// A request and a response for each call, in the order of their numbers.
+#[derive(Default)]
+struct Examples(Vec<(ControlRequest, ControlResponse)>);
+
+impl Examples {
+    fn add<R: Serialize>(&mut self, call: &Call<R>, reply: &R) {
+        self.0.push((call.request().clone(), ControlResponse::new(&(reply, NoOptions {}))));
+    }
+
+    /// Takes the reply from the next method of protocol 1, and checks all four translations.
+    fn add_released<R: Serialize>(&mut self, call: &Call<R>) {
+        let [old_request, old_response] =
+            ["[control: requests]", "[control: responses]"].map(|heading| released_bytes(heading, self.0.len()));
+        let request = ControlRequest::from(
+            &codec::decode::<ControlServiceRequest>(&old_request, old_request.len(), "a request").unwrap(),
+        );
+        assert_eq!(codec::encode(&request), codec::encode(call.request()), "{request:?}");
+        assert_eq!(codec::encode(&ControlServiceRequest::try_from(&request).unwrap()), old_request, "{request:?}");
+
+        let response = ControlResponse::from(
+            &codec::decode::<ControlServiceResponse>(&old_response, old_response.len(), "a response").unwrap(),
+        );
+        self.add(call, &call.reply(&response).unwrap());
+        let translated = ControlServiceResponse::to(&request, &self.0.last().unwrap().1).unwrap();
+        assert_eq!(codec::encode(&translated), old_response, "{request:?}");
+    }
+
+    fn into_table(self) -> Table {
+        for (_, name) in call::NAMES {
+            assert!(self.0.iter().any(|(request, _)| request.name() == *name), "{name} has no example");
+        }
+        let name = |request: &ControlRequest| request.name().replace("ControlService.", "");
+        let mut table = Table::default();
+        table.heading("requests");
+        self.0.iter().for_each(|(request, _)| table.row(&name(request), request));
+        table.heading("responses");
+        self.0.iter().for_each(|(request, response)| table.row(&name(request), response));
+        table
+    }
+}
+
+fn released_bytes(heading: &str, index: usize) -> Vec<u8> {
+    let row = include_str!("../wire.golden").lines().skip_while(|line| *line != heading).nth(1 + index).unwrap();
+    let hex = row.rsplit(' ').next().unwrap();
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
+}
