@@ -124,7 +124,7 @@ pub struct AccessReply {
     pub missing: Vec<NodeName>,
 }
 
-/// The only time that a token's secret leaves the cluster. The nodes keep its hash.
+/// This reply is the only place where a token's secret appears. The nodes keep only its hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
     pub id: TokenId,
@@ -132,7 +132,7 @@ pub struct NewToken {
     pub expires: WallTime,
 }
 
-/// Each variant holds the whole message.
+/// Why a call about users or keys has failed. Each variant holds the whole message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AccessError {
     #[error("{0}")]
@@ -140,7 +140,7 @@ pub enum AccessError {
     /// The user, role or token does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// Too few members have stored the change. It still spreads.
+    /// Too few members have stored the change. The change still spreads.
     #[error("{0}")]
     NoMajority(String),
     /// This node cannot serve the request at present.
@@ -169,7 +169,7 @@ pub struct SecurityOffer {
     pub cluster_name: String,
     /// None until the sender belongs to a cluster.
     pub cluster: Option<ClusterId>,
-    /// Of the sender's state.
+    /// The checksum of the sender's state.
     pub checksum: [u8; 32],
     /// None if the sender only compares checksums.
     pub state: Option<SecurityState>,

@@ -1,9 +1,9 @@
 //! Carries the calls of a tarpc service with little work for each call.
 //!
-//! tarpc's own client and server start a task, a span, a channel and a timer for each call, and write each message by
-//! itself. That costs more than most of our requests. Here one task serves a connection on each side. It handles all
-//! messages that have arrived, and then sends all answers with one system call. The bytes are the same as tarpc's, so the
-//! other side can be either.
+//! tarpc's own client and server create a task, a span, a channel and a timer for each call, and write each message
+//! separately. That costs more than most of our requests. Here one task serves a connection on each side. The task
+//! handles all messages that have arrived, and then sends all answers with one system call. The bytes are the same as
+//! tarpc's, so the other side can use either implementation.
 //!
 //! [`client`] makes calls: a [`Caller`](client::Caller) goes into the client that tarpc has generated for the service.
 //! [`server`] answers them.
@@ -22,9 +22,9 @@ use bytes::BytesMut;
 
 use crate::{RpcError, ServerError};
 
-/// Messages that one side receives before other tasks get their turn.
+/// After receiving this many messages, a connection's task yields to other tasks.
 const MESSAGES_AT_ONCE: usize = 64;
-/// With this many bytes to send, a connection accepts no further calls until the other side has taken some.
+/// With this many unsent bytes, a connection accepts no further calls until the other side has read some.
 const MAX_UNSENT: usize = 1 << 20;
 /// A larger buffer is freed when it is empty.
 const MAX_IDLE_BUFFER: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! The conditions of a node that change what it does. In [`NodeStatus`] they travel among the counters.
+//! The conditions that change how a node behaves. They travel among the counters of [`NodeStatus`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +9,19 @@ use crate::control::NodeStatus;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeConditions {
-    /// Partitions that it still copies from its peers. It does not count for strict reads of them.
+    /// Partitions that the node still copies from its peers. The node does not count for strict reads of these
+    /// partitions.
     pub rebuilding_partitions: u64,
-    /// It coordinates no requests.
+    /// The node coordinates no requests.
     pub is_drained: bool,
-    /// It takes no writes.
+    /// The node accepts no writes.
     pub is_disk_full: bool,
-    /// `db.old` in its directory holds a store that could not be used as it was.
+    /// `db.old` in the node's directory holds an earlier store that the node could not use.
     pub has_earlier_store: bool,
-    /// It belongs to no cluster, but its peers or seeds do.
+    /// The node belongs to no cluster, but its peers or seeds do.
     pub sees_cluster: bool,
     pub chaos: ChaosMode,
-    /// The time by which it decides what has expired. Earlier builds do not report it.
+    /// The time by which the node decides what has expired. None if the node does not report it.
     pub time: Option<WallTime>,
 }
 
@@ -33,31 +34,32 @@ pub enum ChaosMode {
     HasFaults,
 }
 
-/// A certificate is warned of for at most this long before it expires.
+/// The warning about a certificate begins at most this long before the certificate expires.
 pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SecurityConditions {
     pub protection: Protection,
-    /// The earliest expiry among the node's certificate and its authorities; none without TLS.
+    /// The earliest expiry among the node's certificate and its CA certificates. None without TLS.
     pub certificate_expires: Option<WallTime>,
-    /// Its certificate files have changed and cannot be used. It runs on the previous ones, and would not start again.
+    /// The certificate files have changed and cannot be used. The node runs on the previous certificates, and would not
+    /// start again.
     pub has_failed_reload: bool,
-    /// It has never caught up on users and roles, or has lost them. So it may lack changes that it has confirmed.
+    /// The node has never caught up on users and roles, or has lost them. So it may lack changes that it has confirmed.
     pub has_incomplete_accounts: bool,
 }
 
 /// Who can use a node. The numbers travel in the counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protection {
-    /// Anybody on its machine: it has no TLS, and listens on loopback only.
+    /// Anybody on the node's machine. The node has no TLS, and listens on loopback only.
     #[default]
     Loopback = 0,
-    /// Anybody who reaches it: it has no TLS, and listens beyond loopback.
+    /// Anybody who reaches the node. The node has no TLS, and listens beyond loopback.
     Exposed = 1,
-    /// Still anybody: it accepts both TLS and plain text.
+    /// Anybody who reaches the node, because it accepts both TLS and plain text.
     Prefer = 2,
-    /// Its users: it accepts only TLS.
+    /// Only the cluster's users, because the node accepts only TLS.
     Require = 3,
 }
 
@@ -66,7 +68,7 @@ const DRAINED: &str = "drained";
 const DISK_FULL: &str = "disk_full";
 const EARLIER_STORE: &str = "earlier_store";
 const SEES_CLUSTER: &str = "sees_cluster";
-/// Exists only if faults can be injected.
+/// This counter exists only if faults can be injected.
 const CHAOS: &str = "chaos";
 /// In milliseconds since the Unix epoch.
 const TIME: &str = "time_ms";
@@ -123,7 +125,7 @@ impl Protection {
 }
 
 impl NodeStatus {
-    /// None from builds without TLS.
+    /// None if the node does not report these conditions.
     pub fn security(&self) -> Option<SecurityConditions> {
         let number = *self.counters.get(PROTECTION)?;
         Some(SecurityConditions {

@@ -17,15 +17,12 @@ pub use crate::calls::unsent::UnsentAnswers;
 use crate::frames::Frames;
 pub(crate) use crate::frames::MessageLimits;
 pub use crate::frames::ReceiveBudget;
-/// Its name in the first release.
-#[doc(hidden)]
-pub use crate::frames::ReceiveBudget as Inbox;
 use crate::hello::Class;
 use crate::network::ByteStream;
 use crate::{MAX_TIMEOUT, deadline_in};
 
-/// Longest message where [`MAX_LARGE_BYTES`] does not apply. A longer one is not sent, and closes the connection if it
-/// is received.
+/// The longest message where [`MAX_LARGE_BYTES`] does not apply. A longer message is not sent, and closes the
+/// connection if it is received.
 pub const MAX_MESSAGE_BYTES: usize = 32 << 20;
 /// Longest message on a connection of class bulk, and longest answer to a client.
 pub const MAX_LARGE_BYTES: usize = 512 << 20;
@@ -34,7 +31,7 @@ pub const MARGIN: usize = 32;
 /// Upper bound for the number of requests that a node may be configured to coordinate at once.
 pub const MAX_REQUESTS: usize = 4096;
 
-/// Concurrent calls on one connection. The server rejects further ones as overloaded.
+/// The most concurrent calls on one connection. The server rejects further calls as overload.
 pub const fn calls_at_once(class: Class) -> usize {
     match class {
         // Every request that a node coordinates may need the same peer.
@@ -110,7 +107,7 @@ where
         .max_concurrent_requests(calls_at_once(class))
 }
 
-/// tarpc panics on deadlines in the far future, also on those that a caller sends.
+/// Caps the deadline that a caller has sent, because tarpc panics on deadlines in the far future.
 pub(crate) fn clamp_deadline<Req>(mut message: ClientMessage<Req>) -> ClientMessage<Req> {
     if let ClientMessage::Request(request) = &mut message {
         request.context.deadline = request.context.deadline.min(deadline_in(MAX_TIMEOUT));
@@ -118,8 +115,8 @@ pub(crate) fn clamp_deadline<Req>(mut message: ClientMessage<Req>) -> ClientMess
     message
 }
 
-/// Runs the handlers of a connection until it closes or this future is dropped. A handler is dropped when its caller
-/// gives up or its deadline passes, so work that must not stop half-way belongs into a task of its own.
+/// Runs the handlers of a connection until the connection closes or this future is dropped. A handler is dropped when
+/// its caller gives up or its deadline passes, so work that must not stop half-way needs a task of its own.
 pub async fn drive<F>(handlers: impl Stream<Item = F>)
 where
     F: Future<Output = ()> + Send + 'static,

@@ -3,8 +3,8 @@
 //! The other side could announce any length, so memory is allocated for bytes that have arrived, never for the
 //! announced length. A server also shares one [`ReceiveBudget`] between its connections: together, the large messages
 //! that it is receiving stay within the budget, and a message that does not fit waits. A sender that holds a part of
-//! the budget and is slower than [`MIN_RATE`], or pauses for [`MAX_PAUSE`], loses its connection, because others wait
-//! for that memory.
+//! the budget loses its connection if it is slower than [`MIN_RATE`] or pauses for [`MAX_PAUSE`], because other
+//! connections wait for that memory.
 
 use std::io;
 use std::pin::Pin;
@@ -28,15 +28,15 @@ use crate::connection::UnsentAnswers;
 pub(crate) const HEADER_BYTES: usize = 4;
 /// Messages up to this length do not count against the budget.
 pub(crate) const SMALL: usize = 64 << 10;
-/// Buffer for one read of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.
+/// The size of the read buffer of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.
 const FIRST_READ_BYTES: usize = 8 << 10;
-/// Buffer for one read of a longer message.
+/// The size of the read buffer for a long message.
 const READ_BYTES: usize = 256 << 10;
-/// Bytes of a message after which other tasks get their turn.
+/// After reading this many bytes of a message, the task yields to other tasks.
 const MAX_RECEIVED_AT_ONCE: usize = 4 << 20;
 /// Bytes per second that a sender has to reach.
 const MIN_RATE: u64 = 1 << 20;
-/// Extra time for any message.
+/// The time that every message gets in addition to what [`MIN_RATE`] allows.
 const GRACE: Duration = Duration::from_secs(10);
 /// Longest pause within a message.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
@@ -50,7 +50,8 @@ pub struct MessageLimits {
     pub sent: usize,
 }
 
-/// Memory for messages that are being received, shared between connections. Their unsent answers get as much.
+/// Memory for messages that are being received, shared between connections. The unsent answers of these connections
+/// have a second budget of the same size.
 #[derive(Debug, Clone)]
 pub struct ReceiveBudget {
     kibibytes: Arc<Semaphore>,
@@ -77,7 +78,7 @@ fn kibibytes(bytes: usize) -> u32 {
 /// The length of a message, without encoding it.
 ///
 /// # Errors
-/// It cannot be encoded.
+/// The message cannot be encoded.
 pub(crate) fn length_of<T: Serialize>(message: &T) -> io::Result<usize> {
     let length = codec::options().serialized_size(message).map_err(io::Error::other)?;
     Ok(usize::try_from(length).unwrap_or(usize::MAX))
@@ -104,7 +105,7 @@ pub(crate) fn append<T: Serialize>(message: &T, limit: usize, buffer: &mut Bytes
     }
 }
 
-/// bincode writes one field at a time. The writer of `bytes` runs a loop and a check of its limit for each.
+/// A faster writer than the one in `bytes`, which runs a loop and checks its limit for each field that bincode writes.
 struct Appender<'a>(&'a mut BytesMut);
 
 impl io::Write for Appender<'_> {
@@ -150,9 +151,9 @@ struct Incoming {
 }
 
 struct Timer {
-    /// The whole message has to arrive by then.
+    /// The deadline for the whole message.
     deadline: Instant,
-    /// The next bytes have to arrive by then.
+    /// The deadline for the next bytes.
     timeout: Pin<Box<Sleep>>,
 }
 
@@ -172,7 +173,7 @@ impl Incoming {
         Incoming { length, bytes: BytesMut::new(), permit: None, timer: None, has_grown: false }
     }
 
-    /// Starts the clock for the sender, which had to wait until now.
+    /// Starts the sender's deadlines. The time that the sender has waited for the budget does not count.
     fn start_receiving(&mut self, permit: OwnedSemaphorePermit) {
         self.permit = Some(permit);
         self.timer = None;
@@ -269,7 +270,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for Frames<S> {
                 }
                 (Poll::Pending, None) => return Poll::Pending,
                 (Poll::Ready(None), _) => return Poll::Ready(None),
-                // TLS reports this if the other side closes without saying so. Lengths keep a cut message from passing.
+                // TLS reports this error if the other side closes without `close_notify`. The length prefix already
+                // prevents a truncated message from being accepted.
                 (Poll::Ready(Some(Err(error))), _) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Poll::Ready(None);
                 }
@@ -328,7 +330,7 @@ struct ChunkCodec {
     limits: MessageLimits,
     /// Bytes of the current message that have not arrived.
     left: usize,
-    /// Buffer for the next read between two messages.
+    /// The size of the buffer for the next read between two messages.
     read_bytes: usize,
 }
 

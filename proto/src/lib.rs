@@ -18,14 +18,15 @@
 //!
 //! # Changing the protocol
 //!
-//! Nodes of two versions talk to each other during every upgrade. tarpc identifies a method by its position in the
-//! service, and bincode an enum variant by its position in the enum, so new ones go to the end. bincode writes no field
-//! names, so a struct can never get another field: add a new type and a new method instead. Call a new method, or send
-//! a new variant, only if the other side's hello has the [feature](hello::Features) for it. `tests/golden` pins the
-//! bytes.
+//! Nodes of two versions talk to each other during every upgrade. bincode writes no field names, so a released struct
+//! can never get another field. A message therefore ends with its [options](mod@starling_core::options), and a new
+//! field is a new option. tarpc identifies a method by its position in the service, and bincode identifies an enum
+//! variant by its position in the enum, so new methods and variants go to the end. A control call has an explicit
+//! number instead: see [`control::call`]. [`compat`] has protocol 1, and `tests/golden` pins the bytes of both
+//! protocols.
 //!
-//! Not in this crate: what the calls do and who may make them (node), retries (client), and TLS itself
-//! (`starling-security`, as another [`network::Network`]).
+//! Not in this crate: what the calls do (node), retries (client), and TLS itself (`starling-security`, as another
+//! [`network::Network`]).
 
 pub mod access;
 pub mod calls;

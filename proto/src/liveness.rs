@@ -1,15 +1,15 @@
 //! Notices connections that have died without a reset.
 //!
-//! A firewall or a NAT device that forgets a connection drops its packets. No reset comes, and TCP gives up only after a
-//! quarter of an hour. So the side that makes the calls watches for signs of life. If there is none for [`SILENCE`] after
-//! a message was sent, it opens a second connection beside the first, and uses the one that answers first. A peer that
-//! is paused or overloaded does not complete a handshake either, so it keeps its connection.
+//! A firewall or a NAT device that forgets a connection drops its packets. No reset comes, and TCP gives up only after
+//! 15 minutes. So the calling side watches for signs of life. If there is none for [`SILENCE`] after a message was
+//! sent, the caller opens a second connection, and uses the connection that answers first. A peer that is paused or
+//! overloaded does not complete a handshake either, so its first connection stays in use.
 //!
-//! Received bytes are a sign of life. So is a write that had to wait for buffer space and then went on, because the peer
-//! has acknowledged what was in the buffer: a long upload is not silence. A slow call is not silence either: the peer
-//! answers a ping in the meantime.
+//! Received bytes are a sign of life. So is a write that continues after waiting for buffer space, because the peer has
+//! acknowledged the buffered bytes. A long upload therefore does not count as silence. Neither does a slow call,
+//! because the peer answers a ping in the meantime.
 //!
-//! `Signs` decides. [`Liveness`] has the clock and waits; nodes and clients use it in the same way.
+//! `Signs` makes the decisions. [`Liveness`] reads the clock and waits. Nodes and clients use it in the same way.
 
 use std::io;
 use std::pin::Pin;
@@ -26,8 +26,8 @@ use crate::transfer_clock::TransferClock;
 
 /// A connection is silent if no sign of life follows a message within this time.
 pub const SILENCE: Duration = Duration::from_secs(1);
-/// The same limit while a message does not fit into the send buffer. A peer that has too much to receive stops reading
-/// for some time, and another connection would not help.
+/// Replaces [`SILENCE`] while a message does not fit into the send buffer. A peer that has too much to receive stops
+/// reading for some time, and another connection would not help.
 const SILENCE_WHILE_BLOCKED: Duration = Duration::from_secs(5);
 /// If a message has no answer after this time, a ping is sent too, because the message may ask for something slow.
 const PING_AFTER: Duration = Duration::from_millis(500);
@@ -47,13 +47,13 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// What happens on a connection without traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenIdle {
-    /// It is pinged, so that it is known to work before the next call needs it.
+    /// The connection is pinged, so that it is known to work before the next call needs it.
     Ping,
-    /// Nothing: the next call finds out.
+    /// Nothing is sent. The next call finds out whether the connection works.
     Sleep,
 }
 
-/// What the traffic on a connection says about it.
+/// The recent traffic on a connection, from which its liveness is judged.
 #[derive(Debug, Clone, Copy)]
 struct Signs {
     when_idle: WhenIdle,
@@ -99,7 +99,7 @@ impl Signs {
         let at = |time, due| if now >= time { due } else { Check::At(time) };
         let silence = if self.is_blocked { SILENCE_WHILE_BLOCKED } else { SILENCE };
         match (self.asked, self.pinged, self.when_idle) {
-            // On a busy machine the ping may be late. It gets its time all the same.
+            // On a busy machine the ping may be sent late. It still gets the full time for its answer.
             (Some(asked), Some(pinged), _) => at((asked + silence).max(pinged + PING_TIMEOUT), Check::Silent),
             (Some(asked), None, _) => at(asked + PING_AFTER, Check::Ping),
             (None, _, WhenIdle::Ping) => at(self.heard + HEARTBEAT, Check::Ping),
@@ -138,8 +138,9 @@ impl Liveness {
         self.signs().heard >= then
     }
 
-    /// Opens a second connection once this one is silent, and returns it. If this one gives a sign of life first, it
-    /// stays in use. `ping` makes a call that is answered at once. `dial` opens a connection, and limits its own time.
+    /// Opens and returns a second connection once this connection is silent. If this connection gives a sign of life
+    /// first, it stays in use. `ping` makes a call that is answered at once. `dial` opens a connection, and must have
+    /// its own timeout.
     pub async fn replacement<T, P, D>(&self, ping: impl Fn() -> P, dial: impl Fn() -> D) -> T
     where
         P: Future,
@@ -166,7 +167,8 @@ impl Liveness {
         }
     }
 
-    /// Lets the calls of a replaced connection finish if it has only been slow. `calls` ends with the last of them.
+    /// Lets the calls of a replaced connection finish, in case the connection was only slow. `calls` ends with the last
+    /// call.
     pub async fn finish(&self, calls: impl Future) {
         let limit = async {
             sleep(LAST_CHANCE).await;
@@ -271,7 +273,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         written
     }
 
-    /// TLS takes the end of a message into its own buffer, so there it is the flush that waits for buffer space.
+    /// TLS takes the end of a message into its own buffer, so with TLS the flush waits for buffer space, not the write.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let was_flushing = std::mem::replace(&mut self.is_flushing, flushed.is_pending());

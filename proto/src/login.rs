@@ -22,7 +22,7 @@ const LOGIN: Format = Format { magic: b"STLLOGIN", max_bytes: MAX_LOGIN_BYTES, w
 /// How the dialer proves who it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Login {
-    /// By the certificate that it has shown in the TLS handshake.
+    /// With the certificate that the dialer has shown in the TLS handshake.
     Certificate,
     Password {
         user: UserName,
@@ -45,7 +45,7 @@ pub struct Denied {
 pub enum DeniedKind {
     /// The credentials are missing, wrong, or no longer valid.
     Unauthenticated,
-    /// The user lacks the right.
+    /// The user lacks the permission.
     Forbidden,
     /// There were too many attempts to log in.
     Throttled,
@@ -65,8 +65,8 @@ impl DeniedKind {
         }
     }
 
-    /// Starts the detail of a [`ServerError`]. The error's own kind does not survive the wire: tarpc writes it as a signed
-    /// number and reads it as an unsigned one.
+    /// The prefix of the detail of a [`ServerError`]. The error's own kind does not survive the wire, because tarpc
+    /// writes it as a signed number and reads it as an unsigned one.
     fn tag(self) -> &'static str {
         match self {
             DeniedKind::Unauthenticated => "[unauthenticated] ",

@@ -1,4 +1,4 @@
-//! Finds the addresses of names, and survives name servers that are silent or fail.
+//! Resolves DNS names, and keeps working while name servers are silent or fail.
 //!
 //! [`Names`] remembers the last addresses of each name. They stay in use until a lookup succeeds again, as RFC 8767
 //! proposes. Lookups run in the background, and a caller waits for one only if no address is known.
@@ -20,20 +20,20 @@ use tracing::Instrument as _;
 
 use crate::network::{BoxedStream, Network, Tcp, connect_to_first};
 
-/// Names that are remembered. Beyond that, the least recently needed one is forgotten.
+/// The most names that are cached. At the limit, the least recently used name is forgotten.
 const MAX_NAMES: usize = 1000;
-/// Lookups that run at once. In production each occupies a thread until the operating system gives up.
+/// The most concurrent lookups. In production each occupies a thread until the operating system gives up.
 pub const MAX_LOOKUPS: usize = 8;
-/// Least time between two lookups of a name that is needed now.
+/// The minimum time between two lookups of a name that is in use.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After this long a name server counts as silent.
 pub const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest lookup. The operating system usually gives up earlier.
+/// The timeout of a lookup. The operating system usually gives up earlier.
 const MAX_LOOKUP: Duration = Duration::from_secs(120);
 
-/// Finds the addresses of a name. In production, the operating system does.
+/// Finds the addresses of a name. Production uses the resolver of the operating system.
 pub trait Resolver: Send + Sync + 'static {
-    /// The addresses of a `host:port`. It may take minutes, or fail.
+    /// The addresses of a `host:port`. The lookup may take minutes, or fail.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 
     /// Whether this machine has the address.
@@ -57,13 +57,13 @@ pub struct Names {
     resolver: Arc<dyn Resolver>,
     known: Mutex<BTreeMap<String, Name>>,
     lookups: Arc<Semaphore>,
-    /// Changes with each result.
+    /// Signals each result of a lookup.
     results: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct Name {
-    /// From the last lookup that succeeded.
+    /// The addresses from the last lookup that succeeded.
     resolved: Vec<SocketAddr>,
     /// Where the node with this name was last seen.
     seen: Option<SocketAddr>,
@@ -75,7 +75,7 @@ struct Name {
 }
 
 impl Name {
-    /// The most recent knowledge first.
+    /// All known addresses, the most recently learned first.
     fn addresses(&self) -> Vec<SocketAddr> {
         let seen = self.seen.filter(|seen| !self.resolved.contains(seen));
         let mut addresses: Vec<SocketAddr> = self.resolved.iter().copied().chain(seen).collect();
@@ -105,7 +105,8 @@ impl Names {
         }
     }
 
-    /// Where others should look for this `host:port`: at its last known address if its name does not resolve now.
+    /// The address that other nodes should use for this `host:port`: its last known IP address if the name does not
+    /// resolve now.
     pub fn current(self: &Arc<Self>, address: &str) -> String {
         self.look_up(address);
         let has_failed = self.known().get(address).is_some_and(|name| name.failure.is_some());
@@ -121,7 +122,7 @@ impl Names {
         }
     }
 
-    /// Looks a name up in the background, unless that was done a moment ago.
+    /// Starts a lookup in the background, unless the name was looked up a moment ago.
     pub fn look_up(self: &Arc<Self>, address: &str) {
         if address.parse::<SocketAddr>().is_ok() {
             return;
@@ -154,7 +155,7 @@ impl Names {
         }
     }
 
-    /// Why the last lookup has failed; none while another one runs.
+    /// The error of the last lookup. None while another lookup runs.
     fn failure_of(&self, address: &str) -> Option<String> {
         let known = self.known();
         let name = known.get(address).filter(|name| name.lookup.is_none())?;
@@ -163,7 +164,7 @@ impl Names {
             .map(|failure| format!("its name cannot be resolved; a stopped container has none ({failure})"))
     }
 
-    /// Notes an answer, or why there is none. Only a change is logged.
+    /// Records the result of a lookup. Logs only a result that differs from the previous one.
     fn note_answer(&self, address: &str, answer: Result<Vec<SocketAddr>, String>) {
         let mut known = self.known();
         let name = entry(&mut known, address);
@@ -186,7 +187,7 @@ impl Names {
         let mut known = self.known();
         let name = entry(&mut known, address);
         name.looked_up = Some(Instant::now());
-        // The lookup is the task that calls this.
+        // This runs on the task of the lookup.
         name.lookup.take().map(AbortOnDropHandle::detach);
         drop(known);
         self.results.send_replace(());
@@ -207,7 +208,7 @@ fn entry<'a>(known: &'a mut BTreeMap<String, Name>, address: &str) -> &'a mut Na
     name
 }
 
-/// Looks a name up for as long as anybody may need it.
+/// Repeats the lookup of a name for as long as anybody may need the name.
 async fn run_lookup(names: Weak<Names>, resolver: Arc<dyn Resolver>, address: String) {
     let note = |answer: Result<io::Result<Vec<SocketAddr>>, Elapsed>| {
         let answer = match answer {
@@ -242,7 +243,7 @@ pub struct NamedNetwork {
 }
 
 impl NamedNetwork {
-    /// TCP, and the names of the operating system.
+    /// TCP, with the resolver of the operating system.
     pub fn tcp() -> NamedNetwork {
         NamedNetwork { names: Names::new(Arc::new(SystemResolver)), network: Arc::new(Tcp) }
     }

@@ -1,7 +1,8 @@
 //! Opens and accepts connections.
 //!
 //! Code that dials takes a [`Network`], and code that accepts takes a [`Listener`]; everything above them sees only
-//! byte streams. In production both are TCP. The simulator brings its own, and `starling-security` wraps a network in TLS.
+//! byte streams. In production both are TCP. The simulator has its own implementations, and `starling-security` wraps a
+//! network in TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,17 +20,17 @@ use crate::hello::{self, Hello, HelloError, ServerHello};
 
 /// Connections that may wait to be accepted. The kernel caps this at `net.core.somaxconn`, 4,096 by default.
 const BACKLOG: u32 = 4096;
-/// The kernel closes a connection after this time without an acknowledgement from the other side. This frees what the
-/// acceptor of a dead connection holds for it. The side that makes calls notices sooner (`liveness.rs`).
+/// The kernel closes a connection after this time without an acknowledgement from the other side. This frees the
+/// resources that a server holds for a dead connection. The calling side notices sooner (`liveness.rs`).
 #[cfg(target_os = "linux")]
 const DEAD_AFTER: Duration = Duration::from_secs(20);
-/// The kernel takes no more than this of a message before it can send it. With its default of some megabytes, a caller would
+/// The most unsent bytes that the kernel buffers for a socket. With the default of several megabytes, a caller would
 /// not see the progress of an upload (`transfer_clock.rs`).
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
-/// An idle connection is probed after this time, and then this often.
+/// An idle connection gets TCP keepalive probes after this time, and then at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// The next address of a host is tried if one has not answered for this long.
+/// The next address of a host is tried if the previous address has not answered for this long.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
 /// A byte stream that can carry a connection.
@@ -43,8 +44,8 @@ pub trait Network: Send + Sync + 'static {
     /// Connects to an address (`host:port`). There is no timeout here: the caller sets one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
 
-    /// Connects and performs the handshake. A network with TLS also logs in, and compares the answer with the other side's
-    /// certificate. So a network that wraps such a network has to pass this call on.
+    /// Connects and performs the handshake. A network with TLS also logs in, and compares the answer with the other
+    /// side's certificate. A wrapper around another network must therefore delegate this method.
     fn open<'a>(
         &'a self,
         address: &'a str,
@@ -63,8 +64,8 @@ pub trait Network: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// A handle of this network, with which a connection is opened again after its login has ended. None if the network
-    /// has no login that can be renewed.
+    /// A handle to this network, used to reconnect after the login of a connection has ended. None if the network has
+    /// no login that can be renewed.
     fn for_new_login(&self) -> Option<Arc<dyn Network>> {
         None
     }
@@ -133,11 +134,11 @@ impl Listener for TcpListener {
     }
 }
 
-/// Connects to the address of a host that answers first. The next one is tried when an attempt fails or takes long: a name
-/// may have IPv6 addresses that cannot be reached from here (RFC 8305).
+/// Connects to whichever address of a host answers first. The next address is tried when an attempt fails or is slow,
+/// because a name may have IPv6 addresses that this machine cannot reach (RFC 8305).
 ///
 /// # Errors
-/// Why the last attempt has failed, or that there is no address.
+/// The error of the last attempt, or an error that the host has no address.
 pub async fn connect_to_first<S, F>(hosts: &[SocketAddr], connect: impl Fn(SocketAddr) -> F) -> io::Result<S>
 where
     F: Future<Output = io::Result<S>>,
@@ -167,8 +168,8 @@ fn unknown_host(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("its name cannot be resolved; a stopped container has none ({error})"))
 }
 
-/// Turns off Nagle's algorithm, because each message is a call or an answer that somebody waits for. Has the kernel
-/// notice a dead connection: without these limits it takes a quarter of an hour if data was sent, and forever if not.
+/// Turns off Nagle's algorithm, because somebody waits for each message. Also sets the timeouts by which the kernel
+/// notices a dead connection. Without them, that takes 15 minutes if data was sent, and never happens otherwise.
 fn with_options(stream: TcpStream) -> io::Result<BoxedStream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);

@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::control::NodeStatus;
 
-/// The number of problems. Earlier builds lack this counter.
+/// The number of problems. This counter exists even if there are none.
 const COUNT: &str = "problems";
-/// Begins the counter of each present problem.
+/// The prefix of the counter for each current problem.
 const PREFIX: &str = "problem_";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProblem {
     /// As in the label `problem` of the metric `starling_problem`.
     pub name: String,
-    /// The check of `starling doctor` that shows it.
+    /// The check of `starling doctor` that shows the problem.
     pub check: String,
     pub impact: Impact,
-    /// The cause, with its numbers. "It" is the node.
+    /// The cause, with its numbers. In this text, "it" means the node.
     pub finding: String,
     pub advice: String,
 }
@@ -49,7 +49,7 @@ impl Impact {
         }
     }
 
-    /// Whether load balancers should pass the node over.
+    /// Whether load balancers should skip the node.
     pub fn is_unready(self) -> bool {
         matches!(self, Impact::Paused | Impact::Down)
     }
@@ -63,7 +63,7 @@ pub fn counters<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeMap<String
 }
 
 impl NodeStatus {
-    /// The names of the node's problems. None from earlier builds.
+    /// The names of the node's problems. None if the node does not report problems.
     pub fn problems(&self) -> Option<Vec<&str>> {
         let names = self.counters.keys().filter_map(|name| name.strip_prefix(PREFIX));
         self.counters.contains_key(COUNT).then(|| names.collect())

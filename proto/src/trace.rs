@@ -12,13 +12,13 @@ use tarpc::trace::{Context, SamplingDecision, SpanId, TraceId};
 
 use crate::CallContext;
 
-/// A place in a trace.
+/// A trace id and the current span within that trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trace {
     pub id: u128,
-    /// The span to which further spans belong; 0 if they are roots.
+    /// The parent of the spans that are recorded next; 0 if they are roots.
     pub parent: u64,
-    /// Whether spans are recorded. Logs have the id in any case.
+    /// Whether spans are recorded. Log lines carry the trace id either way.
     pub is_sampled: bool,
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for Trace {
     }
 }
 
-/// Reads a `traceparent` header. Later versions may add fields.
+/// Parses a `traceparent` header. Later versions of the header may have more fields.
 impl FromStr for Trace {
     type Err = InvalidTraceparent;
 

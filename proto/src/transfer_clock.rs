@@ -1,5 +1,5 @@
-//! Measures how long a connection has been busy with long messages, so that a caller does not take a slow link for a silent
-//! node.
+//! Measures how long a connection has been busy with long messages, so that a caller does not mistake a slow link for a
+//! silent node.
 //!
 //! Time counts while a message has partly arrived, and while a write waits for buffer space. It is added only when further
 //! bytes have moved, so a transfer that stops adds nothing.

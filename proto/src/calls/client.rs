@@ -1,7 +1,7 @@
 //! The side that makes calls.
 //!
-//! A call writes its request into a buffer that all callers of the connection share, and waits for its answer. The task of
-//! the connection sends what has gathered in the buffer; meanwhile further calls gather for the next time.
+//! A call writes its request into a buffer that all callers of the connection share, and waits for its answer. The task
+//! of the connection sends the whole buffer at once. Calls that arrive meanwhile go into the next batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -188,7 +188,7 @@ impl<Resp> Connection<Resp> {
         let too_long = |error| RpcError::Send(Box::new(error));
         let mut large = BytesMut::new();
         if frames::length_of(&message).map_err(too_long)? > MAX_IDLE_BUFFER {
-            // Not under the lock, because it takes long.
+            // A large message is encoded outside the lock, because encoding it takes long.
             frames::append(&message, self.max_message, &mut large).map_err(too_long)?;
         }
         let mut state = self.state();
@@ -220,7 +220,7 @@ impl<Resp> Connection<Resp> {
             return;
         }
         let message = ClientMessage::<()>::Cancel { trace_context: context.trace_context, request_id: id };
-        // It is shorter than any limit.
+        // A cancellation is shorter than any limit, so this cannot fail.
         drop(frames::append(&message, self.max_message, &mut state.unsent));
         drop(state);
         self.task.wake();
@@ -234,7 +234,7 @@ impl<Resp> Connection<Resp> {
         }
     }
 
-    /// Ends the calls that are late. Returns the next deadline.
+    /// Fails the calls whose deadline has passed. Returns the next deadline.
     fn expire(&self, now: Instant) -> Option<Instant> {
         let mut state = self.state();
         let late = state.waiting.extract_if(.., |_, waiting| waiting.deadline <= now).collect::<Vec<_>>();
@@ -277,7 +277,7 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending => {
                     self.poll_deadlines(cx);
-                    // If nothing can be sent any more, the answers that had arrived still count.
+                    // Even if sending has failed, the answers that had arrived were delivered above.
                     return sent;
                 }
             }
@@ -295,7 +295,7 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
         self.has_yielded
     }
 
-    /// Sends what has gathered. Ready when no caller is left.
+    /// Sends the buffered requests. Ready when no caller is left.
     fn send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             if !self.frames.needs_flush() {
@@ -320,7 +320,7 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
         }
     }
 
-    /// Ends the calls that are late. The connection stays.
+    /// Fails the calls whose deadline has passed. The connection stays open.
     fn poll_deadlines(&mut self, cx: &mut Context<'_>) {
         let mut next_deadline = self.connection.state().next_deadline;
         while let Some(deadline) = next_deadline {

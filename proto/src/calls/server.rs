@@ -1,7 +1,7 @@
 //! The side that answers calls.
 //!
-//! The task of the connection runs the handlers of its calls, all of them at once. A handler is dropped when its caller
-//! gives up or its deadline passes, so work that must not stop half-way belongs into a task of its own.
+//! The task of the connection runs the handlers of all its calls concurrently. A handler is dropped when its caller
+//! gives up or its deadline passes, so work that must not stop half-way needs a task of its own.
 
 use std::any::Any;
 use std::io;
@@ -58,7 +58,7 @@ pub async fn serve<Req, Resp, F>(
 struct Server<S, H, F, Req> {
     frames: Frames<S>,
     unsent: UnsentShare,
-    /// Further calls are rejected.
+    /// The most concurrent calls. Further calls are rejected.
     calls_at_once: usize,
     handle: H,
     running: FuturesUnordered<Handler<F>>,
@@ -131,20 +131,21 @@ where
         Poll::Pending
     }
 
-    /// Whether the other side takes its answers.
+    /// Whether the other side reads its answers fast enough.
     fn has_room(&mut self) -> bool {
         self.frames.unsent().len() < MAX_UNSENT
     }
 
-    /// Starts the calls that have arrived: at most `left`, which it reduces. Ready with false when the connection is closed,
-    /// pending if nothing arrived.
+    /// Starts at most `left` of the calls that have arrived, and reduces `left` accordingly. Returns `Ready(false)`
+    /// when the connection is closed, and `Pending` if nothing has arrived.
     fn receive(&mut self, left: &mut usize, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut received = Poll::Pending;
         // A message that has partly arrived holds memory that other connections wait for.
         while *left > 0 && (self.has_room() || self.frames.is_receiving()) {
             match self.frames.poll_next_unpin(cx)? {
                 Poll::Ready(Some(message)) => {
-                    // A large message counts as many, so that its handler admits or refuses it before more arrive.
+                    // A large message counts as many messages, so that its handler admits or refuses it before more
+                    // arrive.
                     *left = left.saturating_sub(1 + message.len() / SMALL);
                     match codec::decode(&message, MAX_LARGE_BYTES, "a call") {
                         Ok(message) => self.start(clamp_deadline(message))?,
@@ -195,8 +196,8 @@ where
         self.running.len() >= self.calls_at_once && self.running.iter().filter(is_running).count() >= self.calls_at_once
     }
 
-    /// Runs the handlers, and collects their answers. Returns whether there were any. They run also while the other side takes
-    /// no answers, because they may hold what others wait for.
+    /// Runs the handlers, and collects their answers. Returns whether there were any answers. Handlers run even while
+    /// the other side reads no answers, because they may hold resources that other calls wait for.
     fn answer(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut has_answered = false;
         while let Poll::Ready(Some((request_id, answer))) = self.running.poll_next_unpin(cx) {
@@ -223,7 +224,7 @@ where
         Ok(())
     }
 
-    /// Drops the handlers that are late.
+    /// Drops the handlers whose deadline has passed.
     fn poll_deadlines(&mut self, cx: &mut Context<'_>) {
         while let Some(deadline) = self.next_deadline {
             let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline.into())));

@@ -7,8 +7,8 @@ use crate::frames::SMALL;
 
 /// The unsent answers of all connections that share a [`ReceiveBudget`](crate::connection::ReceiveBudget).
 ///
-/// The server sends every answer, because it cannot know whether the call has changed something. A handler that only
-/// reads asks here as its last step, and refuses the call if there is no room.
+/// The server sends every answer, because it cannot know whether the call has changed something. A read-only handler
+/// checks this count as its last step, and refuses the call if there is no room.
 #[derive(Debug)]
 pub struct UnsentAnswers {
     bytes: AtomicUsize,
@@ -26,7 +26,7 @@ impl UnsentAnswers {
         Arc::new(UnsentAnswers { bytes: AtomicUsize::new(0), limit })
     }
 
-    /// A small answer always has room, and one of any size while the count is below the limit.
+    /// A small answer always has room. A large answer has room while the count is below the limit.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         bytes <= SMALL || self.bytes.load(Ordering::Relaxed) < self.limit
     }
@@ -37,7 +37,7 @@ impl UnsentShare {
         UnsentShare { all, bytes: 0 }
     }
 
-    /// Notes the length of the connection's buffer. Its memory is freed only when all of it is sent.
+    /// Records the length of the connection's send buffer. The buffer's memory is freed only when all of it is sent.
     pub fn update(&mut self, unsent: usize) {
         if unsent == 0 && self.bytes > 0 {
             self.all.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);

@@ -18,14 +18,14 @@ pub struct LinkFault {
 /// more. New connections work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SilencedConnections {
-    /// Advertised addresses of the nodes to which they lead.
+    /// Advertised addresses of the nodes to which the connections lead.
     pub to: BTreeSet<String>,
     pub lost: LostTraffic,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LostTraffic {
-    /// In both directions.
+    /// Traffic is lost in both directions.
     All,
     /// Requests still arrive, and their answers are lost.
     Answers,
@@ -35,14 +35,15 @@ pub enum LostTraffic {
 /// seconds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct InjectedFaults {
-    /// Advertised addresses of nodes from which this one is cut off: on connections that it opens, and in gossip.
+    /// Advertised addresses of the nodes that this node is cut off from, both on connections that it opens and in
+    /// gossip.
     pub cut_from: BTreeSet<String>,
     /// Faults on the links to other nodes, by advertised address.
     pub ways: BTreeMap<String, LinkFault>,
     /// The disk reports that it is full.
     pub disk_full: bool,
-    /// Added to each commit.
+    /// A delay that is added to each commit.
     pub slow_disk: Duration,
-    /// Added to the node's clock, in milliseconds; negative values put it behind.
+    /// An offset for the node's clock, in milliseconds. A negative offset sets the clock back.
     pub clock_ms: i64,
 }

@@ -12,19 +12,19 @@ use starling_core::tombstone_gc::Stage;
 /// The progress of draining a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainStatus {
-    /// It accepts no new requests.
+    /// The node accepts no new requests.
     pub drained: bool,
-    /// Requests that it still coordinates.
+    /// Requests that the node still coordinates.
     pub under_way: u64,
     pub hints: Vec<UndeliveredHints>,
 }
 
-/// Hints that a draining node still holds for another one.
+/// Hints that a draining node still holds for another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndeliveredHints {
     pub target: NodeId,
     pub count: u64,
-    /// The target is up, so they can be delivered.
+    /// The target is up, so the hints can be delivered.
     pub alive: bool,
 }
 
@@ -90,7 +90,7 @@ pub struct Tombstones {
     pub more: bool,
     /// Tombstones that are old enough for GC.
     pub due: u64,
-    /// Age of the oldest one.
+    /// Age of the oldest tombstone.
     pub oldest: Option<Duration>,
     /// Why GC is stopped, completely or in some partitions.
     pub held_up: Option<GcBlocker>,
@@ -107,10 +107,10 @@ pub enum GcBlocker {
     RingChanges,
     /// These nodes have left the ring and may still hold copies.
     Leavers(Vec<NodeName>),
-    /// The node is rebuilding this many partitions. GC is stopped in these.
+    /// The node is rebuilding this many partitions. GC is stopped in those partitions.
     Filling(usize),
-    /// The node's clock is ahead of its peers, or was set or started recently and is not yet compared with enough of
-    /// them. Expired values stay.
+    /// The node's clock is ahead of its peers' clocks, or has not been compared with enough of them since the node
+    /// started or the clock was set. Expired values are not removed.
     Clock,
 }
 
@@ -122,7 +122,7 @@ pub struct GcRound {
     pub stage: Stage,
     /// Tombstones to which no member has objected.
     pub keys: usize,
-    /// Age of the round, counted from when this node started or became its leader.
+    /// Age of the round, counted from this node's start or from when the node became the round's leader.
     pub since: Duration,
     /// Members that have not answered, and the reason if it is known.
     pub waits_for: BTreeMap<NodeId, Option<String>>,

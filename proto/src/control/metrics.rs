@@ -12,26 +12,27 @@ use starling_core::wall::ClockSkew;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeMetrics {
     pub uptime: Duration,
-    /// Requests of clients to this node.
+    /// The latencies of the clients' requests to this node.
     pub reads: LatencyHistogram,
     pub writes: LatencyHistogram,
-    /// Requests that it coordinates.
+    /// Requests that the node is coordinating.
     pub requests: Usage,
-    /// Changes in the queues of its writers.
+    /// Changes in the queues of the node's writers.
     pub changes: Usage,
-    /// Hints that it holds.
+    /// Hints that the node holds.
     pub held: Vec<HintBacklog>,
-    /// Members that it considers dead, and for how long, at least.
+    /// Members that the node considers dead, each with a lower bound for how long.
     pub absent: BTreeMap<NodeId, Duration>,
-    /// Its clock compared with its peers' clocks; none while too few were compared.
+    /// The node's clock compared with its peers' clocks. None until enough clocks were compared.
     pub clock: Option<ClockSkew>,
-    /// Client connections that it accepts: `max_connections`, or fewer if the limit of open files is too low.
+    /// The effective limit of client connections: `max_connections`, or less if the limit of open files is too low.
     pub accepted_connections: u64,
     /// The configured limit.
     pub max_connections: u64,
 }
 
-/// Latencies in microseconds, rounded to two digits, and the number of requests with each. Ascending.
+/// Pairs of a latency and the number of requests with that latency, in ascending order. Latencies are in microseconds,
+/// rounded to two significant digits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LatencyHistogram(pub Vec<(u64, u64)>);
 
@@ -43,14 +44,14 @@ pub struct Usage {
     pub most: u64,
 }
 
-/// The hints that a node holds for another one.
+/// The hints that a node holds for another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HintBacklog {
     pub target: NodeId,
     pub count: u64,
     /// Size of the values.
     pub bytes: u64,
-    /// How long there have been hints for this node without interruption, since the start of the process. No hint is
+    /// How long there have been hints for the target without interruption, since the start of the process. No hint is
     /// older.
     pub lasting: Duration,
     /// Time left at the current rate of delivery; none if nothing is delivered.
@@ -60,15 +61,15 @@ pub struct HintBacklog {
 /// What a process, with all its threads, has used since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProcessUsage {
-    /// CPU time in its own code.
+    /// CPU time in user mode.
     pub user_cpu: Duration,
     /// CPU time in the kernel.
     pub system_cpu: Duration,
     /// Context switches because a thread waited.
     pub voluntary_switches: u64,
-    /// Context switches because a thread had used up its time slice, or another one went first.
+    /// Context switches because a thread had used up its time slice, or was preempted.
     pub involuntary_switches: u64,
-    /// Its present resident memory; none if the system does not report it.
+    /// The current resident memory. None if the system does not report it.
     pub resident_bytes: Option<u64>,
 }
 
@@ -82,10 +83,10 @@ impl ProcessUsage {
     }
 }
 
-/// The keys with the most requests of clients to one node.
+/// The keys that clients have requested most often from one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BusiestKeys {
-    /// The time in which they were counted.
+    /// The period in which the requests were counted.
     pub window: Duration,
     pub keys: Vec<BusyKey>,
 }
@@ -101,19 +102,19 @@ pub struct BusyKey {
 /// Writes of one bucket that a node has refused because their keys were at a limit (R14).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedWrites {
-    /// The key of the latest one.
+    /// The key of the latest refused write.
     pub key: ObjectKey,
-    /// The limit that the latest one would have exceeded.
+    /// The limit that the latest refused write would have exceeded.
     pub limit: KeyLimit,
     /// Refusals since the last long pause.
     pub count: u64,
-    /// Time since the first of them.
+    /// Time since the first refusal.
     pub first: Duration,
-    /// Time since the latest one.
+    /// Time since the latest refusal.
     pub latest: Duration,
 }
 
-/// How much one key may hold.
+/// A limit on what one key may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyLimit {
     Siblings,

@@ -13,7 +13,7 @@ pub struct Registration {
     /// The member's name.
     pub name: NodeName,
     pub directory: DirectoryId,
-    /// The member's current directory, if the member itself asks because this directory may not serve any more.
+    /// The member's current directory. Set if the member itself asks, because that directory must not serve any more.
     pub in_place_of: Option<DirectoryId>,
 }
 
@@ -25,7 +25,7 @@ pub enum RegistrationError {
     /// Two nodes with one identity would lose each other's writes.
     #[error("another node named `{0}` is alive: stop one of the two")]
     Alive(NodeName),
-    /// It represented a member until another directory replaced it.
+    /// The directory represented a member until another directory replaced it.
     #[error("directory {0} has belonged to a member before")]
     Retired(DirectoryId),
     #[error("{0}")]
@@ -59,7 +59,7 @@ pub struct ForceRemoved {
     pub cluster: ClusterId,
 }
 
-/// An operator's word that all members run on copies of their directories.
+/// An operator's confirmation that all members run on copies of their directories.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreCopies {
     /// The id of the copied cluster. A node of a cluster with another id refuses.

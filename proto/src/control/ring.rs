@@ -55,9 +55,10 @@ pub struct Transition {
     pub newest: LayoutVersion,
     /// Members that delay the next phase, and what they still have to do.
     pub waiting: BTreeMap<NodeId, WaitReason>,
-    /// Partition copies that this node has completed, and all that it has to make.
+    /// The number of partition copies that this node has completed, and the total that it has to make.
     pub pulled: (usize, usize),
-    /// A lower bound for the keys that this node holds for others: the number for the node with the most.
+    /// The number of keys that this node holds for other nodes. It is a lower bound: the count for the target with the
+    /// most keys.
     pub held: u64,
 }
 
@@ -68,7 +69,8 @@ pub struct Transfers {
     pub epoch: Option<Epoch>,
     /// Copying for the next layout; none if the node has nothing to copy.
     pub copying: Option<CopyProgress>,
-    /// A lower bound for the keys that the node holds for others: the number for the node with the most.
+    /// The number of keys that the node holds for other nodes. It is a lower bound: the count for the target with the
+    /// most keys.
     pub held: u64,
     /// The node's bandwidth limit for transfers.
     pub most_bytes_a_second: u64,
@@ -81,7 +83,7 @@ pub struct CopyProgress {
     pub done: usize,
     /// All copies that the node has to make.
     pub all: usize,
-    /// How long this process has been copying. The next three fields count from its start.
+    /// How long this process has been copying. The next three fields cover the same period.
     pub lasting: Duration,
     /// Copies completed.
     pub finished: usize,

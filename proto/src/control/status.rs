@@ -35,19 +35,20 @@ pub struct NodeStatus {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeStanding {
-    /// It belongs to no cluster yet.
+    /// The node belongs to no cluster yet.
     Uninitialised,
     Serving,
-    /// It serves nothing: another node has its name in the layout, or it runs on an old copy of its directory.
+    /// The node serves nothing, because another node has its name in the layout, or it runs on an old copy of its
+    /// directory.
     Excluded(String),
-    /// A sync failed. It serves nothing until it is restarted.
+    /// A disk sync failed. The node serves nothing until it is restarted.
     Failed(String),
     Stopping,
-    /// It has left the cluster, and delivers the copies that it still holds.
+    /// The node has left the cluster, and delivers the copies that it still holds.
     Left,
 }
 
-/// The number of hints that a node holds for another one.
+/// The number of hints that a node holds for another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HintsFor {
     pub target: NodeId,
@@ -74,7 +75,7 @@ pub struct PeerView {
     pub cluster: Option<ClusterId>,
     pub layout: Option<LayoutVersion>,
     pub build: String,
-    /// Nodes for which it holds hints.
+    /// The nodes for which this peer holds hints.
     pub hints_for: Vec<NodeId>,
 }
 
@@ -83,7 +84,7 @@ pub struct PeerView {
 pub struct PeerProbe {
     pub node: NodeId,
     pub address: String,
-    /// The time it took, or the reason of the failure.
+    /// The time that connecting took, or the reason of the failure.
     pub outcome: Result<Duration, String>,
 }
 
@@ -91,7 +92,7 @@ pub struct PeerProbe {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHealth {
     pub gossip: GossipContact,
-    /// Those of the last minute, in the member's present run.
+    /// The requests of the last minute, since the member's last start.
     pub requests: RecentRequests,
 }
 
@@ -105,12 +106,12 @@ pub enum GossipContact {
     Lost,
 }
 
-/// Requests of a node to another one.
+/// Counts of the requests from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecentRequests {
-    /// Without those that were given up too soon for an answer.
+    /// Leaves out requests that were cancelled before an answer could be expected.
     pub sent: u64,
-    /// Answered in time, and not refused because of overload.
+    /// Requests that were answered in time, and not refused because of overload.
     pub answered: u64,
 }
 

@@ -1,7 +1,8 @@
 //! The audit log: one line of JSON for each administrative act and each refusal.
 //!
-//! No caller waits for the disk: lines wait in memory, and one task appends them. Beyond a rate, and while the disk takes none, lines are
-//! only counted, and a later line reports the counts. Acts and refusals have a rate each, so a flood of refusals hides no act.
+//! No caller waits for the disk: lines wait in memory, and one task appends them. Above a rate limit, and while the
+//! disk cannot be written, records are only counted, and a later line reports the counts. Acts and refusals have
+//! separate rate limits, so a flood of refusals hides no act.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -23,22 +24,22 @@ use crate::support::security::caller::{Caller, Origin};
 use crate::support::security::certificates::rfc3339;
 use crate::support::security::throttle::Throttle;
 
-/// Lines of one kind that may follow each other at once, and the time between further ones.
+/// The rate limit for each kind of line: a burst of this many lines, and then one line for each interval.
 const BURST: u32 = 200;
 const LINE_INTERVAL: Duration = Duration::from_millis(20);
-/// Lines that wait for the disk. Further ones are counted.
+/// The most lines that wait for the disk. Further records are only counted.
 const MAX_WAITING: usize = 1024;
-/// Characters of an action or a reason. The rest is cut off.
+/// The most characters of an action or a reason. The rest is cut off.
 const MAX_TEXT: usize = 1024;
 /// How often counts are reported.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FILE_BYTES: u64 = 16 << 20;
-/// `audit.log.1` is the newest of them.
+/// The number of rotated files. `audit.log.1` is the newest.
 const OLDER_FILES: usize = 7;
 
 pub struct Record<'a> {
     pub user: Option<&'a str>,
-    /// Of a JWT. Several subjects may share a user.
+    /// The subject of a JWT. Several subjects may share a user.
     pub subject: Option<&'a str>,
     pub method: LoginMethod,
     pub from: Origin,
@@ -70,7 +71,7 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// Records without a line, by outcome.
+/// The number of records that were not written, by outcome.
 type Counts = BTreeMap<&'static str, u64>;
 
 pub struct AuditLog {
@@ -82,10 +83,10 @@ pub struct AuditLog {
 }
 
 struct Waiting {
-    /// Each with its outcome.
+    /// Each line with its outcome.
     lines: Vec<(&'static str, Value)>,
     suppressed: Counts,
-    /// By outcome.
+    /// The rate limits, by outcome.
     rates: Throttle<&'static str>,
 }
 
@@ -129,7 +130,7 @@ impl AuditLog {
         self.has_lines.notify_one();
     }
 
-    /// Writes what is recorded, up to the end of the node.
+    /// Writes the records to the file until the node stops.
     pub async fn write_until(self: Arc<Self>, stopping: CancellationToken) {
         let (mut counts_due, warnings) =
             (tokio::time::interval(COUNT_INTERVAL), LogThrottle::new(Duration::from_secs(60)));
@@ -183,7 +184,7 @@ impl AuditLog {
     }
 }
 
-/// Opens the file each time, so that another program may move it away.
+/// Opens the file each time, so that another program may rotate it.
 fn append(path: &Path, text: &str, max_bytes: u64) -> io::Result<()> {
     let mut file = open_to_append(path)?;
     if file.metadata()?.len() >= max_bytes {
@@ -191,7 +192,7 @@ fn append(path: &Path, text: &str, max_bytes: u64) -> io::Result<()> {
         file = open_to_append(path)?;
     }
     let before = file.metadata()?;
-    // Half a line would spoil the next one.
+    // A partial line would corrupt the next line.
     file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(before.len())))?;
     // A pipe, such as standard output, cannot be synced.
     if before.is_file() { file.sync_data() } else { Ok(()) }

@@ -18,10 +18,11 @@ impl Security {
         Caller::new(Identity::Anonymous, from.into())
     }
 
-    /// Checks a login over TLS. `certified` is what the other side's certificate says, if it has shown one.
+    /// Checks a login over TLS. `certified` is the identity in the other side's certificate, if it has shown a
+    /// certificate.
     ///
     /// # Errors
-    /// [`Denied`]. It does not tell a wrong password from an unknown user.
+    /// [`Denied`]. The error is the same for a wrong password and an unknown user.
     pub async fn authenticate(
         &self,
         login: &Login,
@@ -122,7 +123,8 @@ impl TlsState {
         Err(unauthenticated("this is not a Starling token, and OpenID Connect is not set up"))
     }
 
-    /// Who a failed login has claimed to be. An unknown user name is left out, because it may be a password in the wrong field.
+    /// The user that a failed login has named. An unknown user name is left out, because it may be a password in the
+    /// wrong field.
     fn claim_of(&self, login: &Login, certified: Option<&Certified>) -> (Option<String>, LoginMethod) {
         match (login, certified.map(|certified| &certified.subject)) {
             (Login::Certificate, None) => (None, LoginMethod::None),

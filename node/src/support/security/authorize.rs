@@ -1,4 +1,4 @@
-//! Checks each call against the present rights of its caller, and records refusals.
+//! Checks each call against the current permissions of its caller, and records refusals.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,14 +16,14 @@ use crate::support::security::Security;
 use crate::support::security::audit::{Outcome, Record};
 use crate::support::security::caller::{Caller, Identity, Origin};
 
-/// A connection is closed 30 to 60 s after its user has lost the right to it.
+/// A connection is closed 30 to 60 s after its user has lost the permission for it.
 const CONNECTION_GRACE: Duration = Duration::from_secs(30);
 
 impl Security {
     /// `call` names the call in the audit log.
     ///
     /// # Errors
-    /// [`Denied`]. It depends on nothing but the caller and the need.
+    /// [`Denied`]. The error depends only on the caller and the need.
     pub fn authorize(&self, caller: &Caller, need: &Need, call: &str) -> Result<(), Denied> {
         if self.tls_state.is_none() {
             return Ok(());
@@ -37,7 +37,7 @@ impl Security {
         self.audit_denial(caller, call, verdict)
     }
 
-    /// Lets only nodes pass. While the cluster is open, anybody who uses plain text may be one.
+    /// Admits only nodes. While the cluster accepts plain text, any caller without TLS counts as a node.
     ///
     /// # Errors
     /// [`Denied`]
@@ -50,7 +50,7 @@ impl Security {
         }
     }
 
-    /// Lets only the holder of a node's certificate pass.
+    /// Admits only the holder of a node's certificate.
     ///
     /// # Errors
     /// [`Denied`]
@@ -63,7 +63,7 @@ impl Security {
         }
     }
 
-    /// The rights by which listings are filtered.
+    /// The caller's permissions, for filtering listings.
     pub fn rights(&self, caller: &Caller) -> Arc<Rights> {
         self.present_rights(caller).unwrap_or_default()
     }
@@ -73,8 +73,8 @@ impl Security {
         self.tls_state.is_none() || self.rights(caller).allows(&Need::Read(bucket.clone()))
     }
 
-    /// Returns when a user has lacked the right for a while. Until then each call tells why it is refused; after that the
-    /// connection is closed, so that removed users cannot fill the node's limits of connections.
+    /// Returns when a user has lacked the permission for a while. Until then, each refused call explains the reason.
+    /// Afterwards the server closes the connection, so that removed users cannot use up the node's connection limits.
     pub async fn wait_until_revoked(&self, caller: &Caller, need: &Need) {
         if !matches!(caller.identity(), Identity::User { .. }) {
             return std::future::pending().await;
@@ -92,7 +92,7 @@ impl Security {
         }
     }
 
-    /// After a write has failed: records a refusal if its context was the reason.
+    /// Called after a write has failed. Records a refusal if the write's context was the reason.
     pub fn audit_context(&self, caller: &Caller, key: &ObjectKey, context: Option<&Bytes>) {
         if let Some(Err(untrusted)) = context.map(|context| self.signer().check(key, context)) {
             self.refuse_call(caller, &format!("write `{}`", key.bucket()), &untrusted.to_string());
@@ -123,7 +123,7 @@ impl Security {
                 Err(unauthenticated("this node requires TLS and a login"))
             }
             (None, _) | (_, Identity::Anonymous | Identity::Node(_)) => Ok(Arc::clone(&self.all_rights)),
-            // Nothing can change the rights of root, so it can repair a cluster that has no majority.
+            // Nothing can change the permissions of root, so root can repair a cluster that has no majority.
             (Some(tls_state), Identity::User { name, .. }) if !name.is_root() && !tls_state.sync.is_caught_up() => {
                 Err(not_ready())
             }

@@ -1,4 +1,4 @@
-//! Who is calling, and their current rights.
+//! Who is calling, and the caller's current permissions.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,7 +24,8 @@ pub struct Caller(Arc<Inner>);
 struct Inner {
     identity: Identity,
     from: Origin,
-    /// The rights by one version of the users and roles; the inner `None` means that the login has ended.
+    /// The cached permissions, with the version of the users and roles that they come from. The inner `None` means that
+    /// the login has ended.
     rights: ArcSwapOption<(u64, Option<Arc<Rights>>)>,
 }
 
@@ -33,14 +34,14 @@ struct Inner {
 pub struct Origin {
     /// The other side of the connection.
     pub peer: Option<SocketAddr>,
-    /// The client, if the peer is a trusted proxy that has named it.
+    /// The address of the client, if the peer is a trusted proxy that has named the client.
     pub forwarded_for: Option<IpAddr>,
 }
 
 pub(super) enum Identity {
-    /// It uses plain text.
+    /// The caller uses plain text.
     Anonymous,
-    /// With the name in its certificate; none if the certificate is shared.
+    /// A node, with the name in its certificate. None if all nodes share the certificate.
     Node(Option<NodeName>),
     User {
         name: Principal,
@@ -58,7 +59,7 @@ pub(super) enum Principal {
     Subject(String),
 }
 
-/// What a user has logged in with. The login ends when this no longer holds.
+/// What a user has logged in with. The login ends when this credential is no longer valid.
 pub(super) enum Credential {
     Certificate,
     /// The hash that the password has matched.
@@ -71,9 +72,9 @@ pub(super) enum Credential {
 /// What a verified JWT says besides the user.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct OidcCredential {
-    /// Before `oidc_user_map`.
+    /// The subject, before `oidc_user_map` is applied.
     pub subject: String,
-    /// After `oidc_role_map`. None without `oidc_roles_claim`.
+    /// The roles, after `oidc_role_map` is applied. None without `oidc_roles_claim`.
     pub roles: Option<BTreeSet<RoleName>>,
     /// Why some of the token's roles are ignored.
     pub warnings: Vec<String>,
@@ -105,7 +106,7 @@ impl Caller {
         matches!(self.identity(), Identity::Node(_))
     }
 
-    /// The name in its certificate, if that is the certificate of one node.
+    /// The name in the caller's certificate, if that certificate belongs to a single node.
     pub fn node_name(&self) -> Option<&NodeName> {
         match self.identity() {
             Identity::Node(name) => name.as_ref(),
@@ -124,7 +125,8 @@ impl Caller {
         }
     }
 
-    /// The rights of a user; none if the login has ended. They are worked out once after each change of users or roles.
+    /// The permissions of a user, or none if the login has ended. They are computed once after each change of users or
+    /// roles.
     pub(super) fn user_rights(&self, current: &Current, now: WallTime) -> Option<Arc<Rights>> {
         let Identity::User { name, credential, expires } = self.identity() else { return None };
         if expires.is_some_and(|expires| expires <= now) {
@@ -146,7 +148,7 @@ impl Caller {
         }
     }
 
-    /// None unless it has logged in with a JWT.
+    /// None unless the caller has logged in with a JWT.
     pub(super) fn oidc(&self) -> Option<&OidcCredential> {
         if let Identity::User { credential: Credential::Oidc(oidc), .. } = self.identity() { Some(oidc) } else { None }
     }

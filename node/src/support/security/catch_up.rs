@@ -1,9 +1,11 @@
 //! Decides whether a node can have missed a change of users or roles.
 //!
-//! A change is acknowledged once a majority of the members has stored it. So a node has met every such change once it has merged the
-//! states of at least half of the members. It has to do that after each start, and after each pause of its process.
+//! A change is acknowledged once a majority of the members has stored it. So a node knows every acknowledged change
+//! once it has merged the states of at least half of the members. The node has to do that after each start, and after
+//! each pause of its process.
 //!
-//! A member that has lost its state may have confirmed a change that it no longer has. It does not count, unless all have been heard.
+//! A member that has lost its state may have confirmed a change that it no longer has. Such a member does not count,
+//! unless the node has merged the states of all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +13,8 @@ use std::time::Duration;
 use starling_core::ids::NodeId;
 use starling_core::wall::WallTime;
 
-/// A process that has not run for this long was paused. The wall clock measures it, because it also counts a suspended machine.
+/// A process that has not run for this long was paused. Pauses are measured by the wall clock, which also advances
+/// while the machine is suspended.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// The members that count for a majority.
@@ -25,13 +28,13 @@ pub struct Voters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Completeness {
     Complete,
-    /// It has lost its disk or its file, or is new, and has not caught up since.
+    /// The member is new, or has lost its disk or its file, and has not caught up since.
     Incomplete,
 }
 
 #[derive(Debug)]
 pub struct CatchUp {
-    /// Counts the pauses. An answer from before a pause says nothing of the changes during it.
+    /// Counts the pauses. An answer from before a pause says nothing about changes during the pause.
     period: Period,
     last_tick: WallTime,
     /// The peers whose states were merged in this period.
@@ -45,7 +48,7 @@ pub struct Period(u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
     Behind,
-    /// The node belongs to no cluster, and has the state of a member. It holds no data yet.
+    /// The node belongs to no cluster, and has copied the state of a member. The node holds no data yet.
     SyncedBeforeJoin,
     Done,
 }
@@ -59,7 +62,7 @@ impl CatchUp {
         self.progress != Progress::Behind && !self.was_paused(now)
     }
 
-    /// Whether it has heard enough members of its own cluster.
+    /// Whether the node has merged the states of enough members of its own cluster.
     pub fn is_done(&self) -> bool {
         self.progress == Progress::Done
     }
@@ -69,7 +72,7 @@ impl CatchUp {
         self.heard.get(&node) == Some(&Completeness::Complete)
     }
 
-    /// Notes that the process runs, and returns the present period.
+    /// Records that the process is running, and returns the current period.
     pub fn tick(&mut self, now: WallTime) -> Period {
         if self.was_paused(now) {
             *self = CatchUp { period: Period(self.period.0 + 1), ..CatchUp::new(now) };
@@ -78,7 +81,7 @@ impl CatchUp {
         self.period
     }
 
-    /// Notes that the state of a member was merged, which was asked for in that period.
+    /// Records that the state of a member was merged. `asked` is the period in which the state was requested.
     pub fn hear(&mut self, member: NodeId, state: Completeness, asked: Period) {
         if asked == self.period && !self.has_complete_state_of(member) {
             self.heard.insert(member, state);
@@ -117,7 +120,7 @@ mod tests {
         Voters { all: (0..members).map(NodeId).collect(), own: NodeId(0), own_state }
     }
 
-    /// The peers that node 0 has to hear.
+    /// The number of peers that node 0 has to hear from.
     fn needed(voters: &Voters, peers: Completeness) -> u64 {
         let mut catch_up = CatchUp::new(START);
         let is_enough = |peer: &u64| {

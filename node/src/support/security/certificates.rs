@@ -14,7 +14,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 pub struct CertificateReloader {
     tls: Arc<NodeTls>,
     environment: Environment,
-    /// Why the files, as they are now, cannot be used.
+    /// Why the current certificate files cannot be used.
     error: ArcSwapOption<String>,
 }
 
@@ -52,7 +52,7 @@ impl CertificateReloader {
 }
 
 pub fn rfc3339(time: WallTime) -> humantime::Rfc3339Timestamp {
-    /// The end of the year 9999, beyond which there is no such text.
+    /// The end of the year 9999. Later times cannot be formatted.
     const LAST: u64 = 253_402_300_799_999;
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.0.min(LAST)))
 }

@@ -1,4 +1,5 @@
-//! Changes of users, roles and keys: this node applies one, and answers when a majority of the members has stored it.
+//! Changes of users, roles and keys. This node applies a change, and answers when a majority of the members has stored
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,17 @@ use crate::support::security::{Caller, Security, TlsState, tokens};
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
 impl Security {
-    /// The caller has to have the right `admin`.
+    /// The caller needs the permission `admin`.
     ///
     /// # Errors
-    /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect here, and still spreads.
+    /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect on this node, and still spreads.
     pub async fn change_access(&self, caller: &Caller, request: AccessRequest) -> Result<AccessReply, AccessError> {
         let mut act = request.to_string();
         let applied = self.apply(request).await;
         if let Ok((_, AccessReply { token: Some(token), .. })) = &applied {
             act = format!("{act}, with the id {}", token.id);
         }
-        // Before the wait for the peers, during which the caller may go.
+        // The record is written before the wait for the peers, during which the caller may disconnect.
         self.audit(caller, &act, applied.as_ref().map(drop).map_err(ToString::to_string));
         let (ring, reply) = applied?;
         let missing = self.tls_state()?.spread(&ring).await;
@@ -115,7 +116,8 @@ impl TlsState {
         Ok(NewToken { id, token, expires })
     }
 
-    /// A change also removes expired tokens on all nodes. So one wrong clock must not decide what has expired (R12).
+    /// A change also removes expired tokens on all nodes, so a single wrong clock must not decide what has expired
+    /// (R12).
     fn change(&self, change: AccessChange, time: ExpiryTime) -> Result<(), AccessError> {
         let now = if time.is_confirmed() { time.now } else { WallTime(0) };
         Ok(self.parts.store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), now))?)

@@ -1,8 +1,8 @@
-//! Signed contexts. A context says which writes its holder has seen, and the next write removes those. A forged one could remove values
-//! that are written later, or make a node take its directory for an old copy (R3).
+//! Signed contexts. A context says which writes its holder has seen, and the next write removes those writes. A forged
+//! context could remove values that are written later, or make a node mistake its directory for an old copy (R3).
 //!
 //! The node that answers a client signs the context, and the node that takes a client's write checks and removes the signature.
-//! Between nodes, contexts have none.
+//! Contexts that travel between nodes have no signature.
 //!
 //! A signed context is the byte `S`, the generation of the key (32 bits, big-endian), the first 16 bytes of an HMAC-SHA256 over the
 //! bucket, the key and the context, and then the context.
@@ -35,7 +35,7 @@ pub enum UntrustedContext {
     Forged,
 }
 
-/// A handle; it does nothing by default.
+/// A handle that signs and checks contexts. The default handle does neither.
 #[derive(Clone, Default)]
 pub struct ContextSigner(Option<Arc<Signing>>);
 
@@ -45,7 +45,8 @@ struct Signing {
 }
 
 impl ContextSigner {
-    /// Only a node that requires TLS signs and checks. Before that, anybody can write anyway, and its peers may have no keys.
+    /// Only a node that requires TLS signs and checks. Until TLS is required, anybody can write anyway, and the node's
+    /// peers may have no keys.
     pub(super) fn new(store: Option<Arc<SecurityStore>>, config: &SecurityConfig) -> ContextSigner {
         let store = store.filter(|_| config.mode == TlsMode::Require);
         ContextSigner(store.map(|store| Arc::new(Signing { store, unsigned_for: config.unsigned_contexts_for })))
@@ -129,7 +130,8 @@ impl ContextKeys {
     }
 }
 
-/// Covers the whole key. The context names only its 64-bit hash, for which a second key is easy to find.
+/// The signature covers the whole key. The context contains only the key's 64-bit hash, for which a collision is easy
+/// to find.
 fn tag_of(secret: &hmac::Key, key: &ObjectKey, context: &[u8]) -> hmac::Tag {
     let mut hmac = hmac::Context::with_key(secret);
     for name in [key.bucket().as_str().as_bytes(), &key.key()[..]] {

@@ -1,8 +1,8 @@
-//! Who gets in, and what they may do. `docs/guide/security.md` describes it for operators.
+//! Authentication and permissions. `docs/guide/security.md` describes them for operators.
 //!
-//! A request, in reading order: the server terminates TLS and reads the login → `authenticate.rs` makes a [`Caller`] of it (`passwords.rs`,
-//! `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's present rights → `audit.rs` records refusals and
-//! administrative acts.
+//! A request, in reading order: the server terminates TLS and reads the login → `authenticate.rs` turns the login into
+//! a [`Caller`] (`passwords.rs`, `tokens.rs`, `oidc/`) → `authorize.rs` checks each call against the caller's current
+//! permissions → `audit.rs` records refusals and administrative acts.
 //!
 //! Users, roles and the cluster's keys are one replicated state (`store.rs`). Any node takes a change (`changes.rs`), and the nodes
 //! merge their states over mutual TLS (`sync.rs`). After a start or a pause, a node has to sync first (`catch_up.rs`). The
@@ -65,7 +65,7 @@ struct TlsState {
 }
 
 impl Security {
-    /// `network` is the one below TLS.
+    /// `network` is the plain network, which TLS wraps.
     pub fn new(cluster: Arc<Cluster>, parts: Option<SecurityParts>, network: Arc<dyn Network>) -> Arc<Security> {
         let tls_state = parts.map(|parts| TlsState {
             sync: SecuritySync::new(cluster.clone(), &parts, network),
@@ -125,7 +125,7 @@ impl Security {
         }
     }
 
-    /// Why the certificate files, as they are now, cannot be used.
+    /// Why the current certificate files cannot be used.
     pub fn reload_error(&self) -> Option<Arc<String>> {
         self.tls_state.as_ref()?.reloader.error()
     }
@@ -158,7 +158,7 @@ impl Security {
         self.refusals.snapshot()
     }
 
-    /// Dropped datagrams since the start, by reason.
+    /// Dropped gossip datagrams since the start, by reason.
     pub fn gossip_rejections(&self) -> BTreeMap<&'static str, u64> {
         let none = || Rejection::ALL.map(|reason| (reason.as_str(), 0)).into();
         self.tls_state.as_ref().map_or_else(none, |tls_state| tls_state.parts.seal.rejections())

@@ -1,11 +1,13 @@
-//! Hashes and verifies passwords with Argon2id, without letting guesses use up the node.
+//! Hashes and verifies passwords with Argon2id, without letting guesses exhaust the node's CPU and memory.
 //!
-//! One hash is computed at a time. A right password is remembered, because HTTP sends it with each request. A guess counts against its
-//! address before it is hashed, and is forgiven if it was right. While an address, or a user at an address, is throttled, even a remembered password is
-//! refused there: otherwise guesses could be tried against the memory at full speed.
+//! One hash is computed at a time. A correct password is cached, because HTTP sends it with each request. An attempt
+//! counts against the rate limit of its address before it is hashed, and is refunded if the password was correct. While
+//! an address, or a user at an address, is throttled, even a cached password is refused from that address. Otherwise
+//! guesses could be tried against the cache at full speed.
 //!
-//! Repeating a wrong password is no new guess, so it is neither counted nor hashed again. Otherwise one client with an old password
-//! would lock out all others at its address. Passwords are remembered only in memory, as an HMAC under a random key of this process.
+//! Repeating a wrong password is not a new guess, so it is neither counted nor hashed again. Otherwise one client with
+//! an old password would lock out all other clients at its address. Passwords are cached only in memory, as an HMAC
+//! under a random key of this process.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -28,15 +30,16 @@ use crate::runtime::environment::Environment;
 use crate::support::security::throttle::Throttle;
 
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1024;
-/// Passwords that wait to be verified. Further ones are throttled.
+/// The most passwords that wait to be verified. Further attempts are throttled.
 const MAX_WAITING: usize = 32;
-/// Right passwords that are remembered, and as many wrong ones. At the limit, all of that kind are forgotten.
+/// The most correct passwords that are cached, and the most wrong ones. A cache that reaches the limit is cleared.
 const MAX_REMEMBERED: usize = 16_384;
-/// A wrong password often resembles the right one, so it is forgotten after this time. Then it counts once more.
+/// A wrong password often resembles the correct one, so it leaves the cache after this time. It then counts as a new
+/// guess.
 const REMEMBER_WRONG_FOR: Duration = Duration::from_secs(300);
 const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An IPv4 address, or an IPv6 network of 64 bits, which one host often has for itself.
+/// An IPv4 address, or an IPv6 /64 network, because a single host often has a whole /64.
 type Source = Option<IpAddr>;
 /// A keyed hash of a user, a password and the stored hash.
 type Fingerprint = Vec<u8>;
@@ -53,10 +56,11 @@ pub struct Passwords {
 struct Attempts {
     of_user: Throttle<(Source, UserName)>,
     of_source: Throttle<Source>,
-    /// Those that run, and those that have succeeded. Many connections that log in at once share one.
+    /// The verifications that are running or have succeeded. Connections that log in at once with the same password
+    /// share one verification.
     verifications: HashMap<Fingerprint, Verification>,
-    /// When each wrong password was hashed. The source is part of the key, so that a fast answer does not tell a guesser
-    /// what others have tried.
+    /// When each wrong password was hashed. The source is part of the key, so that a fast answer does not tell a
+    /// guesser which passwords other sources have tried.
     wrong: HashMap<(Source, Fingerprint), Instant>,
 }
 
@@ -87,7 +91,8 @@ impl Passwords {
         hash.ok_or_else(|| AccessError::Unavailable("cannot hash the password".to_owned()))
     }
 
-    /// Whether the password matches the hash. Without a hash it takes as long, so the time does not show who has one.
+    /// Whether the password matches the hash. The check takes equally long without a hash, so its duration does not
+    /// show which users have a password.
     ///
     /// # Errors
     /// [`DeniedKind::Throttled`]
@@ -137,7 +142,7 @@ impl Passwords {
         }
         let waiting = Arc::clone(&self.waiting).try_acquire_owned().ok()?;
         let (passwords, password, hash, key) = (Arc::clone(self), password.clone(), hash.cloned(), fingerprint.clone());
-        // A task of its own settles the attempt even if the caller has gone.
+        // A task of its own records the result even if the caller disconnects.
         let task = tokio::spawn(async move {
             let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await;
             passwords.attempts().settle(&guesser, key, is_right);

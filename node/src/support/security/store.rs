@@ -1,7 +1,7 @@
 //! Users, roles and keys as this node knows them: in memory, and in `security.json` of the data directory.
 //!
-//! They are not in the store, because a node needs the gossip key even if its store is reset, and has to heed a revocation even if its
-//! disk is full. So a change takes effect first, and is stored afterwards.
+//! They are kept outside of RocksDB, because a node needs the gossip key even if its store is reset. A node also has to
+//! enforce a revocation even if its disk is full, so a change takes effect first, and is stored afterwards.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ pub struct SecurityFile {
     pub state: SecurityState,
     /// The cluster from which the node took the state before it was a member.
     pub learned_from: Option<ClusterId>,
-    /// The node has caught up once, so the file holds every change that it has confirmed.
+    /// The node has caught up once, so the file holds every change that the node has confirmed.
     pub is_complete: bool,
     /// The node has run under `tls = "prefer"`, so clients may hold contexts without a signature.
     pub was_open: bool,
@@ -43,7 +43,7 @@ pub struct SecurityFile {
 impl SecurityFile {
     pub const NAME: &str = "security.json";
 
-    /// With keys of its own, which those of its cluster will replace.
+    /// The file of a new node. It has its own keys, until the keys of its cluster replace them.
     pub fn new(now: WallTime) -> SecurityFile {
         let keys = || Keyring::new(SecretKey(rand::random()), now);
         let state = SecurityState { access: Access::default(), gossip_keys: keys(), context_keys: keys() };
@@ -100,12 +100,12 @@ impl SecurityFile {
     }
 }
 
-/// The file at one moment, and what follows from it.
+/// A snapshot of the file, and the values that are derived from it.
 pub struct Current {
     file: SecurityFile,
     /// Grows with each change in this run.
     pub version: u64,
-    /// Of the replicated state.
+    /// The checksum of the replicated state.
     pub checksum: [u8; 32],
     pub context_keys: ContextKeys,
 }
@@ -133,7 +133,7 @@ pub struct SecurityStore {
     path: PathBuf,
     current: ArcSwap<Current>,
     changing: Mutex<()>,
-    /// The version in the file. Locked until a write has ended, also if its caller has gone.
+    /// The version that is on disk. The lock is held until a write has ended, even if the write's caller has given up.
     stored: Arc<tokio::sync::Mutex<u64>>,
     seal: Arc<Seal>,
     environment: Environment,
@@ -153,7 +153,7 @@ impl SecurityStore {
         self.environment.wall.now()
     }
 
-    /// Takes effect at once. [`SecurityStore::persist`] makes it durable.
+    /// The change takes effect at once. [`SecurityStore::persist`] makes it durable.
     pub fn update<T>(&self, change: impl FnOnce(&mut SecurityFile) -> T) -> T {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.current();
@@ -188,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    /// If this fails, raise the format and keep reading this one.
+    /// If this test fails, raise the format number, and keep reading the present format.
     #[test]
     fn format_1_is_frozen() {
         let text = include_str!("../../../tests/fixtures/security-1.json");

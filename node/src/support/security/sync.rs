@@ -1,7 +1,8 @@
 //! Spreads users, roles and keys among the nodes.
 //!
-//! The node that takes a change sends its state to all members. Besides that, each node compares checksums with one live peer a second,
-//! and with one seed or silent member, whose gossip it may lack the key for. Where checksums differ, both sides merge.
+//! The node that takes a change sends its state to all members. In addition, each node compares checksums with one live
+//! peer every second. It also compares with one seed or silent member, because it may lack the key for that node's
+//! gossip. Where checksums differ, both sides merge.
 //!
 //! The state holds the keys, so it travels only over mutual TLS, also under `tls = "prefer"`.
 
@@ -26,7 +27,8 @@ use crate::support::security::catch_up::{CatchUp, Completeness, Voters};
 use crate::support::security::store::{SecurityFile, SecurityStore};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node asks all its peers while it has not caught up, and notes that its process runs.
+/// How often a node records that its process is running. Until it has caught up, it also asks all its peers at this
+/// interval.
 const TICK: Duration = Duration::from_millis(250);
 /// The time limit for one exchange with a peer, including connecting and storing.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +45,7 @@ enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Opening {
     Checksum,
-    /// The peer answers once it has stored it.
+    /// The whole state. The peer answers once it has stored the state.
     State,
 }
 
@@ -73,7 +75,8 @@ impl SecuritySync {
         catch_up.is_caught_up(now) && (catch_up.is_done() || self.cluster.store.ring().is_none())
     }
 
-    /// Waits a moment for [`SecuritySync::is_caught_up`]: an operator's first change follows closely on the start of the cluster.
+    /// Waits briefly for [`SecuritySync::is_caught_up`], because an operator's first change often comes right after the
+    /// start of the cluster.
     pub async fn wait_until_caught_up(&self) -> bool {
         let caught_up = async {
             while !self.is_caught_up() {
@@ -93,7 +96,7 @@ impl SecuritySync {
         );
     }
 
-    /// Stores the state here and on all members. Returns those that have it, also this node.
+    /// Stores the state on this node and on all members. Returns the nodes that have stored it, including this node.
     pub async fn spread(&self) -> BTreeSet<NodeId> {
         let send = async |node| self.exchange(Target::Node(node), Opening::State).await.then_some(node);
         let on_peers = stream::iter(self.other_members()).map(send).buffer_unordered(PARALLEL_EXCHANGES);
@@ -101,7 +104,7 @@ impl SecuritySync {
         on_peers.into_iter().flatten().chain(is_stored.ok().map(|()| self.cluster.id())).collect()
     }
 
-    /// The other side of an exchange.
+    /// Handles an exchange that a peer has started.
     pub async fn answer(&self, offer: SecurityOffer) -> Result<SecurityOffer, AccessError> {
         self.learn(&offer)?;
         if offer.state.is_some() {
@@ -118,7 +121,7 @@ impl SecuritySync {
         }
     }
 
-    /// Stores what was learned, and tries again what a full disk has refused.
+    /// Writes merged changes to disk, and retries a write that failed because the disk was full.
     async fn keep_stored(&self) {
         loop {
             if let Err(error) = self.persist().await
@@ -142,7 +145,7 @@ impl SecuritySync {
                         .map(Target::Node)
                         .collect()
                 }
-                // Without the key of its seeds, this node sees nobody.
+                // Without the gossip key of its seeds, this node sees no peer.
                 None if self.live_peers().is_empty() => self.seeds().collect(),
                 None => Vec::new(),
             };
@@ -157,7 +160,7 @@ impl SecuritySync {
     }
 
     async fn sync_round_robin(&self, targets: fn(&SecuritySync) -> Vec<Target>) {
-        // Nodes that start together do not all ask the same peer.
+        // A random start keeps nodes that start together from all asking the same peer.
         for turn in usize::from(rand::random::<u16>()).. {
             sleep(INTERVAL).await;
             let mut targets = targets(self);
@@ -188,7 +191,7 @@ impl SecuritySync {
         ring.members().into_keys().filter(|node| *node != self.cluster.id() && !ring.is_dead(*node)).collect()
     }
 
-    /// Returns whether it has succeeded.
+    /// Returns whether the exchange has succeeded.
     async fn exchange(&self, target: Target, opening: Opening) -> bool {
         let exchanged = timeout(EXCHANGE_TIMEOUT, self.try_exchange(&target, opening)).await;
         let exchanged = exchanged.context("it does not answer").flatten();
@@ -234,7 +237,8 @@ impl SecuritySync {
         }
     }
 
-    /// Several clusters may share an authority, but not their users and keys.
+    /// Merges a peer's state, unless the peer belongs to another cluster. Clusters may share a CA, but not their users
+    /// and keys.
     fn learn(&self, theirs: &SecurityOffer) -> Result<(), AccessError> {
         let ours = self.origin();
         let is_other = ours.zip(theirs.cluster).is_some_and(|(ours, theirs)| ours != theirs);
@@ -265,7 +269,7 @@ impl SecuritySync {
         stored.map_err(|error| AccessError::Unavailable(format!("cannot write {}: {error}", SecurityFile::NAME)))
     }
 
-    /// The first id of the cluster. It outlasts forced removals.
+    /// The first id of the cluster, which stays the same after a forced removal.
     fn origin(&self) -> Option<ClusterId> {
         self.cluster.store.ring().map(|ring| ring.origin())
     }
@@ -281,8 +285,8 @@ async fn completeness_of(peer: &ControlChannel) -> anyhow::Result<Completeness> 
     Ok(if security.has_incomplete_accounts { Completeness::Incomplete } else { Completeness::Complete })
 }
 
-/// A node outside of any cluster takes the state of a member, and has nothing to give. If its own keys could win, a newcomer would make
-/// all signed contexts invalid.
+/// A node outside of any cluster adopts the state of a member, and contributes nothing. If a newcomer's keys could win
+/// the merge, they would invalidate all signed contexts.
 fn merge(file: &mut SecurityFile, own: Option<ClusterId>, state: &SecurityState, from: Option<ClusterId>) {
     let ours = own.or(file.learned_from);
     if ours == from {

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-/// Keys with recent attempts. At the limit, attempts of further keys are refused.
+/// The most keys with recent attempts. At the limit, attempts of further keys are refused.
 const MAX_KEYS: usize = 65_536;
 
 pub struct Throttle<K> {
-    /// Attempts that may follow each other at once.
+    /// The number of attempts that are allowed in a burst.
     burst: u32,
     /// The time between further attempts.
     interval: Duration,
-    /// When the attempts of each key are forgiven.
+    /// For each key, the time at which its past attempts no longer count.
     clear_at: HashMap<K, Instant>,
     next_sweep: Option<Instant>,
 }
@@ -41,7 +41,7 @@ impl<K: Hash + Eq> Throttle<K> {
         true
     }
 
-    /// Forgives one attempt.
+    /// Refunds one attempt.
     pub fn give_back(&mut self, key: &K) {
         if let Some(clear_at) = self.clear_at.get_mut(key) {
             *clear_at -= self.interval;

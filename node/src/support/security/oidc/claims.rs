@@ -1,4 +1,4 @@
-//! What the claims of a verified token say: for whom it is, when, and who its user is.
+//! The claims of a verified token: its audience, its period of validity, and its user.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::support::security::caller::OidcCredential;
 /// The clocks of the issuer and of the node may differ by this much.
 pub const LEEWAY: Duration = Duration::from_secs(30);
 
-/// All that does not depend on the present time.
+/// The result of all checks that do not depend on the current time.
 #[derive(Clone)]
 pub struct VerifiedClaims {
     pub user: OidcUser,
@@ -58,8 +58,9 @@ impl VerifiedClaims {
     }
 }
 
-/// An issuer signs several types of tokens with one key (RFC 8725, 3.11). Most access tokens are not marked as such, so
-/// this looks for the marks of the other types. `nonce` and `at_hash` are no such marks: the access tokens of Dex have them.
+/// An issuer signs several types of tokens with one key (RFC 8725, 3.11). Most access tokens carry no mark of their
+/// type, so this function looks for the marks of the other types. `nonce` and `at_hash` do not count as marks, because
+/// the access tokens of Dex have them.
 fn check_type(media_type: Option<&str>, claims: &Value, accepted: TokenType) -> Result<(), Rejection> {
     let media_type = media_type.unwrap_or("jwt").to_ascii_lowercase();
     let media_type = media_type.strip_prefix("application/").unwrap_or(&media_type);
@@ -83,7 +84,7 @@ fn check_type(media_type: Option<&str>, claims: &Value, accepted: TokenType) -> 
 fn subject<'a>(claims: &'a Value, claim_name: &str) -> Result<&'a str, Rejection> {
     let is_valid = |text: &&str| (1..=MAX_SUBJECT_BYTES).contains(&text.len()) && !text.contains(char::is_control);
     let subject = claim(claims, claim_name).and_then(Value::as_str).filter(is_valid).ok_or(Rejection::User)?;
-    // Some issuers let their users enter any address. Some write the flag as text.
+    // Some issuers let their users enter any email address. Some issuers write the flag as a string.
     let is_true = |flag: &Value| flag.as_bool() == Some(true) || flag.as_str() == Some("true");
     if claim_name == "email" && !claims.get("email_verified").is_none_or(is_true) {
         return Err(Rejection::UnverifiedEmail);
@@ -106,7 +107,7 @@ fn claim<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
     claims.get(path).or_else(|| path.rmatch_indices('.').find_map(nested))
 }
 
-/// One text, or those of a list.
+/// The value if it is a string, or else the strings of a list.
 fn texts(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str)
 }

@@ -14,10 +14,10 @@ use crate::runtime::http_client::{Authorities, is_loopback, read_body};
 
 const MAX_REDIRECTS: usize = 5;
 
-/// Its files are read for each fetch, so that a changed one needs no restart.
+/// The files are read for each fetch, so that a changed file needs no restart.
 #[derive(Clone)]
 pub struct Fetcher {
-    /// Signs the certificate of the issuer.
+    /// The CA that signs the certificate of the issuer.
     authority: Option<PathBuf>,
     /// A bearer token for the issuer.
     token: Option<PathBuf>,
@@ -28,7 +28,7 @@ impl Fetcher {
         Fetcher { authority: config.keys_authority.clone(), token: config.keys_token.clone() }
     }
 
-    /// Blocks.
+    /// Checks that the files can be used. Blocks on the disk.
     pub fn check_files(&self) -> anyhow::Result<()> {
         self.authorities().read()?;
         self.read_token().map(drop)

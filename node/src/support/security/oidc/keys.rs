@@ -13,19 +13,19 @@ use serde_json::Value;
 use super::claims::VerifiedClaims;
 use super::token::{Rejection, Token, decode};
 
-/// Further keys of a set are ignored.
+/// The most keys of a set. Further keys are ignored.
 const MAX_KEYS: usize = 64;
-/// Of an RSA key with 2,048 to 8,192 bits. aws-lc-rs verifies with no others.
+/// The length of the modulus of an RSA key with 2,048 to 8,192 bits. aws-lc-rs supports no other sizes.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
-/// Verified tokens. At the limit, a new one replaces any other.
+/// The most verified tokens that are cached. At the limit, a new token replaces an arbitrary one.
 const MAX_REMEMBERED: usize = 4096;
 
-/// A new set remembers no token, so withdrawing a key ends its tokens.
+/// A new set starts with an empty cache, so withdrawing a key invalidates the tokens that it has signed.
 pub struct KeySet {
     keys: Vec<(Jwk, DecodingKey)>,
     /// For the log: the id of each key that is skipped, and why.
     unusable: Vec<String>,
-    /// By the hash of the token.
+    /// The cache of verified tokens, by the hash of the token.
     verified: Mutex<HashMap<Box<[u8]>, VerifiedClaims>>,
 }
 
@@ -111,7 +111,7 @@ impl KeySet {
         verified.insert(hash.into(), identity);
     }
 
-    /// A token has to name its key unless only one fits. So it costs at most one verification.
+    /// A token has to name its key unless only one key fits. A token therefore costs at most one verification.
     fn key_of(&self, token: &Token<'_>) -> Option<&DecodingKey> {
         let mut fitting = self.keys.iter().filter(|(jwk, _)| jwk.fits(token.algorithm));
         let found = match &token.key_id {
@@ -174,7 +174,7 @@ fn integer(text: Option<&str>) -> Result<Vec<u8>, &'static str> {
     Ok(bytes(text)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
-/// Also takes padding and the standard alphabet, which some libraries write in place of base64url.
+/// Decodes base64url. Also accepts padding and the standard alphabet, which some libraries write instead.
 fn bytes(text: Option<&str>) -> Result<Vec<u8>, &'static str> {
     let text = text.ok_or("a parameter is missing")?.trim_end_matches('=').replace('+', "-").replace('/', "_");
     URL_SAFE_NO_PAD.decode(text).map_err(|_| "a parameter is not base64")

@@ -4,8 +4,8 @@
 //! `claims.rs` checks issuer, audience, type and times → `names.rs` names the user and the roles.
 //! `source.rs` reads the keys, over HTTP with `fetch.rs`.
 //!
-//! The token chooses nothing but one of the pinned algorithms and one of the issuer's keys. Keys and URLs in its header are
-//! ignored. Only one task fetches keys, so no number of tokens makes it ask the issuer more often.
+//! A token can only choose among the configured algorithms and the issuer's keys. Keys and URLs in its header are
+//! ignored. Only one task fetches keys, so a flood of tokens causes no extra requests to the issuer.
 
 mod claims;
 mod fetch;
@@ -36,13 +36,14 @@ use crate::support::security::caller::{OidcCredential, Principal};
 
 /// A key that the issuer has withdrawn works for up to this long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-/// The least time between two fetches, and the time after a failed one. Meanwhile an unknown key is refused at once.
+/// The minimum time between two fetches, and the delay after a failed fetch. Meanwhile an unknown key is refused at
+/// once.
 const REFRESH_PAUSE: Duration = Duration::from_secs(5);
-/// For discovery and the keys together.
+/// The timeout for discovery and for fetching the keys together.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// A login with an unknown key waits this long for a fetch. Then it is told to try again.
+/// A login with an unknown key waits this long for a fetch. Then the client is told to try again.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
-/// The least time between two lines of the log about ignored roles.
+/// The minimum time between two log lines about ignored roles.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Verifier {
@@ -67,17 +68,17 @@ pub(super) struct OidcUser {
 struct Known {
     /// The last good keys.
     keys: Option<Arc<KeySet>>,
-    /// When the last fetch has ended, well or not.
+    /// When the last fetch ended, successfully or not.
     fetched: Option<Instant>,
-    /// Why it has failed.
+    /// Why the last fetch failed.
     failure: Option<Arc<str>>,
 }
 
 impl Verifier {
-    /// Reads the files that the settings name, and asks no issuer yet.
+    /// Reads the files that the settings name. Does not contact the issuer.
     ///
     /// # Errors
-    /// Which setting is wrong.
+    /// A message that names the wrong setting.
     pub fn new(config: Oidc) -> Result<Arc<Verifier>, String> {
         let algorithms = config.algorithms.iter().map(|name| asymmetric(name)).collect::<Result<Vec<_>, _>>()?;
         if algorithms.is_empty() {
@@ -155,7 +156,7 @@ impl Verifier {
         Ok(identity)
     }
 
-    /// The present keys, after a fetch if they lack the token's key and a fetch is due.
+    /// The current keys. Fetches them first if the token's key is missing and a fetch is due.
     async fn keys_for(&self, token: &Token<'_>) -> Result<Arc<KeySet>, Rejection> {
         let mut changes = self.known.subscribe();
         let Known { keys, fetched, .. } = changes.borrow_and_update().clone();

@@ -1,4 +1,4 @@
-//! From the issuer's subjects and roles to Starling's.
+//! Maps the issuer's subjects and roles to Starling's users and roles.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::token::Rejection;
 use crate::config::{NameMap, Oidc};
 use crate::support::security::caller::Principal;
 
-/// Ignored roles of one token that are explained. Further ones are counted.
+/// The most ignored roles of one token that get a warning each. Further roles are only counted.
 const MAX_WARNINGS: usize = 32;
 
 pub fn user(subject: &str, config: &Oidc) -> Result<Principal, Rejection> {
@@ -25,7 +25,8 @@ pub fn user(subject: &str, config: &Oidc) -> Result<Principal, Rejection> {
     }
 }
 
-/// Starling's roles, and why the other listed ones are ignored. An issuer also lists the roles of other applications.
+/// The listed roles that Starling knows, and a warning for each ignored role. An issuer also lists the roles of other
+/// applications.
 pub fn roles(listed: &[&str], map: Option<&NameMap>) -> (BTreeSet<RoleName>, Vec<String>) {
     let (mut roles, mut warnings) = (BTreeSet::new(), Vec::new());
     for role in listed {

@@ -43,7 +43,7 @@ impl Source {
         Ok(Source { place, fetcher: Fetcher::new(config) })
     }
 
-    /// Checks the files, so that a wrong one stops the start. Returns the keys if they are in a file.
+    /// Checks the files, so that a wrong file stops the node from starting. Returns the keys if they are in a file.
     pub fn read_at_start(&self) -> anyhow::Result<Option<KeySet>> {
         self.fetcher.check_files()?;
         match &self.place {
@@ -83,7 +83,7 @@ fn keys_url(json: &[u8], issuer: &str, document: &Url) -> anyhow::Result<Url> {
         discovered.issuer
     );
     let url = parse_url(&discovered.jwks_uri).context("its jwks_uri")?;
-    // A remote issuer must not point the node at the services of its own machine.
+    // A remote issuer must not point the node at services on the node's own machine.
     ensure!(is_https(&url) || !is_https(document), "its jwks_uri is not https");
     Ok(url)
 }

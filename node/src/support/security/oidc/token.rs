@@ -8,12 +8,12 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::UnmappedSubject;
 
-/// OpenID Connect Core, section 2.
+/// The limit from OpenID Connect Core, section 2.
 pub const MAX_SUBJECT_BYTES: usize = 255;
-/// A longer one would not fit a login of the native protocol.
+/// A longer token would not fit into a login of the native protocol.
 pub const MAX_TOKEN_BYTES: usize = 16_000;
 
-/// Why a token logs nobody in. Anybody can cause these, so they quote none of the node's settings. They quote the
+/// Why a token is rejected. Anybody can cause these errors, so they quote none of the node's settings. They quote the
 /// subject only after the signature was verified.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
@@ -73,7 +73,7 @@ struct Header {
     alg: String,
     kid: Option<String>,
     typ: Option<String>,
-    /// Extensions that a verifier has to understand. We understand none.
+    /// Extensions that a verifier has to understand. Starling understands none.
     crit: Option<IgnoredAny>,
 }
 
