@@ -29,14 +29,15 @@ const MAX_UNSENT: usize = 1 << 20;
 /// A larger buffer is freed when it is empty.
 const MAX_IDLE_BUFFER: usize = 256 << 10;
 
-/// The kind of [`ServerError`] for a request that the other side cannot decode.
-const NOT_UNDERSTOOD: io::ErrorKind = io::ErrorKind::InvalidInput;
+/// The prefix of the detail of a [`ServerError`] for a request that the other side cannot decode. The kind of the error
+/// cannot serve for this, because tarpc does not preserve it on the wire.
+const NOT_UNDERSTOOD: &str = "[not understood] ";
 
 /// The explanation, if the call failed because the other side does not know its method or a required option. Nothing was
 /// done then.
 pub fn not_understood(error: &RpcError) -> Option<&str> {
     match error {
-        RpcError::Server(ServerError { kind: NOT_UNDERSTOOD, detail, .. }) => Some(detail),
+        RpcError::Server(error) => error.detail.strip_prefix(NOT_UNDERSTOOD),
         _ => None,
     }
 }
@@ -44,7 +45,7 @@ pub fn not_understood(error: &RpcError) -> Option<&str> {
 /// The error that [`not_understood`] recognises. `build` is the version of the node that lacks something.
 pub fn refusal(build: &str, reason: impl std::fmt::Display) -> ServerError {
     let words = format!("this node runs {build} and does not understand the request: {reason}; upgrade the node");
-    ServerError::new(NOT_UNDERSTOOD, words)
+    ServerError::new(io::ErrorKind::InvalidInput, format!("{NOT_UNDERSTOOD}{words}"))
 }
 
 /// Frees an empty buffer that has carried a large message.
