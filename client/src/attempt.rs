@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, OtherError, RequestError};
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::denial::permission_denied;
-use crate::error::ClientError;
+use crate::error::{Attempt, ClientError, Error};
 
 /// How long a node that refused a request is tried last.
 pub(crate) const PENALTY: Duration = Duration::from_secs(2);
@@ -23,8 +23,9 @@ pub(crate) enum AttemptError {
     Unknown(String),
     /// Try another node, or this one after `retry_after`. Nothing was done.
     Overloaded { retry_after: Duration },
-    /// Try another node. This one has a fault, perhaps only in its copy of one key. Nothing was done.
-    Fault(ClientError),
+    /// Try another node. This one has a fault, perhaps only in its copy of one key, or is too old for the request. Nothing was
+    /// done.
+    Fault(Error),
     /// Try again after a pause. A write may have been carried out.
     MissedQuorum {
         error: ClientError,
@@ -36,17 +37,17 @@ pub(crate) enum AttemptError {
     /// Try this node once more, over a new connection. The login of the last one is no longer valid. Nothing was done.
     LoginEnded(ClientError),
     /// Do not try again: every node would refuse this request.
-    Final(ClientError),
+    Final(Error),
 }
 
-/// Sorts the error that a node returned. The second value says how long to avoid the node: `None` if it is healthy and
+/// Classifies the error that a node returned. The second value says how long to avoid the node: `None` if it is healthy and
 /// only this request failed.
 pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Option<Duration>) {
     match error {
         // The tombstone GC of this key will be over soon.
         RequestError::Refused(Refusal::BeingReaped) => (AttemptError::NotDone(error.to_string()), None),
         RequestError::Refused(refusal) if refusal.concerns_the_object() => {
-            (AttemptError::Fault(client_error(error, address)), None)
+            (AttemptError::Fault(client_error(error, address).into()), None)
         }
         RequestError::Refused(_) | RequestError::NotServing(_) => {
             (AttemptError::NotDone(error.to_string()), Some(PENALTY))
@@ -57,34 +58,38 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
         | RequestError::Incomplete(_) => {
             (AttemptError::MissedQuorum { error: client_error(error, address), unreached: Vec::new() }, None)
         }
-        RequestError::Internal(_) => (AttemptError::Fault(client_error(error, address)), None),
+        RequestError::Internal(_) => (AttemptError::Fault(client_error(error, address).into()), None),
         RequestError::Invalid(_) | RequestError::ConditionNotMet(_) => {
-            (AttemptError::Final(client_error(error, address)), None)
+            (AttemptError::Final(client_error(error, address).into()), None)
         }
+        RequestError::Other(other) => (classify_other(*other, address), None),
     }
+}
+
+/// An error of a kind that this client does not know.
+fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address: &str) -> AttemptError {
+    let details = match effect {
+        Effect::TryElsewhere => return AttemptError::NotDone(message),
+        Effect::NothingDone => ClientError::Invalid(message),
+        Effect::OutcomeUnknown => {
+            let tried = vec![Attempt { address: address.to_owned(), reason: message }];
+            ClientError::OutcomeUnknown { reason: "the request may have been carried out".to_owned(), tried }
+        }
+    };
+    AttemptError::Final(Error::with_code(details, kind))
 }
 
 /// Like [`classify`], for a call that the node refused before it looked at it.
 pub(crate) fn classify_denial(denied: &Denied) -> (AttemptError, Option<Duration>) {
     match denied.kind {
         DeniedKind::Unauthenticated => (AttemptError::LoginEnded(permission_denied(denied)), None),
-        DeniedKind::Forbidden => (AttemptError::Final(permission_denied(denied)), None),
+        DeniedKind::Forbidden => (AttemptError::Final(permission_denied(denied).into()), None),
         DeniedKind::Throttled | DeniedKind::NotReady => (AttemptError::NotDone(denied.to_string()), Some(PENALTY)),
     }
 }
 
 pub(crate) fn overloaded(retry_after: Duration) -> (AttemptError, Option<Duration>) {
     (AttemptError::Overloaded { retry_after }, Some(retry_after))
-}
-
-/// The reports of all replicas, if the error is a missed quorum.
-pub(crate) fn replicas_of(error: &RequestError) -> &[ReplicaReport] {
-    match error {
-        RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
-            replicas
-        }
-        _ => &[],
-    }
 }
 
 /// Whether a coordinator got no answer from this primary.
@@ -107,9 +112,8 @@ fn client_error(error: RequestError, address: &str) -> ClientError {
         RequestError::Refused(_)
         | RequestError::NotServing(_)
         | RequestError::Internal(_)
-        | RequestError::Overloaded { .. } => {
-            ClientError::Internal { address: address.to_owned(), reason: error.to_string() }
-        }
+        | RequestError::Overloaded { .. }
+        | RequestError::Other(_) => ClientError::Internal { address: address.to_owned(), reason: error.to_string() },
     }
 }
 

@@ -6,45 +6,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_proto::data::Location;
+use starling_proto::data::{BucketsRequest, GetRequest, LocateRequest, Location};
 use starling_proto::deadline_in;
-use starling_proto::names::NamedNetwork;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_security::ClientTls;
 
 use crate::bucket::Bucket;
+use crate::builder::ClientBuilder;
 use crate::connection::Connection;
 use crate::control::ControlClient;
-use crate::error::{ClientError, invalid};
+use crate::error::{ClientError, Error, invalid};
 use crate::get::Fetched;
 use crate::retry::Access;
 use crate::router::{Reply, RequestContext, Router, Target};
-
-/// Defaults for the requests of a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClientOptions {
-    /// Time limit for a request, including all retries. 5 s by default.
-    pub timeout: Duration,
-    /// How long to wait for a silent node before another one is tried; 750 ms by default. It doubles with each silent
-    /// node of a request. With a short patience, more writes end as [`ClientError::OutcomeUnknown`]. The time in which a
-    /// large value is being transferred does not count.
-    pub patience: Duration,
-}
-
-impl Default for ClientOptions {
-    fn default() -> Self {
-        ClientOptions { timeout: Duration::from_secs(5), patience: Duration::from_millis(750) }
-    }
-}
 
 /// A client of one cluster. Cloning it is cheap, and the clones share connections.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) router: Arc<Router>,
-    pub(crate) options: ClientOptions,
+    pub(crate) timeout: Duration,
+    pub(crate) patience: Duration,
     /// None if each request has a trace of its own.
-    trace: Option<Trace>,
+    pub(crate) trace: Option<Trace>,
 }
 
 impl Client {
@@ -55,18 +39,7 @@ impl Client {
     /// [`ClientError::Unavailable`] if no seed answers, or none belongs to a cluster yet. A
     /// [denial](ClientError::is_denied) if the cluster requires TLS.
     pub async fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Client, ClientError> {
-        Client::connect_with(seeds, ClientOptions::default()).await
-    }
-
-    /// Like [`Client::connect`], with options.
-    ///
-    /// # Errors
-    /// Like [`Client::connect`].
-    pub async fn connect_with<S: Into<String>>(
-        seeds: impl IntoIterator<Item = S>,
-        options: ClientOptions,
-    ) -> Result<Client, ClientError> {
-        Client::connect_over(Arc::new(NamedNetwork::tcp()), seeds, options).await
+        Client::builder(seeds).connect().await.map_err(Error::into_details)
     }
 
     /// Like [`Client::connect`], for a secure cluster.
@@ -77,38 +50,17 @@ impl Client {
         seeds: impl IntoIterator<Item = S>,
         tls: ClientTls,
     ) -> Result<Client, ClientError> {
-        Client::connect_tls_with(seeds, tls, ClientOptions::default()).await
+        Client::builder(seeds).tls(tls).connect().await.map_err(Error::into_details)
     }
 
-    /// Like [`Client::connect_tls`], with options.
-    ///
-    /// # Errors
-    /// Like [`Client::connect_tls`].
-    pub async fn connect_tls_with<S: Into<String>>(
-        seeds: impl IntoIterator<Item = S>,
-        tls: ClientTls,
-        options: ClientOptions,
-    ) -> Result<Client, ClientError> {
-        Client::connect_over(Arc::new(tls), seeds, options).await
-    }
-
-    /// Like [`Client::connect_with`], over another network than TCP.
-    ///
-    /// # Errors
-    /// Like [`Client::connect`].
-    pub async fn connect_over<S: Into<String>>(
-        network: Arc<dyn Network>,
-        seeds: impl IntoIterator<Item = S>,
-        options: ClientOptions,
-    ) -> Result<Client, ClientError> {
-        let seeds: Vec<String> = seeds.into_iter().map(Into::into).collect();
-        let router = Router::connect(network, seeds, options.timeout).await?;
-        Ok(Client { router: Arc::new(router), options, trace: None })
+    /// Prepares a connection with other options than the defaults. The seeds are those of [`Client::connect`].
+    pub fn builder<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> ClientBuilder {
+        ClientBuilder::new(seeds.into_iter().map(Into::into).collect())
     }
 
     /// The same client, with the same connections and another time limit for its requests.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
-        Client { options: ClientOptions { timeout, ..self.options }, ..self.clone() }
+        Client { timeout, ..self.clone() }
     }
 
     /// The same client, whose requests belong to this trace. If it is sampled, every node records its part of them.
@@ -148,8 +100,8 @@ impl Client {
     /// [`ClientError::Incomplete`] if too few nodes are up for a complete list.
     pub async fn buckets(&self) -> Result<Vec<BucketName>, ClientError> {
         let request = self.read_request(Target::AnyNode);
-        let call = |node: Connection, context| async move { node.buckets(context).await };
-        self.router.call(&request, call).await.map(|reply| reply.answer)
+        let call = |node: Connection, context| async move { node.buckets(context, BucketsRequest::default()).await };
+        self.router.call(&request, call).await.map(|reply| reply.answer.body).map_err(Error::into_details)
     }
 
     /// Opens a connection for the administration of the node at this address, over the client's network.
@@ -186,9 +138,13 @@ impl Client {
         let key = object_key(&bucket.parse().map_err(invalid)?, key.into())?;
         let call = move |node: Connection, context| {
             let key = key.clone();
-            async move { node.locate(context, key).await }
+            async move { node.locate(context, LocateRequest::new(key)).await }
         };
-        self.router.call(&self.read_request(Target::AnyNode), call).await.map(|reply| reply.answer)
+        self.router
+            .call(&self.read_request(Target::AnyNode), call)
+            .await
+            .map(|reply| reply.answer.body)
+            .map_err(Error::into_details)
     }
 
     /// Reads one node's own copy of a key, without asking other replicas. `node` is the name of a member or an address.
@@ -209,11 +165,11 @@ impl Client {
         self.router.address_of(node)?;
         let call = move |node: Connection, context| {
             let key = key.clone();
-            async move { node.get_own_lasting(context, key).await }
+            async move { node.get(context, GetRequest::of_own_copy(key)).await }
         };
         let request = self.read_request(Target::Node(node.to_owned()));
-        let Reply { answer, via, .. } = self.router.call(&request, call).await?;
-        Ok(Fetched::new(answer.into(), via))
+        let Reply { answer, via, .. } = self.router.call(&request, call).await.map_err(Error::into_details)?;
+        Ok(Fetched::new(answer, via))
     }
 
     /// The deadline of the request starts now.
@@ -222,13 +178,13 @@ impl Client {
             target,
             access,
             deadline: deadline_in(timeout),
-            patience: self.options.patience,
+            patience: self.patience,
             trace: self.trace.unwrap_or_else(Trace::random),
         }
     }
 
     fn read_request(&self, target: Target) -> RequestContext {
-        self.request(target, Access::Read, self.options.timeout)
+        self.request(target, Access::Read, self.timeout)
     }
 }
 

@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::ids::ClusterId;
+use starling_core::options::NoOptions;
+use starling_proto::call_within;
 use starling_proto::connection::calls_at_once;
-use starling_proto::data::DataClient;
-use starling_proto::hello::{Class, Features, Hello, HelloError};
+use starling_proto::data::{DataClient, spawn_client};
+use starling_proto::hello::{Class, Hello, HelloError};
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, Network, dial};
-use starling_proto::{call_within, calls};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -30,7 +31,6 @@ pub(crate) type Connection = Arc<OpenConnection>;
 
 pub(crate) struct OpenConnection {
     service: DataClient,
-    pub features: Features,
     /// Further calls wait here. The node would reject them.
     pub in_flight: Semaphore,
     liveness: Arc<Liveness>,
@@ -210,7 +210,7 @@ impl Dialler {
             let hello = Hello::of_client(Class::Data, self.cluster);
             let (stream, welcome) = dial(&*self.network, &self.address, &hello, DIAL_TIMEOUT).await?;
             let carry = |node, liveness, calls| self.carry(node, liveness, calls);
-            Ok(connection_over(stream, welcome.features, carry))
+            Ok(connection_over(stream, welcome.protocol, carry))
         }
         .boxed()
     }
@@ -218,7 +218,7 @@ impl Dialler {
     /// Carries the calls of a connection until it ends. If it falls silent, another one replaces it.
     async fn carry(self: Arc<Self>, node: DataClient, liveness: Arc<Liveness>, mut calls: BoxFuture<'static, ()>) {
         // Any answer will do, also a refusal.
-        let ping = || node.layout(call_within(SILENCE));
+        let ping = || node.layout(call_within(SILENCE), NoOptions {});
         let dial_again = || {
             self.doubts.notify_waiters();
             Arc::clone(&self).open().map(Result::ok)
@@ -245,18 +245,17 @@ impl Dialler {
 /// `carry` returns the task that carries the calls.
 fn connection_over<F>(
     stream: impl ByteStream,
-    features: Features,
+    protocol: u16,
     carry: impl FnOnce(DataClient, Arc<Liveness>, BoxFuture<'static, ()>) -> F,
 ) -> Connection
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let liveness = Liveness::new(WhenIdle::Sleep);
-    let (caller, calls) = calls::client::spawn(Watched::new(stream, &liveness), Class::Data);
-    let service = DataClient::from(caller);
+    let (service, calls) = spawn_client(Watched::new(stream, &liveness), protocol);
     let task = tokio::spawn(carry(service.clone(), Arc::clone(&liveness), calls.boxed())).abort_handle();
     let in_flight = Semaphore::new(calls_at_once(Class::Data));
-    Arc::new(OpenConnection { service, features, in_flight, liveness, task })
+    Arc::new(OpenConnection { service, in_flight, liveness, task })
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -265,13 +264,15 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use starling_proto::hello::PROTOCOLS;
+
     use super::*;
 
     #[tokio::test]
     async fn the_replacement_of_a_broken_connection_stays_when_another_request_reports_the_broken_one() {
         let connection = || {
             let (stream, _other_end) = tokio::io::duplex(64);
-            connection_over(stream, Features::ALL, |_, _, _| std::future::pending())
+            connection_over(stream, PROTOCOLS.newest, |_, _, _| std::future::pending())
         };
         let slot = Slot::default();
         let (broken, fresh) = (slot.put(connection()), connection());

@@ -1,7 +1,7 @@
 //! Refusals by a secure node: of a TLS handshake, of a login, or of a call.
 //!
-//! Programs match [`ClientError`] in full, so it cannot get another variant. A denial is a [`ClientError::Invalid`], which
-//! says the same about retries, and its text begins with one of two fixed phrases. Only this module knows them.
+//! [`ClientError`] cannot get another variant. So a denial is a [`ClientError::Invalid`], which is not retried either, and its
+//! text begins with one of two fixed phrases. Only this module knows the phrases.
 
 use starling_proto::RpcError;
 use starling_proto::hello::HelloError;
@@ -13,8 +13,8 @@ const PERMISSION_DENIED: &str = "permission denied: ";
 const NO_SECURE_CONNECTION: &str = "no secure connection to ";
 
 impl ClientError {
-    /// Whether a secure cluster refused the client: its login, its certificate, plain text, or a request without the right
-    /// to it. Also true if the client does not trust the certificate of a node. Nothing was done, and repeating the
+    /// Whether a secure cluster refused the client: its login, its certificate, plain text, or a request without the
+    /// permission. Also true if the client does not trust the certificate of a node. Nothing was done, and repeating the
     /// request fails again.
     ///
     /// ```no_run

@@ -1,10 +1,110 @@
-//! The error of the client. Its variants differ in what the caller can do next.
+//! The errors of the client.
+//!
+//! Programs match [`ClientError`] in full, so it never gets another variant. A new kind of failure is a new [`ErrorKind`] of
+//! [`Error`], which also holds the nearest [`ClientError`].
 
 use std::time::Duration;
 
 use starling_core::condition::ConditionNotMet;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
+
+/// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
+///
+/// ```no_run
+/// # async fn example(carts: starling_client::Bucket) {
+/// use starling_client::ErrorKind;
+/// match carts.put("alice", "figs").send().await {
+///     Ok(_) => println!("stored"),
+///     Err(error) if error.kind() == ErrorKind::OutcomeUnknown => println!("perhaps stored"),
+///     Err(error) => eprintln!("{error} ({})", error.advice()),
+/// }
+/// # }
+/// ```
+#[derive(Debug, thiserror::Error)]
+#[error("{details}")]
+pub struct Error {
+    kind: ErrorKind,
+    code: Option<String>,
+    details: ClientError,
+}
+
+/// What a program can do about an [`Error`]. Nothing was written, unless the kind says otherwise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// Change the request.
+    Invalid,
+    /// Check the certificates, the login and the permissions.
+    Denied,
+    /// The nodes are too old for this request. Upgrade them.
+    Unsupported,
+    /// Read the key again, and decide again.
+    ConditionNotMet,
+    /// Too few nodes are up, or none accepted the request. Try again later.
+    Unavailable,
+    /// Try again later, with fewer concurrent requests.
+    Overloaded,
+    /// No node answered before the deadline. A write may have happened.
+    DeadlinePassed,
+    /// The write may have happened.
+    OutcomeUnknown,
+    /// A node has a fault. Its log has the details.
+    Internal,
+}
+
+impl Error {
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// The node's name for an error that is newer than this client. None for all other errors.
+    pub fn code(&self) -> Option<&str> {
+        self.code.as_deref()
+    }
+
+    /// The nearest [`ClientError`], which has the quorums, the replicas and the nodes that were tried.
+    pub fn details(&self) -> &ClientError {
+        &self.details
+    }
+
+    // Not `From`: a second conversion into `ClientError` would break the type inference of `?` in existing programs.
+    pub fn into_details(self) -> ClientError {
+        self.details
+    }
+
+    /// What to do next, as a sentence for the user of a program.
+    pub fn advice(&self) -> &'static str {
+        if self.kind == ErrorKind::Unsupported { "nothing was done; upgrade the nodes" } else { self.details.advice() }
+    }
+
+    pub(crate) fn with_code(details: ClientError, code: String) -> Error {
+        Error { code: Some(code), ..details.into() }
+    }
+
+    pub(crate) fn unsupported(address: &str, reason: &str) -> Error {
+        Error { kind: ErrorKind::Unsupported, ..ClientError::Invalid(format!("{address}: {reason}")).into() }
+    }
+}
+
+impl From<ClientError> for Error {
+    fn from(details: ClientError) -> Error {
+        let kind = match details {
+            ClientError::Invalid(_) if details.is_denied() => ErrorKind::Denied,
+            ClientError::Invalid(_) => ErrorKind::Invalid,
+            ClientError::ConditionNotMet(_) => ErrorKind::ConditionNotMet,
+            ClientError::Unavailable { .. }
+            | ClientError::RetriesSpent { .. }
+            | ClientError::ReadQuorumNotMet { .. }
+            | ClientError::Incomplete(_) => ErrorKind::Unavailable,
+            ClientError::Overloaded { .. } => ErrorKind::Overloaded,
+            ClientError::DeadlinePassed { .. } => ErrorKind::DeadlinePassed,
+            ClientError::WriteQuorumNotMet { .. } | ClientError::OutcomeUnknown { .. } => ErrorKind::OutcomeUnknown,
+            ClientError::Internal { .. } => ErrorKind::Internal,
+        };
+        Error { kind, code: None, details }
+    }
+}
 
 /// A node that was tried, and why that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]

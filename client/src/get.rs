@@ -4,22 +4,21 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::clock::Clock;
 use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::ReplicaReport;
 use starling_core::wall::WallTime;
-use starling_proto::data::{self, GetReply, GetReplyWithMetadata, LiveSibling};
-use starling_proto::hello::Features;
+use starling_proto::data::{GetReply, GetRequest, LiveSibling, SiblingView};
 
 use crate::bucket::Bucket;
 use crate::client::object_key;
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::error::ClientError;
+use crate::error::{ClientError, Error};
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::{Reply, Target};
@@ -27,40 +26,46 @@ use crate::router::{Reply, Target};
 /// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
+    siblings: Vec<LiveSibling>,
+    /// Without the values, which are in `siblings`.
     reply: GetReply,
-    expiry_times: Vec<Option<WallTime>>,
-    metadata: Vec<Metadata>,
     via: String,
 }
 
 impl Fetched {
-    pub(crate) fn new(GetReplyWithMetadata { got, metadata }: GetReplyWithMetadata, via: String) -> Fetched {
-        Fetched { reply: got.got, expiry_times: got.until, metadata, via }
+    pub(crate) fn new(mut reply: GetReply, via: String) -> Fetched {
+        let live = |view: &mut SiblingView| LiveSibling {
+            value: std::mem::take(&mut view.value),
+            dot: view.dot,
+            stamp: view.stamp,
+        };
+        Fetched { siblings: reply.siblings.iter_mut().map(live).collect(), reply, via }
     }
 
     /// The values of all siblings. Empty if the key does not exist, was deleted or has expired; more than one if
     /// clients wrote concurrently.
     pub fn values(&self) -> impl Iterator<Item = &Bytes> {
-        self.reply.siblings.iter().map(|sibling| &sibling.value)
+        self.siblings.iter().map(|sibling| &sibling.value)
     }
 
     pub fn siblings(&self) -> &[LiveSibling] {
-        &self.reply.siblings
+        &self.siblings
     }
 
     /// When a sibling expires, by its position in [`Fetched::siblings`]. None if it never does.
     pub fn expires(&self, sibling: usize) -> Option<WallTime> {
-        self.expiry_times.get(sibling).copied().flatten()
+        self.reply.siblings.get(sibling)?.expires
     }
 
     /// The metadata of a sibling, by its position in [`Fetched::siblings`]. Empty if it has none.
     pub fn metadata(&self, sibling: usize) -> Metadata {
-        self.metadata.get(sibling).cloned().unwrap_or_default()
+        self.reply.siblings.get(sibling).map(|sibling| sibling.metadata.clone()).unwrap_or_default()
     }
 
     /// The context for the next write of this key. None if the key was never written.
     pub fn context(&self) -> Option<Context> {
-        let longest_lived = self.expiry_times.iter().copied().max_by_key(|until| (until.is_none(), *until));
+        let longest_lived =
+            self.reply.siblings.iter().map(|sibling| sibling.expires).max_by_key(|until| (until.is_none(), *until));
         self.reply.context.clone().map(|bytes| Context::of_answer(bytes, longest_lived.flatten()))
     }
 
@@ -106,7 +111,7 @@ pub struct Get {
 
 impl Get {
     pub(crate) fn new(bucket: Bucket, key: Bytes) -> Get {
-        let timeout = bucket.client.options.timeout;
+        let timeout = bucket.client.timeout;
         Get { bucket, key, r: Level::Default, pr: Level::Default, wait_for_repair: false, timeout }
     }
 
@@ -134,20 +139,18 @@ impl Get {
         self
     }
 
-    async fn send(self) -> Result<Fetched, ClientError> {
+    /// Sends the request, as `.await` does.
+    ///
+    /// # Errors
+    /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+    pub async fn send(self) -> Result<Fetched, Error> {
         let key = object_key(&self.bucket.name, self.key)?;
         let client = &self.bucket.client;
         let context = client.request(Target::Key(key.clone()), Access::Read, self.timeout);
-        let get = data::Get { key, r: self.r, pr: self.pr, wait_for_repair: self.wait_for_repair };
+        let get = GetRequest { r: self.r, pr: self.pr, wait_for_repair: self.wait_for_repair, ..GetRequest::new(key) };
         let call = move |node: Connection, context| {
             let get = get.clone();
-            async move {
-                if node.features.include(Features::METADATA) {
-                    node.get_annotated(context, get).await
-                } else {
-                    Ok(Box::pin(node.get_lasting(context, get)).await?.map(GetReplyWithMetadata::from))
-                }
-            }
+            async move { node.get(context, get).await }
         };
         let Reply { answer, via, .. } = client.router.call(&context, call).await?;
         Ok(Fetched::new(answer, via))
@@ -165,6 +168,6 @@ impl IntoFuture for Get {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.send().boxed()
+        self.send().map_err(Error::into_details).boxed()
     }
 }

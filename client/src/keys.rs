@@ -4,13 +4,14 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use starling_proto::data::{self, KeysPage, MAX_PAGE, PAGE_TIME};
+use futures::{FutureExt as _, TryFutureExt as _};
+use starling_proto::data::{KeysPage, KeysRequest, MAX_PAGE, PAGE_TIME};
 
 use crate::bucket::Bucket;
+use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::ClientError;
+use crate::error::{ClientError, Error};
 use crate::retry::Access;
 use crate::router::Target;
 
@@ -20,34 +21,31 @@ use crate::router::Target;
 /// [`KeysPage::next`] is set.
 #[must_use = "a request is sent when it is awaited"]
 pub struct Keys {
-    bucket: Bucket,
-    prefix: Bytes,
-    after: Option<Bytes>,
-    limit: usize,
+    client: Client,
+    request: KeysRequest,
     timeout: Duration,
 }
 
 impl Keys {
-    pub(crate) fn new(bucket: Bucket) -> Keys {
-        let timeout = bucket.client.options.timeout;
-        Keys { bucket, prefix: Bytes::new(), after: None, limit: MAX_PAGE, timeout }
+    pub(crate) fn new(Bucket { client, name }: Bucket) -> Keys {
+        Keys { timeout: client.timeout, client, request: KeysRequest::new(name) }
     }
 
     /// Lists only keys with this prefix.
     pub fn prefix(mut self, prefix: impl Into<Bytes>) -> Keys {
-        self.prefix = prefix.into();
+        self.request.prefix = prefix.into();
         self
     }
 
     /// Lists only keys after this one. To continue a listing, pass [`KeysPage::next`] of the last page.
     pub fn after(mut self, after: impl Into<Bytes>) -> Keys {
-        self.after = Some(after.into());
+        self.request.after = Some(after.into());
         self
     }
 
     /// The longest page, up to [`MAX_PAGE`] keys.
     pub fn limit(mut self, limit: usize) -> Keys {
-        self.limit = limit.min(MAX_PAGE);
+        self.request.limit = limit.min(MAX_PAGE);
         self
     }
 
@@ -57,9 +55,12 @@ impl Keys {
         self
     }
 
-    async fn send(self) -> Result<KeysPage, ClientError> {
-        let client = self.bucket.client;
-        let keys = data::Keys { bucket: self.bucket.name, prefix: self.prefix, after: self.after, limit: self.limit };
+    /// Sends the request, as `.await` does.
+    ///
+    /// # Errors
+    /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+    pub async fn send(self) -> Result<KeysPage, Error> {
+        let (client, keys) = (self.client, self.request);
         let call = move |node: Connection, context| {
             let keys = keys.clone();
             async move { node.keys(context, keys).await }
@@ -67,7 +68,7 @@ impl Keys {
         let mut context = client.request(Target::AnyNode, Access::Read, self.timeout);
         // Another node would begin the same work again.
         context.patience = context.patience.saturating_add(PAGE_TIME);
-        Ok(client.router.call(&context, call).await?.answer)
+        Ok(client.router.call(&context, call).await?.answer.body)
     }
 }
 
@@ -76,6 +77,6 @@ impl IntoFuture for Keys {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.send().boxed()
+        self.send().map_err(Error::into_details).boxed()
     }
 }

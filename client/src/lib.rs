@@ -16,16 +16,26 @@
 //!
 //! The client gets the layout of the cluster from any node and sends each request to a primary of its key. If a node is
 //! down, refuses or does not answer, it tries the next one. All of this happens under one deadline per request, and a
-//! budget limits retries. Each write has a request id, so a repeated write happens once. [`ClientError`] says what to
-//! do when a request fails.
+//! budget limits retries. Each write has a request id, so a repeated write happens once. [`Client::builder`] sets the
+//! time limits.
 //!
 //! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock that uses
 //! conditional writes.
 //!
+//! # Errors
+//!
+//! Awaiting a request returns a [`ClientError`], which says what to do next. That enum never changes. The `send` method of a
+//! request returns an [`Error`] instead, which also tells apart the kinds of failure that later releases add.
+//!
+//! # Stability
+//!
+//! Programs keep compiling with later releases of this crate. Of the re-exports [`core`](crate::core) and [`proto`], this promise
+//! covers only the types that the signatures of this crate reach.
+//!
 //! # Secure clusters
 //!
 //! A secure cluster takes TLS 1.3 and a login: a client certificate, a password or a token. [`ClientTls`] has both, and
-//! the authority that signs the certificates of the nodes.
+//! the CA that signs the certificates of the nodes.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -48,13 +58,13 @@
 //! # }
 //! ```
 //!
-//! A refused login, a failed handshake and a request without the right are errors with [`ClientError::is_denied`].
+//! A refused login, a failed handshake and a request without the permission are errors with [`ClientError::is_denied`].
 //!
 //! Before each new connection, the client reads its certificate files again and asks its [`LoginSource`]. If the login of
 //! an open connection ends, it connects once more and repeats the request. So a renewed certificate, token or password
 //! needs no restart.
 //!
-//! Reading and writing need only the right to the bucket. With the right `metrics`, the client also learns the new
+//! Reading and writing need only the permission for the bucket. With the permission `metrics`, the client also learns the new
 //! address of a node that has moved; without it, the client uses the addresses in the layout.
 //!
 //! # The code
@@ -66,15 +76,16 @@
 
 mod attempt;
 mod bucket;
+mod builder;
 mod client;
 mod cluster_map;
+mod compat;
 mod connection;
 mod context;
 mod control;
 mod denial;
 mod error;
 mod first_answer;
-mod former_names;
 mod get;
 mod keys;
 mod many;
@@ -84,19 +95,23 @@ pub mod ring_change;
 mod router;
 
 pub use bucket::Bucket;
-pub use client::{Client, ClientOptions};
+pub use builder::ClientBuilder;
+pub use client::Client;
+pub use compat::ClientOptions;
+#[doc(hidden)]
+pub use compat::{MANY_AT_ONCE, OfKey};
 pub use context::{Context, InvalidContextText};
 pub use control::ControlClient;
-pub use error::{Attempt, ClientError};
-#[doc(hidden)]
-pub use former_names::{MANY_AT_ONCE, OfKey};
+pub use error::{Attempt, ClientError, Error, ErrorKind};
 pub use get::{Fetched, Get};
 pub use keys::Keys;
 pub use many::{DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
+/// Only the types that the signatures of this crate reach are stable. The rest of `core` can change in any release.
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;
 pub use starling_core::secret::Secret;
+/// Only the types that the signatures of this crate reach are stable. The rest of `proto` can change in any release.
 pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;

@@ -4,8 +4,8 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::metadata::Metadata;
@@ -14,17 +14,13 @@ use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, payload_of};
-use starling_proto::data::{
-    self, ConditionalPut, Expiry, PutIf, PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl, RequestError, Ttl,
-};
-use starling_proto::hello::Features;
-use starling_proto::{CallContext, RpcError};
+use starling_proto::data::{Expiry, PutOptions, PutReply, PutRequest, Ttl};
 
 use crate::bucket::Bucket;
 use crate::client::object_key;
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::error::ClientError;
+use crate::error::{ClientError, Error};
 use crate::many::KeyedRequest;
 use crate::retry::Access;
 use crate::router::{Reply, Target};
@@ -36,7 +32,6 @@ pub const MAX_PAYLOAD_BYTES: usize = payload_of(MAX_MESSAGE_BYTES);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     reply: PutReply,
-    expiry: Expiry,
     via: String,
     request: RequestId,
     attempts: u32,
@@ -50,7 +45,7 @@ impl Stored {
 
     /// If the write left no other sibling, the context for this writer's next write. It saves a read.
     pub fn context(&self) -> Option<Context> {
-        let expires = match self.expiry {
+        let expires = match self.reply.expiry {
             Expiry::At(until) => Some(until),
             Expiry::Never | Expiry::Unknown => None,
         };
@@ -59,7 +54,7 @@ impl Stored {
 
     /// When the value expires.
     pub fn expiry(&self) -> Expiry {
-        self.expiry
+        self.reply.expiry
     }
 
     /// Whether an earlier attempt had already written the value.
@@ -97,7 +92,7 @@ impl Stored {
 }
 
 /// What a put and a delete have in common.
-struct Write {
+struct PendingWrite {
     bucket: Bucket,
     key: Bytes,
     value: Value,
@@ -108,13 +103,14 @@ struct Write {
     w: Level,
     pw: Level,
     r: Level,
+    options: PutOptions,
     timeout: Duration,
 }
 
-impl Write {
-    fn new(bucket: Bucket, key: Bytes, value: Value) -> Write {
-        Write {
-            timeout: bucket.client.options.timeout,
+impl PendingWrite {
+    fn new(bucket: Bucket, key: Bytes, value: Value) -> PendingWrite {
+        PendingWrite {
+            timeout: bucket.client.timeout,
             bucket,
             key,
             value,
@@ -125,63 +121,31 @@ impl Write {
             w: Level::Default,
             pw: Level::Default,
             r: Level::Default,
+            options: PutOptions::default(),
         }
     }
 
-    async fn send(self) -> Result<Stored, ClientError> {
-        let key = object_key(&self.bucket.name, self.key)?;
-        check_payload(key.key(), &self.value)?;
-        let client = self.bucket.client;
-        let is_blind_delete = self.value == Value::Tombstone && self.context.is_none();
-        let reads_first = is_blind_delete || self.condition.is_some() || self.ttl == Ttl::Keep;
-        let target = if reads_first { Target::Key(key.clone()) } else { Target::Coordinator(key.clone()) };
-        let context = client.request(target, Access::Write, self.timeout);
-        let (ttl, condition, request) = (self.ttl, self.condition, self.request);
-        let read_expiry = self.context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
-        let causal_context = self.context.map(|context| context.as_bytes().clone());
-        let put =
-            data::Put { key, value: self.value, context: causal_context, request, w: self.w, pw: self.pw, r: self.r };
-        let write = PutLasting { put, ttl, condition };
+    async fn send(self) -> Result<Stored, Error> {
+        let PendingWrite { bucket, key, value, ttl, context, condition, request, w, pw, r, mut options, timeout } =
+            self;
+        let key = object_key(&bucket.name, key)?;
+        check_payload(key.key(), &value)?;
+        options.read_expiry = context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
+        let context = context.map(|context| context.as_bytes().clone());
+        let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };
+        let context = bucket.client.request(target_of(&put), Access::Write, timeout);
         let call = move |node: Connection, context| {
-            let mut write = write.clone();
-            if let Some(until) = read_expiry.filter(|_| node.features.include(Features::READ_EXPIRY)) {
-                write.put.value = write.put.value.expiring_at(until);
-            }
-            async move {
-                if write.put.value.metadata().is_some() && !node.features.include(Features::METADATA) {
-                    Ok(Err(RequestError::NotServing("its build cannot store metadata; upgrade it".to_owned())))
-                } else if node.features.include(Features::PUT_LASTING) {
-                    node.put_lasting(context, write).await
-                } else {
-                    Box::pin(send_to_older_node(&node, context, write)).await
-                }
-            }
+            let put = put.clone();
+            async move { node.put(context, put).await }
         };
-        let Reply { answer: PutReplyWithExpiry { written, expiry }, via, uncertain } =
-            client.router.call(&context, call).await?;
-        Ok(Stored { reply: written, expiry, via, request, attempts: uncertain.saturating_add(1) })
+        let Reply { answer, via, uncertain } = bucket.client.router.call(&context, call).await?;
+        Ok(Stored { reply: answer, via, request, attempts: uncertain.saturating_add(1) })
     }
 }
 
-/// Sends a write to a node without [`Features::PUT_LASTING`].
-async fn send_to_older_node(
-    node: &Connection,
-    context: CallContext,
-    PutLasting { put, ttl, condition }: PutLasting,
-) -> Result<Result<PutReplyWithExpiry, RequestError>, RpcError> {
-    let written = match (condition, ttl) {
-        (_, Ttl::Keep) => {
-            let reason = "its build cannot keep the expiry time of a value; upgrade it";
-            return Ok(Err(RequestError::NotServing(reason.to_owned())));
-        }
-        (Some(condition), lasts) => {
-            node.put_if(context, PutIf { write: ConditionalPut { put, condition }, lasts }).await?
-        }
-        (None, Ttl::BucketDefault) => node.put(context, put).await?,
-        (None, Ttl::Never) => node.put_for_good(context, put).await?,
-        (None, Ttl::For(lifetime)) => node.put_for(context, PutWithTtl { put, lifetime }).await?,
-    };
-    Ok(written.map(|written| PutReplyWithExpiry { written, expiry: Expiry::Unknown }))
+fn target_of(put: &PutRequest) -> Target {
+    let reads_first = (put.is_delete() && put.context.is_none()) || put.condition.is_some() || put.ttl == Ttl::Keep;
+    if reads_first { Target::Key(put.key.clone()) } else { Target::Coordinator(put.key.clone()) }
 }
 
 /// A request that does not fit into a message is refused here, because no retry could help.
@@ -232,6 +196,14 @@ macro_rules! write_options {
                 self.0.timeout = timeout;
                 self
             }
+
+            /// Sends the request, as `.await` does.
+            ///
+            /// # Errors
+            /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+            pub async fn send(self) -> Result<Stored, Error> {
+                self.0.send().await
+            }
         }
 
         impl KeyedRequest for $name {
@@ -245,7 +217,7 @@ macro_rules! write_options {
             type IntoFuture = BoxFuture<'static, Self::Output>;
 
             fn into_future(self) -> Self::IntoFuture {
-                self.0.send().boxed()
+                self.0.send().map_err(Error::into_details).boxed()
             }
         }
     };
@@ -253,12 +225,12 @@ macro_rules! write_options {
 
 /// A write of a value. Set its options, and send it with `.await`.
 #[must_use = "a request is sent when it is awaited"]
-pub struct Put(Write);
+pub struct Put(PendingWrite);
 write_options!(Put);
 
 impl Put {
     pub(crate) fn new(bucket: Bucket, key: Bytes, value: Bytes) -> Put {
-        Put(Write::new(bucket, key, Value::Live(value)))
+        Put(PendingWrite::new(bucket, key, Value::Live(value)))
     }
 
     /// Stores metadata with the value. HTTP clients see it as headers.
@@ -353,12 +325,12 @@ impl Put {
 
 /// A delete. Set its options, and send it with `.await`.
 #[must_use = "a request is sent when it is awaited"]
-pub struct Delete(Write);
+pub struct Delete(PendingWrite);
 write_options!(Delete);
 
 impl Delete {
     pub(crate) fn new(bucket: Bucket, key: Bytes) -> Delete {
-        Delete(Write::new(bucket, key, Value::Tombstone))
+        Delete(PendingWrite::new(bucket, key, Value::Tombstone))
     }
 
     /// How many replicas have to answer the read that a delete without context starts with.

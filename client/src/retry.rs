@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use starling_core::fault::{self, Fault};
 
 use crate::attempt::AttemptError;
-use crate::error::{Attempt, ClientError};
+use crate::error::{Attempt, ClientError, Error, ErrorKind};
 
 /// The pause after the first round of attempts. It doubles after each further round, up to [`MAX_PAUSE`], with jitter.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -55,7 +55,7 @@ pub(crate) enum Step {
         until: Instant,
         refresh: bool,
     },
-    GiveUp(ClientError),
+    GiveUp(Error),
 }
 
 /// Limits the retries of a client, over all its requests. Each request pays for a fifth of a retry.
@@ -123,12 +123,12 @@ pub(crate) struct Retry {
     missed_by: Vec<String>,
     /// Replicas that the last of these nodes could not reach.
     unreached: Vec<String>,
-    fault: Option<ClientError>,
+    fault: Option<Error>,
     /// Nodes that were dialled again, because the login of their connection had ended.
     dialled_again: Vec<String>,
     /// Set if the last node was only overloaded: the time after which it accepts requests again.
     overloaded: Option<Duration>,
-    refused: Option<ClientError>,
+    refused: Option<Error>,
     /// The last attempt took some node's time, so the next one is paid from the budget.
     is_costly: bool,
     /// When the last attempt began.
@@ -224,10 +224,8 @@ impl Retry {
                 self.patience *= 2;
                 self.can_retry(address, reason);
             }
-            AttemptError::Fault(error) | AttemptError::Insecure(error) => {
-                self.tried.push(Attempt { address, reason: reason_of(&error) });
-                self.fault = Some(error);
-            }
+            AttemptError::Fault(error) => self.note_fault(address, error),
+            AttemptError::Insecure(error) => self.note_fault(address, error.into()),
             AttemptError::MissedQuorum { error, unreached } => {
                 self.unreached = unreached;
                 self.miss_quorum(address, error);
@@ -236,7 +234,8 @@ impl Retry {
                 self.dialled_again.push(address.clone());
                 self.round.waiting.push_front(address);
             }
-            AttemptError::Final(error) | AttemptError::LoginEnded(error) => self.refused = Some(self.outcome_of(error)),
+            AttemptError::LoginEnded(error) => self.refused = Some(self.outcome_of(error.into())),
+            AttemptError::Final(error) => self.refused = Some(self.outcome_of(error)),
         }
     }
 
@@ -272,12 +271,17 @@ impl Retry {
         self.tried.push(Attempt { address, reason });
     }
 
+    fn note_fault(&mut self, address: String, error: Error) {
+        self.tried.push(Attempt { address, reason: reason_of(error.details()) });
+        self.fault = Some(error);
+    }
+
     fn miss_quorum(&mut self, address: String, error: ClientError) {
         self.uncertain += u32::from(may_have_written(&error));
         self.missed_by.push(address.clone());
         self.can_retry(address, error.to_string());
         if self.missed_by.len() > QUORUM_RETRIES {
-            self.refused = Some(self.outcome_of(error));
+            self.refused = Some(self.outcome_of(error.into()));
             return;
         }
         self.missed_quorum = self.missed_quorum.take().filter(may_have_written).or(Some(error));
@@ -286,33 +290,34 @@ impl Retry {
     }
 
     /// The final error after a refusal, which says nothing about earlier attempts.
-    fn outcome_of(&mut self, error: ClientError) -> ClientError {
+    fn outcome_of(&mut self, error: Error) -> Error {
         match self.access {
-            Access::Write if self.uncertain > 0 && !may_have_written(&error) => {
+            Access::Write if self.uncertain > 0 && error.kind() != ErrorKind::OutcomeUnknown => {
                 let tried = std::mem::take(&mut self.tried);
                 let reason = format!("an attempt was not answered, and its repetition was refused ({error})");
                 let missed_quorum = self.missed_quorum.take().filter(may_have_written);
-                missed_quorum.unwrap_or(ClientError::OutcomeUnknown { reason, tried })
+                missed_quorum.unwrap_or(ClientError::OutcomeUnknown { reason, tried }).into()
             }
             Access::Write | Access::Read => error,
         }
     }
 
-    fn give_up(&mut self, limit: Limit) -> ClientError {
+    fn give_up(&mut self, limit: Limit) -> Error {
         if let Some(error) = self.missed_quorum.take() {
-            return self.outcome_of(error);
+            return self.outcome_of(error.into());
         }
         let tried = std::mem::take(&mut self.tried);
-        match (self.uncertain > 0, limit, self.access, self.fault.take()) {
+        let error = match (self.uncertain > 0, limit, self.access, self.fault.take()) {
             (true, Limit::Deadline, ..) => ClientError::DeadlinePassed { tried },
             (true, _, Access::Write, _) => ClientError::OutcomeUnknown { reason: limit.reason(), tried },
-            (_, _, _, Some(fault)) => fault,
+            (_, _, _, Some(fault)) => return fault,
             (_, _, _, None) if let Some(retry_after) = self.overloaded => {
                 ClientError::Overloaded { retry_after, tried }
             }
             (_, Limit::Budget, _, None) => ClientError::RetriesSpent { tried },
             (_, Limit::Deadline | Limit::Faults, _, None) => ClientError::Unavailable { tried },
-        }
+        };
+        error.into()
     }
 }
 

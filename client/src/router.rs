@@ -25,17 +25,19 @@ use arc_swap::ArcSwap;
 use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
+use starling_core::options::NoOptions;
+use starling_proto::calls::not_understood;
 use starling_proto::data::RequestError;
 use starling_proto::hello::HelloError;
 use starling_proto::network::Network;
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError, call_within, deadline_in};
 
-use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded, replicas_of};
+use crate::attempt::{AttemptError, PENALTY, classify, classify_denial, is_unreached_primary, overloaded};
 use crate::cluster_map::ClusterMap;
 use crate::connection::{Connection, ConnectionPool, lock};
 use crate::denial::{NoAnswer, denial_of, has_login_ended, no_secure_connection};
-use crate::error::{ClientError, invalid};
+use crate::error::{ClientError, Error, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
 use crate::router::avoided::AvoidedNodes;
@@ -145,7 +147,7 @@ impl Router {
         self: &Arc<Self>,
         request: &RequestContext,
         call: impl Fn(Connection, CallContext) -> F,
-    ) -> Result<Reply<T>, ClientError>
+    ) -> Result<Reply<T>, Error>
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
@@ -236,7 +238,7 @@ impl Router {
             // The node is healthy, and a probe would only fail another login.
             Ok(Err(HelloError::Denied(denied))) => {
                 return Err(match NoAnswer::of_denied(&denied) {
-                    NoAnswer::Denied(error) => AttemptError::Final(error),
+                    NoAnswer::Denied(error) => AttemptError::Final(error.into()),
                     NoAnswer::NotYet(reason) | NoAnswer::Failed(reason) => {
                         self.avoid(address, PENALTY);
                         AttemptError::NotDone(reason)
@@ -278,8 +280,13 @@ impl Router {
             self.note_refusal(address, avoid_for);
             return error;
         }
+        // During an upgrade, another node may understand the request.
+        if let Some(reason) = not_understood(&error) {
+            self.note_refusal(address, None);
+            return AttemptError::Fault(Error::unsupported(address, reason));
+        }
         match error {
-            // Besides denials, the only error of a server is that there are too many concurrent calls.
+            // The only other error of a server is that there are too many concurrent calls.
             RpcError::Server(_) => {
                 self.avoid(address, PENALTY);
                 overloaded(PENALTY).0
@@ -298,7 +305,7 @@ impl Router {
     /// The addresses of the primaries from which a coordinator got no answer.
     fn unreached_primaries(&self, error: &RequestError) -> Vec<String> {
         let map = self.map.load();
-        let unreached = replicas_of(error).iter().filter(|report| is_unreached_primary(report));
+        let unreached = error.replicas().iter().filter(|report| is_unreached_primary(report));
         let members = unreached.filter_map(|report| map.layout().member(report.node));
         members.map(|member| map.address(member)).collect()
     }
@@ -364,11 +371,12 @@ async fn fetch_layout(
     timeout: Duration,
 ) -> Result<Layout, NoAnswer> {
     let connection = pool.get(&address, cluster).await.map_err(|error| NoAnswer::of_dial(&error, &address))?;
-    let answer = connection.layout(call_within(timeout)).await;
+    let answer = connection.layout(call_within(timeout), NoOptions {}).await;
     if answer.as_ref().is_err_and(has_login_ended) {
         pool.remove(&address, &connection);
     }
-    answer.map_err(|error| NoAnswer::of_call(&error))?.map_err(|error| NoAnswer::Failed(error.to_string()))
+    let answer = answer.map_err(|error| NoAnswer::of_call(&error))?;
+    answer.map(|reply| reply.body).map_err(|error| NoAnswer::Failed(error.to_string()))
 }
 
 /// If the deadline left hardly any time, the text does not blame the node.

@@ -10,7 +10,7 @@ use starling_client::core::transition::Lack;
 use starling_client::core::tree::Breadth;
 use starling_client::core::wall::Apart;
 use starling_client::proto::control::{Troubles, Vitals, Way};
-use starling_client::proto::data::{Got, Lasts, PutFor, Written};
+use starling_client::proto::data::Holding;
 
 fn is_named<T>() {}
 
@@ -18,7 +18,7 @@ fn is_named<T>() {}
 fn the_names_of_the_first_release_still_compile() {
     let Breadth(class) = Breadth(2);
     assert_eq!(class, 2);
-    let _ = (Stamp(1), RoundsOver(2), Lasts::ForGood, Standing::Complete, Filling::default(), Fences::default());
+    let _ = (Stamp(1), RoundsOver(2), Standing::Complete, Filling::default(), Fences::default());
     let _ = (is_all_of, |passing| matches!(passing, Expires { .. }));
     is_named::<Ballot>();
     is_named::<Bound>();
@@ -28,7 +28,5 @@ fn the_names_of_the_first_release_still_compile() {
     is_named::<Troubles>();
     is_named::<Vitals>();
     is_named::<Way>();
-    is_named::<Got>();
-    is_named::<PutFor>();
-    is_named::<Written>();
+    is_named::<Holding>();
 }

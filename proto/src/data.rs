@@ -1,4 +1,8 @@
 //! The data service: reads and writes of clients. Any node serves it.
+//!
+//! Every request and every reply ends with [options](mod@starling_core::options), so it can gain fields. To add a field to a
+//! put, declare it in [`PutOptions`], set it in the client's builder, and read it in the coordinator. A node forwards the whole
+//! [`PutRequest`], so no code in between changes. Errors grow through [`RequestError::Other`].
 
 use std::time::Duration;
 
@@ -10,87 +14,117 @@ use starling_core::hlc::Hlc;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::layout::Layout;
 use starling_core::metadata::Metadata;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::object::{SiblingMode, Value};
+use starling_core::options::NoOptions;
 use starling_core::preference::PreferenceList;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::{Refusal, ReplicaReport};
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
 
-use crate::calls::client::Caller;
+use crate::compat::data::DataStub;
+#[doc(hidden)]
+pub use crate::compat::data::aliases::*;
+use crate::network::ByteStream;
 
 /// Longest page of a listing, in keys or buckets.
 pub const MAX_PAGE: usize = 1000;
-/// How long a node works on a page of a listing. If it has passed over many deleted keys by then, the page ends early.
+/// How long a node works on a page of a listing. If it has skipped many deleted keys by then, the page ends early.
 pub const PAGE_TIME: Duration = Duration::from_millis(500);
 
 #[tarpc::service]
 pub trait DataService {
-    async fn get(request: Get) -> Result<GetReply, RequestError>;
+    async fn get(request: GetRequest) -> Result<GetReply, RequestError>;
     /// A put or a delete.
-    async fn put(request: Put) -> Result<PutReply, RequestError>;
-    /// This node's own copy, without asking other replicas.
-    async fn get_own(key: ObjectKey) -> Result<GetReply, RequestError>;
-    async fn keys(request: Keys) -> Result<KeysPage, RequestError>;
-    async fn buckets() -> Result<Vec<BucketName>, RequestError>;
-    async fn locate(key: ObjectKey) -> Result<Location, RequestError>;
+    async fn put(request: PutRequest) -> Result<PutReply, RequestError>;
+    async fn keys(request: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError>;
+    async fn buckets(request: BucketsRequest) -> Result<WithOptions<Vec<BucketName>>, RequestError>;
+    async fn locate(request: LocateRequest) -> Result<WithOptions<Location>, RequestError>;
     /// The layout that this node uses.
-    async fn layout() -> Result<Layout, RequestError>;
-    /// Like [`DataService::put`], for a value with an expiry time.
-    async fn put_for(request: PutWithTtl) -> Result<PutReply, RequestError>;
-    /// Like [`DataService::get`], with the expiry time of each sibling.
-    async fn get_lasting(request: Get) -> Result<GetReplyWithExpiry, RequestError>;
-    /// Like [`DataService::get_own`], with the expiry time of each sibling.
-    async fn get_own_lasting(key: ObjectKey) -> Result<GetReplyWithExpiry, RequestError>;
-    /// Like [`DataService::put`], for a value that never expires, even if the bucket has a default expiry time.
-    async fn put_for_good(request: Put) -> Result<PutReply, RequestError>;
-    /// A put or a delete that happens only if a condition holds.
-    async fn put_if(request: PutIf) -> Result<PutReply, RequestError>;
-    /// A put or a delete with all options. The reply has the expiry time. Requires [`Features::PUT_LASTING`].
-    ///
-    /// [`Features::PUT_LASTING`]: crate::hello::Features::PUT_LASTING
-    async fn put_lasting(request: PutLasting) -> Result<PutReplyWithExpiry, RequestError>;
-    /// Like [`DataService::get_lasting`], with the metadata of each sibling. Requires [`Features::METADATA`].
-    ///
-    /// [`Features::METADATA`]: crate::hello::Features::METADATA
-    async fn get_annotated(request: Get) -> Result<GetReplyWithMetadata, RequestError>;
+    async fn layout(options: NoOptions) -> Result<WithOptions<Layout>, RequestError>;
 }
 
 /// Makes the calls of this service.
-pub type DataClient = DataServiceClient<Caller<DataServiceRequest, DataServiceResponse>>;
+pub type DataClient = DataServiceClient<DataStub>;
 
-/// Names of the first release.
-#[doc(hidden)]
-pub use self::{
-    GetReply as Got, GetReplyWithExpiry as GotLasting, PutReply as Written, PutWithTtl as PutFor,
-    ReplicaContent as Holding, Ttl as Lasts,
-};
+/// Opens the calling side of a connection, in the protocol that the handshake has agreed on. The calls are carried until the
+/// future is dropped. The future ends when the connection does.
+pub fn spawn_client(stream: impl ByteStream, protocol: u16) -> (DataClient, impl Future<Output = ()> + Send) {
+    let (stub, calls) = DataStub::spawn(stream, protocol);
+    (DataClient::from(stub), calls)
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Get {
+pub struct GetRequest {
+    pub bucket_type: BucketType,
     pub key: ObjectKey,
     pub r: Level,
     pub pr: Level,
     /// Answer only after the quorum has stored the returned siblings.
     pub wait_for_repair: bool,
+    pub options: GetOptions,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+starling_core::options! {
+    pub struct GetOptions {
+        /// Return this node's own copy, without asking other replicas. The quorums are ignored.
+        required 1 => pub own_copy: bool,
+    }
+}
+
+impl GetRequest {
+    /// A read with the bucket's default quorums.
+    pub fn new(key: ObjectKey) -> GetRequest {
+        GetRequest {
+            bucket_type: BucketType::Default,
+            key,
+            r: Level::Default,
+            pr: Level::Default,
+            wait_for_repair: false,
+            options: GetOptions::default(),
+        }
+    }
+
+    /// A read of the receiving node's own copy.
+    pub fn of_own_copy(key: ObjectKey) -> GetRequest {
+        let mut get = GetRequest::new(key);
+        get.options.own_copy = true;
+        get
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GetReply {
     /// The live siblings; empty if the key is absent or deleted.
-    pub siblings: Vec<LiveSibling>,
-    /// Covers everything that was read, except values that only a wrong clock may hide; none if the key was never
+    pub siblings: Vec<SiblingView>,
+    /// Covers everything that was read, except values that have expired only by an unconfirmed clock. None if the key was never
     /// written.
     pub context: Option<Bytes>,
     /// The key has no value because it was deleted or has expired.
     pub deleted: bool,
     /// Everything that was read, for display and tests.
     pub clock: Clock,
+    /// None for a node's own copy.
     pub quorum: Option<Quorum>,
     pub replicas: Vec<ReplicaReport>,
+    pub options: NoOptions,
 }
 
+/// A live sibling in a [`GetReply`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiblingView {
+    pub value: Bytes,
+    pub dot: Dot,
+    /// The time at which its coordinator wrote it.
+    pub stamp: Hlc,
+    /// None if the value never expires.
+    pub expires: Option<WallTime>,
+    pub metadata: Metadata,
+    pub options: NoOptions,
+}
+
+/// A live sibling as the client library returns it to programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveSibling {
     pub value: Bytes,
@@ -99,41 +133,57 @@ pub struct LiveSibling {
     pub stamp: Hlc,
 }
 
+/// A put or a delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Put {
+pub struct PutRequest {
+    pub bucket_type: BucketType,
     pub key: ObjectKey,
+    /// A client sends no expiry time here. The node that receives the request sets the expiry time from `ttl`.
     pub value: Value,
     /// The context of an earlier read. The write replaces what that read returned. A put without a context adds a
-    /// sibling; a delete without one reads first, and deletes what it finds.
+    /// sibling; a delete without a context reads first, and deletes what it finds.
     pub context: Option<Bytes>,
-    pub request: RequestId,
+    pub request_id: RequestId,
     pub w: Level,
     pub pw: Level,
-    /// The quorum of the read before a delete without context.
+    /// The quorum of the read before the write, if the write needs one.
     pub r: Level,
+    /// Ignored in a forwarded request, whose value already has its expiry time.
+    pub ttl: Ttl,
+    /// The write happens only if this condition holds.
+    pub condition: Option<Condition>,
+    pub options: PutOptions,
 }
 
-/// A put of a value that expires.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutWithTtl {
-    pub put: Put,
-    /// A valid [`Lifetime`](starling_core::wall::Lifetime). It starts when the receiving node accepts the request, by
-    /// that node's clock. Repeating a request does not change the expiry time.
-    pub lifetime: Duration,
+starling_core::options! {
+    pub struct PutOptions {
+        /// The expiry time that the writer has read. With [`Ttl::Keep`], the new value gets this time if the key has no value
+        /// any more, so that an expired value does not come back.
+        optional 1 => pub read_expiry: Option<WallTime>,
+    }
 }
 
-/// A write that happens only if a condition holds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConditionalPut {
-    pub put: Put,
-    pub condition: Condition,
-}
+impl PutRequest {
+    /// A write without a context or a condition, with the bucket's default quorums and TTL.
+    pub fn new(key: ObjectKey, value: Value, request_id: RequestId) -> PutRequest {
+        PutRequest {
+            bucket_type: BucketType::Default,
+            key,
+            value,
+            context: None,
+            request_id,
+            w: Level::Default,
+            pw: Level::Default,
+            r: Level::Default,
+            ttl: Ttl::BucketDefault,
+            condition: None,
+            options: PutOptions::default(),
+        }
+    }
 
-/// A client's conditional write.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutIf {
-    pub write: ConditionalPut,
-    pub lasts: Ttl,
+    pub fn is_delete(&self) -> bool {
+        self.value == Value::Tombstone
+    }
 }
 
 /// When a new value expires.
@@ -142,66 +192,12 @@ pub enum Ttl {
     /// After the default TTL of its bucket, if there is one.
     BucketDefault,
     Never,
-    /// Like [`PutWithTtl::lifetime`].
+    /// After a valid [`Lifetime`](starling_core::wall::Lifetime). The TTL starts when the receiving node accepts the request, by
+    /// that node's clock. Repeating a request does not change the expiry time.
     For(Duration),
-    /// When the present value of the key expires. If there are siblings, the one that lives longest counts. The new
-    /// value may carry the expiry time that its writer has read, which counts if the key has no value any more. Without
-    /// either, the default of the bucket counts. Only in [`PutLasting`].
+    /// When the present value of the key expires. If there are siblings, the one that lives longest counts. If the key has no
+    /// value, [`PutOptions::read_expiry`] counts, or else the default TTL of the bucket.
     Keep,
-}
-
-/// Names of the first release.
-#[doc(hidden)]
-#[expect(non_upper_case_globals, reason = "they stand for enum variants")]
-impl Ttl {
-    pub const AsItsBucketSays: Ttl = Ttl::BucketDefault;
-    pub const ForGood: Ttl = Ttl::Never;
-}
-
-/// A write with all options.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutLasting {
-    pub put: Put,
-    pub ttl: Ttl,
-    pub condition: Option<Condition>,
-}
-
-/// The result of a write, with the expiry time of its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutReplyWithExpiry {
-    pub written: PutReply,
-    pub expiry: Expiry,
-}
-
-/// When a value expires.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expiry {
-    Never,
-    At(WallTime),
-    /// An earlier attempt of the request has set it, or the node does not report it.
-    Unknown,
-}
-
-/// The result of a read, with expiry times.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetReplyWithExpiry {
-    pub got: GetReply,
-    /// The expiry time of each sibling, in their order; none if it never expires.
-    pub until: Vec<Option<WallTime>>,
-}
-
-/// The result of a read, with expiry times and metadata.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GetReplyWithMetadata {
-    pub got: GetReplyWithExpiry,
-    /// The metadata of each sibling, in their order; empty if none of them has any.
-    pub metadata: Vec<Metadata>,
-}
-
-impl From<GetReplyWithExpiry> for GetReplyWithMetadata {
-    fn from(got: GetReplyWithExpiry) -> GetReplyWithMetadata {
-        GetReplyWithMetadata { got, metadata: Vec::new() }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,19 +209,47 @@ pub struct PutReply {
     pub context: Option<Bytes>,
     /// An earlier attempt of this request had already written the value.
     pub repeated: bool,
+    /// Filled in by the node that received the client's request.
+    pub expiry: Expiry,
     pub quorum: Quorum,
     pub acknowledged: Tally,
     pub replicas: Vec<ReplicaReport>,
+    pub options: NoOptions,
+}
+
+/// When a value expires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expiry {
+    Never,
+    At(WallTime),
+    /// An earlier attempt of the request has set the expiry time, or the writer may not read the key.
+    Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keys {
+pub struct KeysRequest {
+    pub bucket_type: BucketType,
     pub bucket: BucketName,
     pub prefix: Bytes,
     /// Only keys after this one.
     pub after: Option<Bytes>,
     /// At most [`MAX_PAGE`].
     pub limit: usize,
+    pub options: NoOptions,
+}
+
+impl KeysRequest {
+    /// The first page of all keys of a bucket.
+    pub fn new(bucket: BucketName) -> KeysRequest {
+        KeysRequest {
+            bucket_type: BucketType::Default,
+            bucket,
+            prefix: Bytes::new(),
+            after: None,
+            limit: MAX_PAGE,
+            options: NoOptions {},
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +259,25 @@ pub struct KeysPage {
     /// Pass this as `after` to get the next page; none after the last page. A page can be short, even empty, and not be
     /// the last.
     pub next: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BucketsRequest {
+    pub bucket_type: BucketType,
+    pub options: NoOptions,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocateRequest {
+    pub bucket_type: BucketType,
+    pub key: ObjectKey,
+    pub options: NoOptions,
+}
+
+impl LocateRequest {
+    pub fn new(key: ObjectKey) -> LocateRequest {
+        LocateRequest { bucket_type: BucketType::Default, key, options: NoOptions {} }
+    }
 }
 
 /// The placement of a key, and what each replica holds.
@@ -249,7 +292,7 @@ pub struct Location {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaView {
     pub node: NodeId,
-    /// Gossip considers it alive.
+    /// Gossip considers the node alive.
     pub alive: bool,
     pub holds: ReplicaContent,
 }
@@ -261,7 +304,22 @@ pub enum ReplicaContent {
     Unknown(String),
 }
 
+/// A reply whose body is a type that cannot gain fields, because programs construct it or take it apart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WithOptions<T, O = NoOptions> {
+    pub body: T,
+    pub options: O,
+}
+
+impl<T, O: Default> WithOptions<T, O> {
+    pub fn new(body: T) -> WithOptions<T, O> {
+        WithOptions { body, options: O::default() }
+    }
+}
+
 /// Why a request failed. The variants tell the client what to do next.
+///
+/// Never add a variant, because existing clients could not decode it. Send a new kind of error as [`RequestError::Other`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum RequestError {
     /// Fix the request. Nothing was done.
@@ -291,4 +349,48 @@ pub enum RequestError {
     /// The condition of a conditional write does not hold. Read again, and decide again. Nothing was done.
     #[error("{0}")]
     ConditionNotMet(ConditionNotMet),
+    #[error("{0}")]
+    Other(Box<OtherError>),
+}
+
+/// An error that a receiver can handle without knowing its kind.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("{message}")]
+pub struct OtherError {
+    /// A fixed name for programs, such as `lock_held`.
+    pub kind: String,
+    /// What is wrong and what to do, for people.
+    pub message: String,
+    pub effect: Effect,
+    pub options: NoOptions,
+}
+
+/// What an [`OtherError`] means for the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect {
+    /// Nothing was done, and other nodes would refuse the request too.
+    NothingDone,
+    /// Nothing was done, and another node may accept the request.
+    TryElsewhere,
+    /// The request may have been carried out. A client must not repeat it on its own.
+    OutcomeUnknown,
+}
+
+impl RequestError {
+    /// What each replica did, if the error is a missed quorum.
+    pub fn replicas(&self) -> &[ReplicaReport] {
+        match self {
+            RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
+                replicas
+            }
+            RequestError::Invalid(_)
+            | RequestError::Refused(_)
+            | RequestError::NotServing(_)
+            | RequestError::Incomplete(_)
+            | RequestError::Internal(_)
+            | RequestError::Overloaded { .. }
+            | RequestError::ConditionNotMet(_)
+            | RequestError::Other(_) => &[],
+        }
+    }
 }

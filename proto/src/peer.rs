@@ -18,7 +18,8 @@ use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 
 use crate::calls::client::Caller;
-use crate::data::{ConditionalPut, Put, PutReply, RequestError};
+use crate::compat::data::{ConditionalPut, Put, PutReply};
+use crate::data::RequestError;
 
 #[tarpc::service]
 pub trait PeerService {

@@ -10,7 +10,7 @@ use starling_client::core::ids::RequestId;
 use starling_client::core::layout::BucketRules;
 use starling_client::core::object::{SiblingMode, Value};
 use starling_client::core::wall::WallTime;
-use starling_client::proto::data::{Get, Put, RequestError};
+use starling_client::proto::data::{GetRequest, PutRequest, RequestError};
 use starling_tests::{Cluster, Starling, eventually, level, list, put_request, short_or_soak, texts};
 
 const CARTS: &str = "carts";
@@ -164,7 +164,7 @@ async fn an_expired_key_can_be_written_again_before_and_after_its_deletion() {
 async fn a_client_cannot_set_the_expiry_time_itself() {
     let cluster = start(1).await;
     let value = Value::Expiring { bytes: "v".into(), until: now().after(TTL) };
-    let put = Put { value, ..put_request(CARTS, "alice", "v", RequestId(1)) };
+    let put = PutRequest { value, ..put_request(CARTS, "alice", "v", RequestId(1)) };
     let refused = cluster.direct(1).await.put(put).await.unwrap_err();
     assert!(matches!(refused, RequestError::Invalid(_)), "{refused}");
 }
@@ -185,7 +185,7 @@ async fn a_node_whose_clock_is_ahead_hides_no_value_and_lets_no_write_replace_on
         assert_eq!(node.keys(CARTS.parse().unwrap()).await.unwrap(), keys, "n{index} lists all keys");
         for (request, key) in (1..).zip(&keys) {
             let put = put_request(CARTS, key, "new", RequestId(request));
-            let get = Get { key: put.key.clone(), r: level("one"), pr: level("default"), wait_for_repair: false };
+            let get = GetRequest { r: level("one"), ..GetRequest::new(put.key.clone()) };
             let read = node.try_get(get).await.unwrap().unwrap();
             assert_eq!(read.siblings.len(), 1, "{key} is visible through n{index}");
             let refused = node.put_if(put, Condition::Absent).await.unwrap_err();

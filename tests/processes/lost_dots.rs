@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_client::ControlClient;
 use starling_core::ids::RequestId;
 use starling_proto::control::InjectedFaults;
-use starling_proto::data::Put;
+use starling_proto::data::PutRequest;
 use starling_tests::{Cluster, eventually, level, put_request, texts};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -15,7 +15,8 @@ async fn a_coordinator_that_is_killed_during_its_sync_keeps_its_directory_and_mi
     // After the restart, `alice` gets a new write before the lost write comes back from a peer, and `bob` gets it
     // afterwards.
     for (key, is_written_first) in [("alice", true), ("bob", false)] {
-        let put = |value, request| Put { w: level("all"), ..put_request("carts", key, value, RequestId(request)) };
+        let put =
+            |value, request| PutRequest { w: level("all"), ..put_request("carts", key, value, RequestId(request)) };
         write(&cluster, put("apples", 1)).await;
         let hangs = InjectedFaults { slow_disk: Duration::from_secs(60), ..InjectedFaults::default() };
         let control = ControlClient::connect(cluster.address(1)).await.unwrap();
@@ -37,11 +38,11 @@ async fn a_coordinator_that_is_killed_during_its_sync_keeps_its_directory_and_mi
     cluster.verify(1).await;
 }
 
-async fn write(cluster: &Cluster, put: Put) {
+async fn write(cluster: &Cluster, put: PutRequest) {
     eventually("the first node coordinates a write", || try_write(cluster, 1, put.clone())).await;
 }
 
-async fn try_write(cluster: &Cluster, node: usize, put: Put) -> Result<(), String> {
+async fn try_write(cluster: &Cluster, node: usize, put: PutRequest) -> Result<(), String> {
     let answer = cluster.try_direct(node).await?.try_put(put).await.map_err(|error| error.to_string())?;
     answer.map(drop).map_err(|error| error.to_string())
 }

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
-use starling_core::quorum::Level;
-use starling_proto::data::{Get, Put, RequestError};
+use starling_proto::data::{GetRequest, PutRequest, RequestError};
 use starling_tests::{Cluster, eventually, put_request};
 
 const LIMIT_MIB: u64 = 256;
@@ -25,13 +24,13 @@ async fn bursts_of_large_reads_and_writes_are_refused_within_the_limit() {
     let (direct, http) = (cluster.direct(1).await, cluster.http(1));
     let key = |n: u128| ObjectKey::new("large".parse().unwrap(), n.to_string()).unwrap();
     let first = put_request("large", "0", &"v".repeat(VALUE_BYTES), RequestId(0));
-    let put = |n| direct.try_put(Put { key: key(n), request: RequestId(n), ..first.clone() });
+    let put = |n| direct.try_put(PutRequest { key: key(n), request_id: RequestId(n), ..first.clone() });
     eventually("the first value is written", || async {
         put(0).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     })
     .await;
 
-    let get = Get { key: key(0), r: Level::Default, pr: Level::Default, wait_for_repair: false };
+    let get = GetRequest::new(key(0));
     let is_refused = async || matches!(direct.try_get(get.clone()).await, Ok(Err(RequestError::Overloaded { .. })));
     assert!(join_all((0..AT_ONCE).map(|_| is_refused())).await.contains(&true));
     // A loaded machine may be too slow for some answers, so only the memory is judged.

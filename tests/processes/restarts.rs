@@ -9,7 +9,7 @@ use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer, Resurre
 use starling_client::ControlClient;
 use starling_core::ids::RequestId;
 use starling_proto::control::InjectedFaults;
-use starling_proto::data::Put;
+use starling_proto::data::PutRequest;
 use starling_tests::{Bucket, Cluster, Recorder, level, program, put_request, short_or_soak, texts};
 
 /// The number of concurrent requests.
@@ -70,7 +70,7 @@ async fn a_cleanly_stopped_node_continues_its_history() {
         for number in 1..=writes {
             let visit: u64 = round * writes + number;
             let put = put_request("counters", "visits", &visit.to_string(), RequestId(visit.into()));
-            let put = Put { context, w: level("all"), ..put };
+            let put = PutRequest { context, w: level("all"), ..put };
             context = session.put_at(cluster.address(first), put).await.unwrap().context;
         }
         cluster.stop(first);

@@ -4,7 +4,7 @@ use starling_checker::Assertion::{
     AcknowledgedWriteLost, FailedWriteVisible, NotSuperseded, ReplicasDiffer, Resurrected,
 };
 use starling_core::ids::RequestId;
-use starling_proto::data::Put;
+use starling_proto::data::PutRequest;
 use starling_tests::{Cluster, Recorder, level, put_request, short_or_soak, texts};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,7 +20,7 @@ async fn two_concurrent_writes_create_two_siblings_and_a_merge_leaves_one() {
     // Write concurrently, through two primaries of the key.
     let primaries = cluster.primaries(&client, "carts", "alice");
     let other_session = recorder.session(&client);
-    let write = |value: &str, request: u128| Put {
+    let write = |value: &str, request: u128| PutRequest {
         context: seen.clone().map(|context| context.as_bytes().clone()),
         w: level("all"),
         ..put_request("carts", "alice", value, RequestId(request))

@@ -1,7 +1,7 @@
 //! All nodes log a request under the same trace id.
 
 use starling_core::ids::RequestId;
-use starling_proto::data::Put;
+use starling_proto::data::PutRequest;
 use starling_tests::{Cluster, eventually, level, put_request};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -11,7 +11,7 @@ async fn all_nodes_log_a_write_under_one_trace_id() {
     let client = cluster.client().await;
     let fallback = cluster.fallbacks(&client, "carts", "alice")[0];
     let (request, value) = (RequestId(0x0123_4567_89ab_cdef), "a value that no log may show");
-    let put = Put { w: level("all"), ..put_request("carts", "alice", value, request) };
+    let put = PutRequest { w: level("all"), ..put_request("carts", "alice", value, request) };
     cluster.direct(fallback).await.put(put).await.unwrap();
 
     let (coordinator, line) = eventually("the coordinator has logged the write", || async {

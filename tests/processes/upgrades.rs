@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
 use starling_core::ids::RequestId;
-use starling_core::quorum::Level;
 use starling_proto::RpcError;
-use starling_proto::data::{Get, GetReply, Put, PutReply, RequestError};
+use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_tests::{
     Cluster, DirectClient, Load, Recorder, Starling, eventually, first_release, level, list, put_request, texts,
 };
@@ -109,8 +108,8 @@ async fn during_a_rolling_restart_one_retry_is_enough() {
             while !stop.load(Ordering::Relaxed) {
                 let (key, request) = (format!("{number}/{round}"), RequestId((number * 1_000_000 + round) as u128));
                 let put = put_request("carts", &key, &key, request);
-                let get = Get { key: put.key.clone(), r: level("quorum"), pr: Level::Default, wait_for_repair: false };
-                let put = Put { w: level("quorum"), ..put };
+                let get = GetRequest { r: level("quorum"), ..GetRequest::new(put.key.clone()) };
+                let put = PutRequest { w: level("quorum"), ..put };
                 let nodes = [number + round, number + round + 1].map(|turn| addresses[turn % addresses.len()].as_str());
                 with_one_retry(nodes, |node| put_at(node, put.clone())).await;
                 let got = with_one_retry(nodes, |node| get_at(node, get.clone())).await;
@@ -169,11 +168,11 @@ where
     panic!("both nodes have failed: {failures:?}");
 }
 
-async fn put_at(node: DirectClient, put: Put) -> Result<Result<PutReply, RequestError>, RpcError> {
+async fn put_at(node: DirectClient, put: PutRequest) -> Result<Result<PutReply, RequestError>, RpcError> {
     node.try_put(put).await
 }
 
-async fn get_at(node: DirectClient, get: Get) -> Result<Result<GetReply, RequestError>, RpcError> {
+async fn get_at(node: DirectClient, get: GetRequest) -> Result<Result<GetReply, RequestError>, RpcError> {
     node.try_get(get).await
 }
 

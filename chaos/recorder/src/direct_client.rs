@@ -7,10 +7,8 @@ use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
-use starling_core::quorum::Level;
-use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::data::{
-    ConditionalPut, DataServiceClient, Get, GetReply, Keys, MAX_PAGE, Put, PutIf, PutReply, RequestError, Ttl,
+    BucketsRequest, DataClient, GetReply, GetRequest, KeysRequest, PutReply, PutRequest, RequestError, spawn_client,
 };
 use starling_proto::hello::{Class, Hello, HelloError};
 use starling_proto::network::{Network, Tcp, dial};
@@ -20,7 +18,7 @@ use starling_proto::{RpcError, call_within};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct DirectClient {
-    service: DataServiceClient,
+    service: DataClient,
 }
 
 impl DirectClient {
@@ -39,10 +37,11 @@ impl DirectClient {
     /// Like [`DirectClient::dial`].
     pub async fn dial_over(network: &dyn Network, address: &str) -> Result<DirectClient, HelloError> {
         let hello = Hello::of_client(Class::Data, None);
-        let (stream, _welcome) = dial(network, address, &hello, REQUEST_TIMEOUT).await?;
-        Ok(DirectClient {
-            service: DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn(),
-        })
+        let (stream, welcome) = dial(network, address, &hello, REQUEST_TIMEOUT).await?;
+        let (service, calls) = spawn_client(stream, welcome.protocol);
+        // The task ends when the client is dropped.
+        tokio::spawn(calls);
+        Ok(DirectClient { service })
     }
 
     /// The first replica in the answer is the coordinator.
@@ -52,19 +51,19 @@ impl DirectClient {
     ///
     /// # Errors
     /// The error that the node returns.
-    pub async fn put(&self, put: Put) -> Result<PutReply, RequestError> {
+    pub async fn put(&self, put: PutRequest) -> Result<PutReply, RequestError> {
         self.try_put(put).await.expect("the node answers")
     }
 
     /// # Errors
     /// The outer error if the node does not answer, the inner one if it returns an error.
-    pub async fn try_put(&self, put: Put) -> Result<Result<PutReply, RequestError>, RpcError> {
+    pub async fn try_put(&self, put: PutRequest) -> Result<Result<PutReply, RequestError>, RpcError> {
         self.service.put(call_within(REQUEST_TIMEOUT), put).await
     }
 
     /// # Errors
     /// The outer error if the node does not answer, the inner one if it returns an error.
-    pub async fn try_get(&self, get: Get) -> Result<Result<GetReply, RequestError>, RpcError> {
+    pub async fn try_get(&self, get: GetRequest) -> Result<Result<GetReply, RequestError>, RpcError> {
         self.service.get(call_within(REQUEST_TIMEOUT), get).await
     }
 
@@ -73,9 +72,8 @@ impl DirectClient {
     ///
     /// # Errors
     /// The error that the node returns.
-    pub async fn put_if(&self, put: Put, condition: Condition) -> Result<PutReply, RequestError> {
-        let put = PutIf { write: ConditionalPut { put, condition }, lasts: Ttl::BucketDefault };
-        self.service.put_if(call_within(REQUEST_TIMEOUT), put).await.expect("the node answers")
+    pub async fn put_if(&self, put: PutRequest, condition: Condition) -> Result<PutReply, RequestError> {
+        self.put(PutRequest { condition: Some(condition), ..put }).await
     }
 
     /// Returns the first page of the bucket's keys.
@@ -86,8 +84,8 @@ impl DirectClient {
     /// # Errors
     /// The error that the node returns.
     pub async fn keys(&self, bucket: BucketName) -> Result<Vec<Bytes>, RequestError> {
-        let keys = Keys { bucket, prefix: Bytes::new(), after: None, limit: MAX_PAGE };
-        Ok(self.service.keys(call_within(REQUEST_TIMEOUT), keys).await.expect("the node answers")?.keys)
+        let keys = KeysRequest::new(bucket);
+        Ok(self.service.keys(call_within(REQUEST_TIMEOUT), keys).await.expect("the node answers")?.body.keys)
     }
 
     /// # Panics
@@ -96,19 +94,12 @@ impl DirectClient {
     /// # Errors
     /// The error that the node returns.
     pub async fn buckets(&self) -> Result<Vec<BucketName>, RequestError> {
-        self.service.buckets(call_within(REQUEST_TIMEOUT)).await.expect("the node answers")
+        let reply = self.service.buckets(call_within(REQUEST_TIMEOUT), BucketsRequest::default()).await;
+        Ok(reply.expect("the node answers")?.body)
     }
 }
 
 /// A put without a context and with default levels.
-pub fn put_request(key: ObjectKey, value: &str, request: RequestId) -> Put {
-    Put {
-        key,
-        value: Value::Live(Bytes::copy_from_slice(value.as_bytes())),
-        context: None,
-        request,
-        w: Level::Default,
-        pw: Level::Default,
-        r: Level::Default,
-    }
+pub fn put_request(key: ObjectKey, value: &str, request: RequestId) -> PutRequest {
+    PutRequest::new(key, Value::Live(Bytes::copy_from_slice(value.as_bytes())), request)
 }

@@ -14,7 +14,7 @@ use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::{Outcome, ReplicaReport, Role};
-use starling_proto::data::{Put, PutReply, RequestError};
+use starling_proto::data::{PutReply, PutRequest, RequestError};
 
 use crate::bucket::Bucket;
 use crate::direct_client::DirectClient;
@@ -56,7 +56,7 @@ impl Session {
     ///
     /// # Errors
     /// The error that the node returns.
-    pub async fn put_at(&self, address: &str, put: Put) -> Result<PutReply, RequestError> {
+    pub async fn put_at(&self, address: &str, put: PutRequest) -> Result<PutReply, RequestError> {
         self.put_if_at(address, put, None).await
     }
 
@@ -70,14 +70,14 @@ impl Session {
     pub async fn put_if_at(
         &self,
         address: &str,
-        put: Put,
+        put: PutRequest,
         condition: Option<Condition>,
     ) -> Result<PutReply, RequestError> {
         let direct = DirectClient::dial_over(self.client.network(), address).await.expect("the node can be reached");
         let context = put.context.as_ref();
         let value = put.value.bytes();
         let levels = Levels { all: put.w, primaries: put.pw };
-        let pending = self.begin_write(put.key.clone(), put.request, value, context, levels);
+        let pending = self.begin_write(put.key.clone(), put.request_id, value, context, levels);
         let pending = pending.with_condition(condition.is_some());
         let outcome = match condition {
             Some(condition) => direct.put_if(put, condition).await,

@@ -63,7 +63,7 @@ impl Request {
 
     fn gives_up(&mut self) -> ClientError {
         match self.next() {
-            Step::GiveUp(error) => error,
+            Step::GiveUp(error) => error.into_details(),
             other => panic!("not the end: {other:?}"),
         }
     }
@@ -74,7 +74,9 @@ fn refused() -> AttemptError {
 }
 
 fn damaged(address: &str) -> AttemptError {
-    AttemptError::Fault(ClientError::Internal { address: address.to_owned(), reason: "a record is damaged".to_owned() })
+    AttemptError::Fault(
+        ClientError::Internal { address: address.to_owned(), reason: "a record is damaged".to_owned() }.into(),
+    )
 }
 
 fn quorum_missed() -> AttemptError {
@@ -95,7 +97,7 @@ fn read_quorum_missed() -> AttemptError {
 }
 
 fn invalid() -> AttemptError {
-    AttemptError::Final(ClientError::Invalid("too many siblings".to_owned()))
+    AttemptError::Final(ClientError::Invalid("too many siblings".to_owned()).into())
 }
 
 #[test]
@@ -357,11 +359,11 @@ fn denial() -> ClientError {
 #[test]
 fn a_denied_write_was_not_done_unless_an_earlier_attempt_was_unanswered() {
     let mut first = Request::new(Access::Write, &["a", "b"]);
-    first.fails(AttemptError::Final(denial()));
+    first.fails(AttemptError::Final(denial().into()));
     assert!(first.gives_up().is_denied());
     let mut second = Request::new(Access::Write, &["a", "b"]);
     second.times_out();
-    second.fails(AttemptError::Final(denial()));
+    second.fails(AttemptError::Final(denial().into()));
     let error = second.gives_up();
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }) && error.to_string().contains("may not"), "{error}");
 }

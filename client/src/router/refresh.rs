@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::layout::Layout;
+use starling_core::options::NoOptions;
 use starling_proto::call_within;
 use starling_proto::data::RequestError;
 
 use super::{Router, Target, fetch_layout};
-use crate::attempt::{PENALTY, replicas_of};
+use crate::attempt::PENALTY;
 use crate::cluster_map::{ClusterMap, ReportedView};
 use crate::connection::{Connection, lock};
 use crate::control::ControlClient;
@@ -69,7 +70,7 @@ impl Router {
     /// Refreshes the map if a missed quorum mentions a replica that the client does not know. The new replica may be
     /// useful where the known ones were not. Concurrent requests wait for one refresh.
     pub(super) async fn refresh_for_new_replicas(&self, missed: &RequestError, deadline: Instant) {
-        if replicas_of(missed).iter().all(|report| self.layout().member(report.node).is_some()) {
+        if missed.replicas().iter().all(|report| self.layout().member(report.node).is_some()) {
             return;
         }
         let mut refreshed = self.refreshed_for_new_replica.lock().await;
@@ -90,8 +91,8 @@ impl Router {
         *checked = Instant::now();
         let (router, connection, address) = (Arc::clone(self), Arc::clone(connection), address.to_owned());
         tokio::spawn(async move {
-            let Ok(Ok(layout)) = connection.layout(call_within(LAYOUT_CHECK)).await else { return };
-            router.use_layout(&layout, &address).await;
+            let Ok(Ok(reply)) = connection.layout(call_within(LAYOUT_CHECK), NoOptions {}).await else { return };
+            router.use_layout(&reply.body, &address).await;
         });
     }
 

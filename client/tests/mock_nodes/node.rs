@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt as _;
-use starling_core::clock::Clock;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, Member};
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::BucketName;
+use starling_core::options::NoOptions;
 use starling_core::quorum::ReplicaCount;
 use starling_core::token::PartitionCount;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
-    DataService, Get, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf,
-    PutLasting, PutReply, PutReplyWithExpiry, PutWithTtl, RequestError,
+    BucketsRequest, DataService, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply,
+    PutRequest, RequestError, WithOptions,
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
@@ -177,62 +177,28 @@ pub async fn listener() -> (TcpListener, String) {
 }
 
 impl DataService for MockNode {
-    async fn get_lasting(self, _: CallContext, _: Get) -> Result<GetReplyWithExpiry, RequestError> {
-        let (siblings, context, clock, replicas) = (Vec::new(), None, Clock::default(), Vec::new());
-        let got = GetReply { siblings, context, deleted: false, clock, quorum: None, replicas };
-        self.respond(GetReplyWithExpiry { got, until: Vec::new() }).await
+    async fn get(self, _: CallContext, _: GetRequest) -> Result<GetReply, RequestError> {
+        self.respond(GetReply::default()).await
     }
 
-    async fn get_annotated(self, context: CallContext, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
-        self.get_lasting(context, get).await.map(GetReplyWithMetadata::from)
-    }
-
-    async fn put_lasting(self, _: CallContext, _: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
+    async fn put(self, _: CallContext, _: PutRequest) -> Result<PutReply, RequestError> {
         self.respond(()).await?;
         Err(RequestError::NotServing("a mock stores nothing".to_owned()))
     }
 
-    async fn layout(self, _: CallContext) -> Result<Layout, RequestError> {
-        Ok(self.view.layout.clone().unwrap())
+    async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {
+        Ok(WithOptions::new(self.view.layout.clone().unwrap()))
     }
 
-    async fn get(self, _: CallContext, _: Get) -> Result<GetReply, RequestError> {
+    async fn keys(self, _: CallContext, _: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {
         unreachable!("no test calls this")
     }
 
-    async fn get_own(self, _: CallContext, _: ObjectKey) -> Result<GetReply, RequestError> {
+    async fn buckets(self, _: CallContext, _: BucketsRequest) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
         unreachable!("no test calls this")
     }
 
-    async fn keys(self, _: CallContext, _: Keys) -> Result<KeysPage, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn buckets(self, _: CallContext) -> Result<Vec<BucketName>, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn locate(self, _: CallContext, _: ObjectKey) -> Result<Location, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn put(self, _: CallContext, _: Put) -> Result<PutReply, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn put_for(self, _: CallContext, _: PutWithTtl) -> Result<PutReply, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn get_own_lasting(self, _: CallContext, _: ObjectKey) -> Result<GetReplyWithExpiry, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn put_for_good(self, _: CallContext, _: Put) -> Result<PutReply, RequestError> {
-        unreachable!("no test calls this")
-    }
-
-    async fn put_if(self, _: CallContext, _: PutIf) -> Result<PutReply, RequestError> {
+    async fn locate(self, _: CallContext, _: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
         unreachable!("no test calls this")
     }
 }

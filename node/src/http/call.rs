@@ -7,7 +7,7 @@ use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
-use starling_proto::data::{Get, RequestError};
+use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::trace::Trace;
 use tracing::Instrument as _;
 
@@ -86,7 +86,7 @@ impl Api {
         r: Level,
         pr: Level,
     ) -> Result<Snapshot, RequestError> {
-        let get = Get { key: key.clone(), r, pr, wait_for_repair: false };
+        let get = GetRequest { r, pr, ..GetRequest::new(key.clone()) };
         let found = Box::pin(Arc::clone(&self.node.coordinator).read(request.clone(), get)).await?;
         Ok(Snapshot::new(key, found, self.node.cluster.expiry_time()))
     }

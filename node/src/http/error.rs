@@ -8,13 +8,12 @@ use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError};
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::http::text;
 use crate::http::transport::Channel;
 use crate::node::Node;
-use crate::services::coordinator::replicas_of;
 use crate::support::telemetry::labels::Outcome;
 use crate::support::telemetry::slow_requests::describe_legs;
 
@@ -106,7 +105,7 @@ impl HttpError {
     /// The answer to an error of the coordinator.
     pub fn of(node: &Node, error: RequestError) -> HttpError {
         node.counters.note_error(&error);
-        let (outcome, replicas) = (Outcome::of(&error), replicas_of(&error).to_vec());
+        let (outcome, replicas) = (Outcome::of(&error), error.replicas().to_vec());
         let legs = describe_legs(&node.cluster, &replicas);
         let (status, message) = match &error {
             RequestError::Invalid(_) => (StatusCode::BAD_REQUEST, error.to_string()),
@@ -132,6 +131,11 @@ impl HttpError {
             RequestError::Internal(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
             }
+            RequestError::Other(other) => match other.effect {
+                Effect::NothingDone => (StatusCode::BAD_REQUEST, error.to_string()),
+                Effect::TryElsewhere => return HttpError::unavailable(error),
+                Effect::OutcomeUnknown => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+            },
         };
         let mut error = HttpError::new(status, outcome, message.trim_end());
         error.0.replicas = replicas;

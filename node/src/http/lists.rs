@@ -16,7 +16,7 @@ use starling_admin::blob::Blob;
 use starling_core::access::Need;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_proto::data::{Keys, KeysPage, MAX_PAGE};
+use starling_proto::data::{KeysPage, KeysRequest, MAX_PAGE};
 use starling_proto::trace::Trace;
 
 use crate::http::call::Call;
@@ -140,7 +140,7 @@ impl Listing {
         self.api.authorize(&self.who, &Need::List(self.bucket.clone()))?;
         let call =
             Call { verb: Verb::ListKeys, level: Level::Default, key: None, trace: self.trace, timeout: self.timeout };
-        let keys = Keys { bucket: self.bucket.clone(), prefix: self.prefix.clone(), after, limit };
+        let keys = KeysRequest { prefix: self.prefix.clone(), after, limit, ..KeysRequest::new(self.bucket.clone()) };
         let list = async |request| {
             let page = Arc::clone(&self.api.node.coordinator).list_keys(request, keys).await;
             Ok((page.map_err(|error| self.api.error(error))?, Vec::new()))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{self, State};
 use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
-use starling_proto::data::Get;
+use starling_proto::data::GetRequest;
 
 use crate::http::call::Call;
 use crate::http::conditions::Preconditions;
@@ -34,8 +34,8 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
 async fn find(api: &Api, request: Request, key: &ObjectKey, parameters: &Parameters) -> Result<Snapshot, HttpError> {
     let bucket = api.defaults(&request, key);
     let (r, pr) = (parameters.read_level(bucket)?, parameters.pr);
-    let get = Get { key: key.clone(), r, pr, wait_for_repair: false };
-    let found = Arc::clone(&api.node.coordinator).find(request.clone(), get).await.map_err(|error| api.error(error))?;
+    let get = GetRequest { r, pr, ..GetRequest::new(key.clone()) };
+    let found = Arc::clone(&api.node.coordinator).get(request.clone(), get).await.map_err(|error| api.error(error))?;
     let snapshot = Snapshot::new(key, found, api.node.cluster.expiry_time());
     let Some(r) = parameters.second_read_level(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {
         return Ok(snapshot);

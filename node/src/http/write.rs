@@ -4,8 +4,8 @@
 //! ([`starling_core::condition`]). The other conditions do not say what the writer has seen, so they are only checked on a read
 //! before the write.
 //!
-//! A condition and `returnbody` tell what the key holds, so they take the right to read it too. Other writes of a caller without
-//! that right get an answer that leaves out what the key has held.
+//! A condition and `returnbody` reveal what the key holds, so they also need the permission to read it. For other writes by a
+//! caller without that permission, the answer leaves out what the key has held.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum};
-use starling_proto::data::{Expiry, Put, PutLasting, PutReplyWithExpiry, RequestError, Ttl};
+use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::body::Limit;
@@ -39,13 +39,13 @@ use crate::http::representation::{SiblingsAs, Snapshot, validators};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
 use crate::runtime::memory::Share;
-use crate::services::coordinator::put::Write;
+use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::response::seen_by_writer;
-use crate::services::coordinator::{Coordinator, Request, without_read_results};
+use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
 /// A write as its URL and headers state it.
-struct Asked<'a> {
+struct HttpWrite<'a> {
     key: ObjectKey,
     id: RequestId,
     parameters: Parameters,
@@ -64,8 +64,8 @@ pub async fn put(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
-    asked.store(&api, &who, body).await
+    let write = HttpWrite::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    write.store(&api, &who, body).await
 }
 
 /// A POST without a key. The key follows from the id of the request, so a repeated request creates one object.
@@ -80,8 +80,8 @@ pub async fn create(
     let prefix = if head.uri.path().starts_with("/types/") { "/types/default" } else { "" };
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
-    let asked = Asked::new(key, id, Query::of(&head.uri), &head.headers)?;
-    let mut response = asked.store(&api, &who, body).await?;
+    let write = HttpWrite::new(key, id, Query::of(&head.uri), &head.headers)?;
+    let mut response = write.store(&api, &who, body).await?;
     *response.status_mut() = StatusCode::CREATED;
     response.headers_mut().insert(LOCATION, location);
     Ok(response)
@@ -95,18 +95,23 @@ pub async fn delete(
     let (head, _body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let mut asked = Asked::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
-    (asked.parameters.ttl, asked.parameters.returns_body) = (Ttl::BucketDefault, false);
-    let may_read = asked.check_reading(&api, &who)?;
-    match asked.carry_out(&api, &who, Value::Tombstone).await {
+    let mut write = HttpWrite::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    (write.parameters.ttl, write.parameters.returns_body) = (Ttl::BucketDefault, false);
+    let may_read = write.check_reading(&api, &who)?;
+    match write.send(&api, &who, Value::Tombstone).await {
         Ok(_) if !may_read => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(error) if !may_read && error.outcome() == Outcome::NotFound => Ok(StatusCode::NO_CONTENT.into_response()),
         answer => answer,
     }
 }
 
-impl<'a> Asked<'a> {
-    fn new(key: ObjectKey, id: RequestId, query: Query<'_>, headers: &'a HeaderMap) -> Result<Asked<'a>, HttpError> {
+impl<'a> HttpWrite<'a> {
+    fn new(
+        key: ObjectKey,
+        id: RequestId,
+        query: Query<'_>,
+        headers: &'a HeaderMap,
+    ) -> Result<HttpWrite<'a>, HttpError> {
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
         let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
         let names_tags = matches!(preconditions.if_match, Some(Tags::Listed(_)));
@@ -121,13 +126,13 @@ impl<'a> Asked<'a> {
             ));
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
-        Ok(Asked { key, id, parameters, context, is_if_not_modified, preconditions, headers })
+        Ok(HttpWrite { key, id, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
     async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
         let may_read = self.check_reading(api, who)?;
         let (value, _share) = self.receive_value(api, body).await?;
-        let mut response = self.carry_out(api, who, value).await?;
+        let mut response = self.send(api, who, value).await?;
         if !may_read {
             response.headers_mut().remove(SIBLINGS);
             // A context has the hashes of the key's latest values.
@@ -165,16 +170,14 @@ impl<'a> Asked<'a> {
             _ => Limit { bytes: config.intake.value, name: "max_value_size" },
         };
         let (bytes, share) = api.incoming.receive(body, limit).await?;
-        let value = Value::new(bytes, None, metadata);
-        api.node.coordinator.check_builds(&value).map_err(HttpError::unavailable)?;
-        Ok((value, share))
+        Ok((Value::new(bytes, None, metadata), share))
     }
 
-    async fn carry_out(&self, api: &Api, who: &Authorized, value: Value) -> Answer {
+    async fn send(&self, api: &Api, who: &Authorized, value: Value) -> Answer {
         let verb = if value == Value::Tombstone { Verb::Delete } else { Verb::Put };
         let (level, timeout) = (self.parameters.w, self.parameters.timeout);
         let call = Call { verb, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
-        let written = api.call(call, |request| self.write(api, who, request, value)).await;
+        let written = api.call(call, |request| self.call_coordinator(api, who, request, value)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
         written.inspect_err(audit).map_err(|error| match error.outcome() {
             Outcome::Unknown => {
@@ -186,32 +189,32 @@ impl<'a> Asked<'a> {
         })
     }
 
-    async fn write(
+    async fn call_coordinator(
         &self,
         api: &Api,
         who: &Authorized,
         request: Request,
         value: Value,
     ) -> Result<Done<Response>, HttpError> {
-        let mut write = self.plain_write(api, &request, value)?;
-        let (r, coordinator) = (write.put.r, Arc::clone(&api.node.coordinator));
-        let written = if self.needs_a_read(&write) {
-            // Before the read, so that the error for a bad context does not depend on what the key holds.
+        let mut put = self.put_request(api, &request, value)?;
+        let (r, mut present) = (put.r, None);
+        if self.needs_a_read(&put) {
+            // Checked before the read, so that the error for a bad context does not depend on what the key holds.
             self.check_signature(api)?;
             let snapshot = api.read(&request, &self.key, r, self.parameters.pr).await;
             let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
-            self.apply_read(api, &request, &snapshot, &mut write)?;
-            Box::pin(write_over(coordinator, request.clone(), write, snapshot)).await
-        } else {
-            coordinator.put_lasting(request.clone(), write).await
-        };
+            self.apply_read(api, &request, &snapshot, &mut put)?;
+            // `ttl=keep` refers to the values on which the conditions were checked, even if they expire meanwhile.
+            present = Some(PresentExpiry::of(&snapshot.values()));
+        }
+        let written = Arc::clone(&api.node.coordinator).put(request.clone(), put, present).await;
         let written = written.map_err(|error| {
             let error = self.error_for(api, who, error);
             let is_conflict = self.is_if_not_modified && error.outcome() == Outcome::ConditionNotMet;
             if is_conflict { error.with_status(StatusCode::CONFLICT) } else { error }
         })?;
         let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
-        Ok((body.unwrap_or_else(|| no_content(&written)), written.written.replicas))
+        Ok((body.unwrap_or_else(|| no_content(&written)), written.replicas))
     }
 
     fn check_signature(&self, api: &Api) -> Result<(), HttpError> {
@@ -225,7 +228,7 @@ impl<'a> Asked<'a> {
     }
 
     /// The write, as far as it does not depend on what the key holds.
-    fn plain_write(&self, api: &Api, request: &Request, value: Value) -> Result<PutLasting, HttpError> {
+    fn put_request(&self, api: &Api, request: &Request, value: Value) -> Result<PutRequest, HttpError> {
         let bucket = api.defaults(request, &self.key);
         let parameters = self.parameters.clone();
         let parameters = if value == Value::Tombstone { parameters.of_delete(bucket) } else { parameters };
@@ -237,17 +240,14 @@ impl<'a> Asked<'a> {
             Some(Tags::Any) => Some(Condition::Absent),
             Some(Tags::Listed(_)) | None => self.is_if_not_modified.then_some(Condition::Unchanged),
         };
-        let put = Put { key: self.key.clone(), value, context: self.context.clone(), request: self.id, w, pw, r };
-        Ok(PutLasting { put, ttl: parameters.ttl, condition })
+        let (context, ttl) = (self.context.clone(), parameters.ttl);
+        Ok(PutRequest { context, w, pw, r, ttl, condition, ..PutRequest::new(self.key.clone(), value, self.id) })
     }
 
-    /// The coordinator's own reads before a write know no `pr`.
-    fn needs_a_read(&self, write: &PutLasting) -> bool {
-        let reads_primaries = self.parameters.pr != Level::Default && write.condition.is_some();
-        write.put.value == Value::Tombstone
-            || write.ttl == Ttl::Keep
-            || reads_primaries
-            || self.preconditions.need_a_read()
+    /// Whether this module has to read the key itself. The coordinator's own read before a write has no `pr`.
+    fn needs_a_read(&self, put: &PutRequest) -> bool {
+        let reads_primaries = self.parameters.pr != Level::Default && put.condition.is_some();
+        put.is_delete() || put.ttl == Ttl::Keep || reads_primaries || self.preconditions.need_a_read()
     }
 
     /// Checks the conditions on what a read has found, and completes the write.
@@ -256,25 +256,25 @@ impl<'a> Asked<'a> {
         api: &Api,
         request: &Request,
         snapshot: &Snapshot,
-        write: &mut PutLasting,
+        put: &mut PutRequest,
     ) -> Result<(), HttpError> {
-        let is_delete = write.put.value == Value::Tombstone;
+        let is_delete = put.is_delete();
         // An earlier attempt has met the conditions, and changed the key.
-        if snapshot.object().traces_of(self.id).any(|trace| trace.value_hash == write.put.value.hash()) {
+        if snapshot.object().traces_of(self.id).any(|trace| trace.value_hash == put.value.hash()) {
             return Ok(());
         }
         self.preconditions.check_write(validators(&snapshot.values()).as_ref())?;
         if is_delete && snapshot.is_certainly_absent() {
             // The read may have missed a value that the client has seen.
-            let seen = seen_by_writer(&request.ring, &write.put).map_err(|error| api.error(error))?;
+            let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;
             if snapshot.object().clock().covers_all(&seen.clock) {
                 return Err(snapshot.not_found());
             }
         }
         if matches!(self.preconditions.if_match, Some(Tags::Listed(_))) {
-            (write.put.context, write.condition) = (snapshot.context(), Some(Condition::Unchanged));
-        } else if is_delete && write.put.context.is_none() && write.condition.is_none() {
-            write.put.context = Some(snapshot.whole_context());
+            (put.context, put.condition) = (snapshot.context(), Some(Condition::Unchanged));
+        } else if is_delete && put.context.is_none() && put.condition.is_none() {
+            put.context = Some(snapshot.whole_context());
         }
         Ok(())
     }
@@ -287,20 +287,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// `ttl=keep` refers to the values on which the conditions were checked. They may have expired since.
-async fn write_over(
-    coordinator: Arc<Coordinator>,
-    request: Request,
-    PutLasting { put, ttl, condition }: PutLasting,
-    snapshot: Snapshot,
-) -> Result<PutReplyWithExpiry, RequestError> {
-    let put = coordinator.check_put(put, ttl)?;
-    let put = if ttl == Ttl::Keep { coordinator.with_expiry_of(put, &snapshot.values())? } else { put };
-    drop(snapshot);
-    coordinator.put_checked(request, Write { put, condition }).await
-}
-
-fn no_content(PutReplyWithExpiry { written, expiry }: &PutReplyWithExpiry) -> Response {
+fn no_content(written: &PutReply) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
@@ -308,8 +295,8 @@ fn no_content(PutReplyWithExpiry { written, expiry }: &PutReplyWithExpiry) -> Re
     if written.siblings > 1 {
         headers.insert(SIBLINGS, written.siblings.into());
     }
-    if let Expiry::At(until) = expiry {
-        headers.insert(EXPIRES_AT, value_of(moment(*until)));
+    if let Expiry::At(until) = written.expiry {
+        headers.insert(EXPIRES_AT, value_of(moment(until)));
     }
     response
 }

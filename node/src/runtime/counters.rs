@@ -116,6 +116,8 @@ impl Counters {
             | RequestError::WriteOutcomeUnknown { .. }
             | RequestError::Incomplete(_)
             | RequestError::Internal(_) => None,
+            // Only the node that made this error knows its reason.
+            RequestError::Other(_) => None,
         }
     }
 

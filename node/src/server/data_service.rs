@@ -6,27 +6,29 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::access::Need;
-use starling_core::condition::Condition;
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::object::Value;
+use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, ReplicaReport};
-use starling_proto::CallContext;
-use starling_proto::connection::{MAX_LARGE_BYTES, UnsentAnswers};
+use starling_proto::calls::server::serve;
+use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
-    ConditionalPut, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, Get, GetReply,
-    GetReplyWithExpiry, GetReplyWithMetadata, Keys, KeysPage, Location, Put, PutIf, PutLasting, PutReply,
-    PutReplyWithExpiry, PutWithTtl, RequestError, Ttl,
+    BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, GetReply,
+    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutRequest, RequestError, Ttl, WithOptions,
 };
+use starling_proto::hello::Class;
+use starling_proto::network::ByteStream;
 use starling_proto::trace::Trace;
+use starling_proto::{CallContext, compat};
 use tarpc::ServerError;
 use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
 use crate::node::Node;
+use crate::server::compat::data::answer as answer_protocol_1;
 use crate::server::rights::authorize_data;
-use crate::services::coordinator::{self, Coordinator, replicas_of, without_read_results};
+use crate::services::coordinator::{self, Coordinator, without_read_results};
 use crate::support::security::Caller;
 use crate::support::telemetry::Observation;
 use crate::support::telemetry::labels::{Outcome, Protocol, RequestLabels, Verb};
@@ -43,47 +45,45 @@ impl Data {
         Data { node: Arc::clone(node), caller, unsent }
     }
 
-    /// Answers a call. The frequent methods get futures of their own, as in the peer service.
+    /// Answers the calls of a connection until it closes.
+    pub async fn serve_connection(&self, stream: impl ByteStream, protocol: u16, budget: &ReceiveBudget) {
+        if protocol == compat::PROTOCOL {
+            serve(stream, Class::Data, budget, |context, request| answer_protocol_1(self.clone(), context, request))
+                .await;
+        } else {
+            serve(stream, Class::Data, budget, |context, request| self.clone().answer(context, request)).await;
+        }
+    }
+
+    /// Answers a call. `get` and `put` are boxed separately, because tarpc's future is as large as the largest method.
     pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
         if let Err(denied) = authorize_data(&self.node.security, &self.caller, &request) {
             return std::future::ready(Err(denied.into())).boxed();
         }
         match request {
-            Request::GetAnnotated { request } => {
-                self.get_annotated(context, request).map(|reply| Ok(Response::GetAnnotated(reply))).boxed()
-            }
-            Request::PutLasting { request } => {
-                self.write(context, request).map(|reply| Ok(Response::PutLasting(reply))).boxed()
-            }
+            Request::Get { request } => self.get(context, request).map(|reply| Ok(Response::Get(reply))).boxed(),
+            Request::Put { request } => self.put(context, request).map(|reply| Ok(Response::Put(reply))).boxed(),
             other => self.serve().serve(context, other).boxed(),
         }
     }
 
-    async fn write(self, context: CallContext, write: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
-        let Put { key, value, request: request_id, w, .. } = &write.put;
-        let verb = if *value == Value::Tombstone { Verb::Delete } else { Verb::Put };
-        let observation = self.observe(&context, verb, *w, Some(key));
-        let trace = observation.trace();
-        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %request_id, %trace);
-        let (coordinator, security) = (Arc::clone(&self.node.coordinator), &self.node.security);
-        let (key, given, ttl) = (key.clone(), write.put.context.clone(), write.ttl);
-        let written = match coordinator.request(trace, context.deadline) {
-            Ok(request) => coordinator.put_lasting(request, write).instrument(span).await,
-            Err(not_serving) => Err(not_serving.into()),
-        };
-        let mut written = written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref()));
-        if !security.may_read(&self.caller, key.bucket()) {
-            written = written.map(|reply| without_former_content(reply, ttl)).map_err(without_read_results);
-        }
-        self.end(observation, written, |reply| (Outcome::Ok, &reply.written.replicas))
-            .map_err(|error| self.with_retry_time(error))
+    async fn get_from_replicas(
+        &self,
+        trace: Trace,
+        deadline: Instant,
+        get: GetRequest,
+    ) -> Result<GetReply, RequestError> {
+        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", %trace);
+        let (request, key) = (self.node.coordinator.request(trace, deadline)?, get.key.clone());
+        let found = Arc::clone(&self.node.coordinator).get(request, get).instrument(span).await?;
+        let reply = found.into_reply(&key, &self.node.cluster.expiry_time(), MAX_LARGE_BYTES)?;
+        self.check_room_for(&reply).map(|()| reply)
     }
 
-    async fn read(&self, trace: Trace, deadline: Instant, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
-        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "get", %trace);
-        let request = self.node.coordinator.request(trace, deadline)?;
-        let reply = Arc::clone(&self.node.coordinator).get(request, get, MAX_LARGE_BYTES).instrument(span).await?;
-        self.check_room_for(&reply.got.got).map(|()| reply)
+    async fn get_own_copy(&self, context: &CallContext, key: ObjectKey) -> Result<GetReply, RequestError> {
+        let span = self.span("get_own", context);
+        let reply = self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await?;
+        self.check_room_for(&reply).map(|()| reply)
     }
 
     /// An answer stays in memory until its client has taken it.
@@ -110,17 +110,6 @@ impl Data {
         self.end(observation, listed, |_| (Outcome::Ok, &[]))
     }
 
-    /// A write whose client does not ask for the expiry time.
-    async fn write_plain(
-        self,
-        context: CallContext,
-        put: Put,
-        ttl: Ttl,
-        condition: Option<Condition>,
-    ) -> Result<PutReply, RequestError> {
-        self.write(context, PutLasting { put, ttl, condition }).await.map(|reply| reply.written)
-    }
-
     fn observe(&self, context: &CallContext, verb: Verb, level: Level, key: Option<&ObjectKey>) -> Observation<'_> {
         self.node.telemetry.observe(RequestLabels::new(Protocol::Native, verb, level), Trace::of_call(context), key)
     }
@@ -133,7 +122,7 @@ impl Data {
         outcome_of: impl FnOnce(&T) -> (Outcome, &[ReplicaReport]),
     ) -> Result<T, RequestError> {
         let (outcome, replicas) =
-            answer.as_ref().map_or_else(|error| (Outcome::of(error), replicas_of(error)), outcome_of);
+            answer.as_ref().map_or_else(|error| (Outcome::of(error), error.replicas()), outcome_of);
         observation.end(outcome, replicas);
         answer.inspect_err(|error| self.node.counters.note_error(error))
     }
@@ -153,79 +142,68 @@ impl Data {
 }
 
 /// The reply for a caller who may write a key but not read it. A context has the hashes of the key's latest values.
-fn without_former_content(PutReplyWithExpiry { written, expiry }: PutReplyWithExpiry, ttl: Ttl) -> PutReplyWithExpiry {
-    let expiry = if ttl == Ttl::Keep { Expiry::Unknown } else { expiry };
-    PutReplyWithExpiry { written: PutReply { context: None, siblings: 1, ..written }, expiry }
+fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
+    let expiry = if ttl == Ttl::Keep { Expiry::Unknown } else { reply.expiry };
+    PutReply { context: None, siblings: 1, expiry, ..reply }
 }
 
 impl DataService for Data {
-    async fn get(self, context: CallContext, request: Get) -> Result<GetReply, RequestError> {
-        Ok(self.get_lasting(context, request).await?.got)
-    }
-
-    async fn get_lasting(self, context: CallContext, get: Get) -> Result<GetReplyWithExpiry, RequestError> {
-        Ok(self.get_annotated(context, get).await?.got)
-    }
-
-    async fn get_annotated(self, context: CallContext, get: Get) -> Result<GetReplyWithMetadata, RequestError> {
+    async fn get(self, context: CallContext, get: GetRequest) -> Result<GetReply, RequestError> {
+        if get.options.own_copy {
+            return Box::pin(self.get_own_copy(&context, get.key)).await;
+        }
         let observation = self.observe(&context, Verb::Get, get.r, Some(&get.key));
-        let read = self.read(observation.trace(), context.deadline, get).await;
+        let read = self.get_from_replicas(observation.trace(), context.deadline, get).await;
         let read = self.end(observation, read, |reply| {
-            let GetReply { siblings, replicas, .. } = &reply.got.got;
-            (if siblings.is_empty() { Outcome::NotFound } else { Outcome::Ok }, replicas)
+            (if reply.siblings.is_empty() { Outcome::NotFound } else { Outcome::Ok }, &reply.replicas)
         });
         read.map_err(|error| self.with_retry_time(error))
     }
 
-    async fn put_for(self, context: CallContext, request: PutWithTtl) -> Result<PutReply, RequestError> {
-        self.write_plain(context, request.put, Ttl::For(request.lifetime), None).await
+    async fn put(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
+        let verb = if put.is_delete() { Verb::Delete } else { Verb::Put };
+        let observation = self.observe(&context, verb, put.w, Some(&put.key));
+        let trace = observation.trace();
+        let span =
+            tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %put.request_id, %trace);
+        let (coordinator, security) = (Arc::clone(&self.node.coordinator), &self.node.security);
+        let (key, given, ttl) = (put.key.clone(), put.context.clone(), put.ttl);
+        let written = match coordinator.request(trace, context.deadline) {
+            Ok(request) => coordinator.put(request, put, None).instrument(span).await,
+            Err(not_serving) => Err(not_serving.into()),
+        };
+        let mut written = written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref()));
+        if !security.may_read(&self.caller, key.bucket()) {
+            written = written.map(|reply| without_former_content(reply, ttl)).map_err(without_read_results);
+        }
+        self.end(observation, written, |reply| (Outcome::Ok, &reply.replicas))
+            .map_err(|error| self.with_retry_time(error))
     }
 
-    async fn put_for_good(self, context: CallContext, request: Put) -> Result<PutReply, RequestError> {
-        self.write_plain(context, request, Ttl::Never, None).await
+    async fn keys(self, context: CallContext, keys: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {
+        let page = self.list(context, Verb::ListKeys, |coordinator, request| coordinator.list_keys(request, keys));
+        page.await.map(WithOptions::new)
     }
 
-    async fn put(self, context: CallContext, request: Put) -> Result<PutReply, RequestError> {
-        self.write_plain(context, request, Ttl::BucketDefault, None).await
-    }
-
-    async fn put_if(self, context: CallContext, request: PutIf) -> Result<PutReply, RequestError> {
-        let PutIf { write: ConditionalPut { put, condition }, lasts } = request;
-        self.write_plain(context, put, lasts, Some(condition)).await
-    }
-
-    async fn put_lasting(self, context: CallContext, request: PutLasting) -> Result<PutReplyWithExpiry, RequestError> {
-        self.write(context, request).await
-    }
-
-    async fn get_own(self, context: CallContext, key: ObjectKey) -> Result<GetReply, RequestError> {
-        Ok(self.get_own_lasting(context, key).await?.got)
-    }
-
-    async fn get_own_lasting(self, context: CallContext, key: ObjectKey) -> Result<GetReplyWithExpiry, RequestError> {
-        let span = self.span("get_own", &context);
-        let reply = self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await?;
-        self.check_room_for(&reply.got).map(|()| reply)
-    }
-
-    async fn keys(self, context: CallContext, keys: Keys) -> Result<KeysPage, RequestError> {
-        self.list(context, Verb::ListKeys, |coordinator, request| coordinator.list_keys(request, keys)).await
-    }
-
-    async fn buckets(self, context: CallContext) -> Result<Vec<BucketName>, RequestError> {
-        let buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
+    async fn buckets(
+        self,
+        context: CallContext,
+        _: BucketsRequest,
+    ) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
+        let mut buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
         let rights = self.node.security.rights(&self.caller);
-        Ok(buckets.into_iter().filter(|bucket| rights.allows(&Need::List(bucket.clone()))).collect())
+        buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
+        Ok(WithOptions::new(buckets))
     }
 
-    async fn locate(self, context: CallContext, key: ObjectKey) -> Result<Location, RequestError> {
+    async fn locate(self, context: CallContext, locate: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
         let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
         let span = self.span("locate", &context);
-        Ok(self.node.coordinator.locate(&request, key).instrument(span).await)
+        Ok(WithOptions::new(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
     }
 
-    async fn layout(self, _: CallContext) -> Result<Layout, RequestError> {
+    async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {
         let rights = self.node.security.rights(&self.caller);
-        Ok(self.node.cluster.serving_ring()?.read().with_rules_of(|bucket| rights.sees(bucket)))
+        Ok(WithOptions::new(self.node.cluster.serving_ring()?.read().with_rules_of(|bucket| rights.sees(bucket))))
     }
 }

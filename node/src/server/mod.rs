@@ -154,9 +154,8 @@ impl Server {
                 let evicted = slot.evicted.clone();
                 let (stream, service) =
                     (TrackedStream { stream, slot }, Data::new(&self.node, caller, self.client_budget.unsent()));
-                let handle = |context, request| service.clone().answer(context, request);
                 tokio::select! {
-                    () = calls::server::serve(stream, class, &self.client_budget, handle) => {}
+                    () = service.serve_connection(stream, protocol, &self.client_budget) => {}
                     () = evicted.cancelled() => tracing::debug!("a new client replaces an idle connection"),
                 }
             }

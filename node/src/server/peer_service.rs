@@ -21,8 +21,9 @@ use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
 use starling_core::tree::Answer;
 use starling_proto::CallContext;
+use starling_proto::compat::data::{ConditionalPut, Put, PutReply};
 use starling_proto::connection::UnsentAnswers;
-use starling_proto::data::{ConditionalPut, Put, PutReply, RequestError};
+use starling_proto::data::{PutRequest, RequestError, Ttl};
 use starling_proto::peer::{
     Accept, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService,
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
@@ -37,7 +38,6 @@ use tracing::{Instrument, Span};
 use crate::cluster::capacity::Capacity;
 use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
-use crate::services::coordinator::put::Write;
 use crate::services::tombstone_gc::epoch_of;
 use crate::support::telemetry::tracer::OpenSpan;
 
@@ -120,16 +120,16 @@ impl Peer {
         }
     }
 
-    async fn coordinate(self, context: CallContext, write: Write) -> Result<PutReply, RequestError> {
+    async fn coordinate(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
         let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "forwarded put",
-            request = %write.put.request, trace = %Trace::of_call(&context));
+            request = %put.request_id, trace = %Trace::of_call(&context));
         async move {
             self.check_cluster().map_err(RequestError::Refused)?;
             let step = self.step("coordinate", &context);
             let request = self.node.coordinator.request(step.trace(), context.deadline)?;
-            let written = Arc::clone(&self.node.coordinator).coordinate_forwarded(request, write).await;
+            let written = Arc::clone(&self.node.coordinator).put_forwarded(request, put).await;
             step.end_with(&written);
-            written
+            written.map(PutReply::from)
         }
         .instrument(span)
         .await
@@ -182,11 +182,11 @@ impl PeerService for Peer {
     }
 
     async fn forward(self, context: CallContext, put: Put) -> Result<PutReply, RequestError> {
-        self.coordinate(context, put.into()).await
+        self.coordinate(context, put.upgrade(Ttl::Never, None)).await
     }
 
     async fn forward_if(self, context: CallContext, write: ConditionalPut) -> Result<PutReply, RequestError> {
-        self.coordinate(context, write.into()).await
+        self.coordinate(context, write.put.upgrade(Ttl::Never, Some(write.condition))).await
     }
 
     async fn offer(self, context: CallContext, request: Offer) -> Result<OfferReply, PeerError> {

@@ -8,8 +8,9 @@ use std::io::ErrorKind;
 
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_proto::calls::server::serve;
+use starling_proto::compat::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::connection::ReceiveBudget;
-use starling_proto::data::{DataServiceRequest, DataServiceResponse, RequestError};
+use starling_proto::data::RequestError;
 use starling_proto::hello::{self, Class, Features, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello};
 use starling_proto::network::BoxedStream;
 use tarpc::ServerError;

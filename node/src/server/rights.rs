@@ -15,19 +15,15 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
     let check = |need, action| security.authorize(caller, &need, action);
     let read = |key: &ObjectKey| check(Need::Read(key.bucket().clone()), "read");
     let write = |key: &ObjectKey| check(Need::Write(key.bucket().clone()), "write");
-    // The outcome of a condition tells what the key holds.
-    let write_if = |key: &ObjectKey| write(key).and_then(|()| read(key));
     match request {
-        Data::Get { request } | Data::GetLasting { request } | Data::GetAnnotated { request } => read(&request.key),
-        Data::GetOwn { key } | Data::GetOwnLasting { key } | Data::Locate { key } => read(key),
-        Data::Put { request } | Data::PutForGood { request } => write(&request.key),
-        Data::PutFor { request } => write(&request.put.key),
-        Data::PutLasting { request } if request.condition.is_none() => write(&request.put.key),
-        Data::PutLasting { request } => write_if(&request.put.key),
-        Data::PutIf { request } => write_if(&request.write.put.key),
+        Data::Get { request } => read(&request.key),
+        Data::Locate { request } => read(&request.key),
+        Data::Put { request } if request.condition.is_none() => write(&request.key),
+        // The outcome of a condition reveals what the key holds.
+        Data::Put { request } => write(&request.key).and_then(|()| read(&request.key)),
         Data::Keys { request } => check(Need::List(request.bucket.clone()), "list keys"),
         // Their answers are filtered.
-        Data::Buckets {} => check(Need::Login, "list buckets"),
-        Data::Layout {} => check(Need::Login, "read the layout"),
+        Data::Buckets { .. } => check(Need::Login, "list buckets"),
+        Data::Layout { .. } => check(Need::Login, "read the layout"),
     }
 }

@@ -3,14 +3,14 @@
 use futures::future::join;
 use starling_core::condition::Condition;
 use starling_core::object::{Object, Value};
-use starling_proto::data::{ConditionalPut, Put, RequestError};
+use starling_proto::data::{PutRequest, RequestError};
 
 use crate::clock::{ms, settle};
 use crate::mock_peer::Call;
 use crate::test_node::{Placed, TestNode, delete, get, object, overwritten, put};
 
-pub fn if_absent(put: Put) -> ConditionalPut {
-    ConditionalPut { put, condition: Condition::Absent }
+pub fn if_absent(put: PutRequest) -> PutRequest {
+    PutRequest { condition: Some(Condition::Absent), ..put }
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,7 @@ async fn a_delete_removes_what_its_context_covers_and_without_one_what_a_read_fi
     let key = node.own_key().key;
     let context = node.write(put(&key, "apples")).await.unwrap().context;
     node.write(put(&key, "pears")).await.unwrap();
-    node.write(Put { context, ..delete(&key) }).await.unwrap();
+    node.write(PutRequest { context, ..delete(&key) }).await.unwrap();
     assert_eq!(node.calls(Call::Read), 0);
     assert_eq!(node.values(&key).await, ["pears"]);
     node.write(delete(&key)).await.unwrap();

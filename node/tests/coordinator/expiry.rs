@@ -3,7 +3,7 @@
 use starling_core::object::{Object, Value};
 use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
-use starling_proto::data::{Put, RequestError, Ttl};
+use starling_proto::data::{Expiry, PutRequest, RequestError, Ttl};
 
 use crate::clock::ms;
 use crate::conditions::if_absent;
@@ -11,14 +11,18 @@ use crate::test_node::{NOON, SESSIONS, TestNode, delete, object, overwritten, pu
 
 const CLOCK_DRIFT: Result<(), RequestError> = Err(RequestError::Refused(Refusal::ClockDrift));
 
+fn with_ttl(put: PutRequest, ttl: Ttl) -> PutRequest {
+    PutRequest { ttl, ..put }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_lifetime_begins_when_the_put_arrives_and_a_delete_has_none() {
     let node = TestNode::start().await;
     let key = node.own_key().key;
-    let checked = node.coordinator().check_put(put(&key, "apples"), Ttl::For(ms(5000))).unwrap();
+    let checked = node.coordinator().validate(with_ttl(put(&key, "apples"), Ttl::For(ms(5000)))).unwrap();
     assert_eq!(checked.value.until(), Some(NOON.after(ms(5000))));
     for ttl in [Ttl::Never, Ttl::Keep, Ttl::For(ms(5000))] {
-        assert!(matches!(node.coordinator().check_put(delete(&key), ttl), Err(RequestError::Invalid(_))));
+        assert!(matches!(node.coordinator().validate(with_ttl(delete(&key), ttl)), Err(RequestError::Invalid(_))));
     }
 }
 
@@ -26,20 +30,24 @@ async fn a_lifetime_begins_when_the_put_arrives_and_a_delete_has_none() {
 async fn a_put_that_keeps_the_lifetime_takes_that_of_the_longest_lived_sibling() {
     let node = TestNode::start().await;
     let key = node.own_key().key;
-    let kept = async || node.coordinator().with_present_expiry(node.request(), put(&key, "plums")).await.unwrap();
+    let keeping = |read_expiry| {
+        let mut put = with_ttl(put(&key, "plums"), Ttl::Keep);
+        put.options.read_expiry = read_expiry;
+        put
+    };
+    let kept = async |read_expiry| node.write(keeping(read_expiry)).await.unwrap().expiry;
+    assert_eq!(kept(Some(NOON)).await, Expiry::At(NOON), "without a value, the time that was read counts");
     for lifetime in [9000, 5000] {
         let value = Value::Expiring { bytes: "apples".into(), until: NOON.after(ms(lifetime)) };
         node.hold(&key, &overwritten(&Object::default(), value)).await;
     }
     node.replicate(&key, &node.own_copy(&key).unwrap()).await;
-    assert_eq!(kept().await.value.until(), Some(NOON.after(ms(9000))));
+    assert_eq!(kept(None).await, Expiry::At(NOON.after(ms(9000))));
     node.replicate(&key, &object("pears")).await;
-    assert_eq!(kept().await.value.until(), None);
+    assert_eq!(kept(None).await, Expiry::Never);
 
-    let after_reading = |until| Put { value: Value::Expiring { bytes: "plums".into(), until }, ..put(&key, "") };
-    let kept = node.coordinator().with_present_expiry(node.request(), after_reading(NOON)).await.unwrap();
-    assert_eq!(kept.value.until(), None, "the present value counts before the one that was read");
-    assert!(node.coordinator().check_put(after_reading(WallTime(u64::MAX)), Ttl::Keep).is_err());
+    assert_eq!(kept(Some(NOON)).await, Expiry::Never, "the present value counts before the one that was read");
+    assert!(node.coordinator().validate(keeping(Some(WallTime(u64::MAX)))).is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +56,7 @@ async fn a_clock_beyond_the_allowed_drift_sets_no_expiry_time_and_no_winning_tim
     let (cart, session) = (node.own_key().key, node.key_at(SESSIONS, Some(0)).key);
     for (ahead, expected) in [(10_000, Ok(())), (10_001, CLOCK_DRIFT)] {
         node.be_ahead(ms(ahead)).await;
-        assert_eq!(node.coordinator().check_put(put(&cart, "apples"), Ttl::For(ms(5000))).map(drop), expected);
+        assert_eq!(node.coordinator().validate(with_ttl(put(&cart, "apples"), Ttl::For(ms(5000)))).map(drop), expected);
         assert_eq!(node.write(put(&session, "token")).await.map(drop), expected);
         assert!(node.write(put(&cart, "apples")).await.is_ok(), "siblings need no clock");
     }

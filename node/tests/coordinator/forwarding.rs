@@ -24,7 +24,7 @@ async fn a_primary_may_work_on_a_forwarded_write_until_the_deadline_of_the_clien
     let Placed { key, primaries, .. } = node.foreign_key();
     primaries[0].script().delay = SILENT;
     let request = node.request_within(ms(3000));
-    let (written, took) = timed(node.coordinator().put(request.clone(), put(&key, "apples").into())).await;
+    let (written, took) = timed(node.coordinator().put(request.clone(), put(&key, "apples"), None)).await;
     assert!(written.is_ok());
     assert_eq!((took, primaries[0].script().deadline), (500, Some(request.deadline)));
 }
@@ -55,7 +55,7 @@ async fn a_later_primary_forwards_only_conditional_writes_and_only_those_of_clie
     let Placed { key, primaries, .. } = node.key_at("carts", Some(1));
     node.write(if_absent(put(&key, "apples"))).await.unwrap();
     assert_eq!((primaries[0].count(Call::Forward), node.own_copy(&key)), (1, None));
-    node.coordinator().coordinate_forwarded(node.request(), if_absent(put(&key, "pears")).into()).await.unwrap();
+    node.coordinator().put_forwarded(node.request(), if_absent(put(&key, "pears"))).await.unwrap();
     node.write(put(&key, "plums")).await.unwrap();
     assert_eq!(node.calls(Call::Forward), 1);
 }
@@ -63,8 +63,8 @@ async fn a_later_primary_forwards_only_conditional_writes_and_only_those_of_clie
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_no_primary_refuses_a_forwarded_write() {
     let node = TestNode::start().await;
-    let write = put(&node.foreign_key().key, "apples").into();
-    let written = node.coordinator().coordinate_forwarded(node.request(), write).await;
+    let write = put(&node.foreign_key().key, "apples");
+    let written = node.coordinator().put_forwarded(node.request(), write).await;
     assert_eq!(written, Err(RequestError::Refused(Refusal::OtherLayout)));
 }
 
@@ -72,7 +72,7 @@ async fn a_node_that_is_no_primary_refuses_a_forwarded_write() {
 async fn a_primary_that_rebuilds_its_data_leaves_writes_to_the_others() {
     let node = TestNode::rebuilding().await;
     let key = node.own_key().key;
-    let forwarded = node.coordinator().coordinate_forwarded(node.request(), put(&key, "apples").into()).await;
+    let forwarded = node.coordinator().put_forwarded(node.request(), put(&key, "apples")).await;
     assert_eq!(forwarded, Err(RequestError::Refused(Refusal::Filling)));
     node.write(put(&key, "apples")).await.unwrap();
     assert_eq!((node.calls(Call::Forward), node.own_copy(&key)), (1, None));

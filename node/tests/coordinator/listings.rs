@@ -8,14 +8,14 @@ use starling_core::ids::NodeId;
 use starling_core::object::Value;
 use starling_core::quorum::ReplicaCount;
 use starling_core::report::Refusal;
-use starling_proto::data::{Keys, KeysPage, RequestError};
+use starling_proto::data::{KeysPage, KeysRequest, RequestError};
 
 use crate::clock::{ms, timed};
 use crate::mock_peer::{Call, SILENT};
 use crate::test_node::{OWN, Placed, TestNode, key, object, overwritten, partitions};
 
-pub fn keys(limit: usize) -> Keys {
-    Keys { bucket: "carts".parse().unwrap(), prefix: Bytes::new(), after: None, limit }
+pub fn keys(limit: usize) -> KeysRequest {
+    KeysRequest { limit, ..KeysRequest::new("carts".parse().unwrap()) }
 }
 
 async fn list(node: &TestNode, limit: usize) -> Result<KeysPage, RequestError> {

@@ -14,8 +14,9 @@ use starling_core::ring::Epoch;
 use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
+use starling_proto::compat::data::{Put, PutReply};
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
-use starling_proto::data::{Put, PutReply, RequestError};
+use starling_proto::data::RequestError;
 use starling_proto::hello::Features;
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::peer::{

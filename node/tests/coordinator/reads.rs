@@ -3,7 +3,7 @@
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
-use starling_proto::data::{Get, RequestError};
+use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Features;
 
 use crate::clock::{ms, settle, timed};
@@ -23,7 +23,7 @@ async fn a_primary_asks_only_as_many_peers_as_the_quorum_needs() {
     let (node, Placed { key, .. }) = with_apples().await;
     for (r, pr, peers) in [(1, 1, 0), (2, 1, 1), (2, 2, 1), (3, 1, 2)] {
         let before = node.calls(Call::Read);
-        let got = node.read(Get { r: Level::Count(r), pr: Level::Count(pr), ..get(&key) }).await.unwrap();
+        let got = node.read(GetRequest { r: Level::Count(r), pr: Level::Count(pr), ..get(&key) }).await.unwrap();
         settle().await;
         assert_eq!((node.calls(Call::Read) - before, got.replicas.len()), (peers, peers + 1), "r={r}, pr={pr}");
     }
@@ -66,7 +66,7 @@ async fn replicas_that_disagree_are_merged_and_repaired() {
 #[tokio::test(start_paused = true)]
 async fn all_primaries_are_asked_by_a_read_that_waits_for_repair_and_during_a_ring_change() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
-    node.read(Get { wait_for_repair: true, ..get(&key) }).await.unwrap();
+    node.read(GetRequest { wait_for_repair: true, ..get(&key) }).await.unwrap();
     node.begin_ring_change().await;
     node.values(&key).await;
     settle().await;
@@ -93,7 +93,7 @@ async fn a_read_passes_over_a_peer_that_is_dead_disconnected_silent_or_behind() 
 async fn a_read_that_needs_a_dead_peer_asks_the_others_only_once() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
     node.gossip(&primaries[0], |peer| peer.alive = false);
-    node.read(Get { r: Level::All, ..get(&key) }).await.unwrap();
+    node.read(GetRequest { r: Level::All, ..get(&key) }).await.unwrap();
     assert_eq!(primaries[1].count(Call::Read), 1);
 }
 
@@ -121,7 +121,7 @@ async fn a_missing_key_is_looked_for_among_the_hints_for_a_primary_that_was_not_
 #[tokio::test(start_paused = true)]
 async fn a_read_waits_for_a_silent_peer_only_until_its_answer_is_unusually_late() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
-    node.read(Get { r: Level::All, ..get(&key) }).await.unwrap();
+    node.read(GetRequest { r: Level::All, ..get(&key) }).await.unwrap();
     primaries[0].script().delay = SILENT;
     assert_eq!(timed(node.values(&key)).await, (vec!["apples".to_owned()], 50));
     assert_eq!(timed(node.values(&key)).await.1, 0, "the next read asks the other peer");
@@ -132,7 +132,7 @@ async fn a_read_of_all_replicas_waits_for_the_one_that_is_usually_slowest() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
     primaries[0].script().delay = ms(100);
     for _ in 0..2 {
-        assert_eq!(timed(node.read(Get { r: Level::All, ..get(&key) })).await.1, 100);
+        assert_eq!(timed(node.read(GetRequest { r: Level::All, ..get(&key) })).await.1, 100);
     }
 }
 
@@ -159,7 +159,8 @@ async fn a_read_without_a_quorum_fails_before_the_deadline_of_its_client() {
     node.peers.iter().for_each(|peer| peer.script().delay = SILENT);
     for (key, timeout) in [(node.foreign_key().key, 1000), (node.own_key().key, 1000), (node.own_key().key, 100)] {
         let request = node.request_within(ms(timeout));
-        let (read, took) = timed(node.coordinator().get(request, get(&key), 1 << 20)).await;
+        let (read, took) = timed(node.coordinator().get(request, get(&key))).await;
+        let read = read.map(drop);
         assert!(matches!(read, Err(RequestError::ReadQuorumNotMet { .. })), "{read:?}");
         assert_eq!(took, u128::from(timeout) * 9 / 10);
     }
@@ -182,7 +183,7 @@ async fn the_value_that_a_read_finds_counts_once_towards_the_bytes_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn an_object_that_does_not_fit_the_message_of_the_client_is_refused() {
     let (node, Placed { key, .. }) = with_apples().await;
-    let read = node.coordinator().get(node.request(), get(&key), 4).await;
+    let read = node.read_up_to(get(&key), 4).await;
     assert_eq!(read, Err(RequestError::Refused(Refusal::TooLarge)));
 }
 
@@ -199,7 +200,7 @@ async fn only_a_key_that_was_written_has_a_context() {
 async fn a_read_with_a_short_deadline_has_time_to_pass_over_a_silent_peer() {
     let (node, Placed { key, primaries, .. }) = with_apples().await;
     primaries[0].script().delay = SILENT;
-    node.coordinator().get(node.request_within(ms(40)), get(&key), 1 << 20).await.unwrap();
+    node.coordinator().get(node.request_within(ms(40)), get(&key)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,7 +233,7 @@ async fn a_read_waits_for_its_repair_only_if_it_is_asked_to() {
         let Placed { key, primaries, .. } = node.foreign_key();
         primaries[0].hold(&key, &object("apples"));
         primaries[1..].iter().for_each(|peer| peer.script().delay = ms(10));
-        assert_eq!(timed(node.read(Get { wait_for_repair, ..get(&key) })).await.1, wait);
+        assert_eq!(timed(node.read(GetRequest { wait_for_repair, ..get(&key) })).await.1, wait);
     }
 }
 
@@ -242,5 +243,8 @@ async fn the_first_copy_that_arrives_counts_towards_the_bytes_in_flight() {
     let Placed { key, primaries, .. } = node.foreign_key();
     primaries[0].hold(&key, &object("apples"));
     let _others = node.node.admission.admit(64 << 20).unwrap();
-    assert_eq!(node.read(Get { r: Level::All, ..get(&key) }).await, Err(RequestError::Refused(Refusal::Overloaded)));
+    assert_eq!(
+        node.read(GetRequest { r: Level::All, ..get(&key) }).await,
+        Err(RequestError::Refused(Refusal::Overloaded))
+    );
 }

@@ -5,7 +5,7 @@ use starling_core::ids::DirectoryId;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::ring::Decree;
-use starling_proto::data::{Get, Put, RequestError};
+use starling_proto::data::{GetRequest, PutRequest, RequestError};
 use tokio::time::sleep;
 
 use crate::clock::{ms, settle, timed};
@@ -22,8 +22,8 @@ async fn behind_its_peers() -> TestNode {
 async fn send(node: &TestNode, verb: &str, timeout: u64) -> Result<(), RequestError> {
     let (coordinator, request, key) = (node.coordinator(), node.request_within(ms(timeout)), node.own_key().key);
     match verb {
-        "get" => coordinator.get(request, get(&key), 1 << 20).await.map(drop),
-        "put" => coordinator.put(request, put(&key, "apples").into()).await.map(|reply| assert!(!reply.repeated)),
+        "get" => coordinator.get(request, get(&key)).await.map(drop),
+        "put" => coordinator.put(request, put(&key, "apples"), None).await.map(|reply| assert!(!reply.repeated)),
         "keys" => coordinator.list_keys(request, keys(10)).await.map(drop),
         _ => coordinator.list_buckets(request).await.map(drop),
     }
@@ -71,7 +71,7 @@ async fn a_write_is_repeated_if_the_ring_changes_before_the_writer_takes_it() {
     let node = TestNode::start().await;
     let (request, key) = (node.request(), node.own_key().key);
     node.begin_ring_change().await;
-    node.coordinator().put(request, put(&key, "apples").into()).await.unwrap();
+    node.coordinator().put(request, put(&key, "apples"), None).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,13 +82,13 @@ async fn writes_and_repairs_are_repeated_once_the_node_has_learnt_of_a_gc_round(
     node.peers.iter().for_each(|peer| peer.script().delay = ms(1));
     let end_round = |round| node.peers.iter().for_each(|peer| peer.script().gc_round = round);
     end_round(1);
-    node.read(Get { wait_for_repair: true, ..get(&key) }).await.unwrap();
+    node.read(GetRequest { wait_for_repair: true, ..get(&key) }).await.unwrap();
     settle().await;
     end_round(2);
     send(&node, "put", 5000).await.unwrap();
     settle().await;
     end_round(3);
-    node.coordinator().coordinate_forwarded(node.request(), put(&key, "plums").into()).await.unwrap();
+    node.coordinator().put_forwarded(node.request(), put(&key, "plums")).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +107,7 @@ async fn a_write_is_offered_to_the_primaries_again_under_a_newer_ring() {
     let (request, placed) = (node.request(), node.foreign_key());
     placed.primaries.iter().for_each(|peer| peer.script().refusal = Some(Refusal::Stopping));
     node.begin_ring_change().await;
-    let write = Put { w: Level::One, ..put(&placed.key, "apples") };
-    node.coordinator().put(request, write.into()).await.unwrap();
+    let write = PutRequest { w: Level::One, ..put(&placed.key, "apples") };
+    node.coordinator().put(request, write, None).await.unwrap();
     assert_eq!(node.calls(Call::Forward), 6);
 }

@@ -16,7 +16,7 @@ use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId, Run};
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, SiblingMode, Value};
-use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::quorum::ReplicaCount;
 use starling_core::report::Role;
 use starling_core::ring::{Decree, Ring};
 use starling_core::token::PartitionCount;
@@ -28,10 +28,9 @@ use starling_node::config::{Config, Settings};
 use starling_node::lifecycle::gossip_parts;
 use starling_node::node::Node;
 use starling_node::runtime::environment::{Blocking, Environment, Unfinished, WallClock, Work};
-use starling_node::services::coordinator::put::Write;
 use starling_node::services::coordinator::{Coordinator, Request};
 use starling_proto::connection::MAX_LARGE_BYTES;
-use starling_proto::data::{Get, GetReply, Put, PutReply, RequestError};
+use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_proto::deadline_in;
 use starling_proto::hello::{Class, Features};
 use starling_proto::network::{BoxedStream, Network};
@@ -127,8 +126,14 @@ impl TestNode {
         self.node.coordinator.request(Trace::random(), deadline_in(timeout)).unwrap()
     }
 
-    pub async fn read(&self, get: Get) -> Result<GetReply, RequestError> {
-        Ok(self.coordinator().get(self.request(), get, MAX_LARGE_BYTES).await?.got.got)
+    pub async fn read(&self, get: GetRequest) -> Result<GetReply, RequestError> {
+        self.read_up_to(get, MAX_LARGE_BYTES).await
+    }
+
+    /// Reads for a client that accepts messages of up to `max_bytes`.
+    pub async fn read_up_to(&self, get: GetRequest, max_bytes: usize) -> Result<GetReply, RequestError> {
+        let found = self.coordinator().get(self.request(), get.clone()).await?;
+        found.into_reply(&get.key, &self.node.cluster.expiry_time(), max_bytes)
     }
 
     pub async fn values(&self, key: &ObjectKey) -> Vec<String> {
@@ -136,8 +141,8 @@ impl TestNode {
         siblings.iter().map(|sibling| String::from_utf8(sibling.value.to_vec()).unwrap()).collect()
     }
 
-    pub async fn write(&self, write: impl Into<Write>) -> Result<PutReply, RequestError> {
-        self.coordinator().put(self.request(), write.into()).await
+    pub async fn write(&self, put: PutRequest) -> Result<PutReply, RequestError> {
+        self.coordinator().put(self.request(), put, None).await
     }
 
     /// A key whose first primary is this node.
@@ -249,17 +254,16 @@ pub fn key(bucket: &str, key: &str) -> ObjectKey {
     ObjectKey::new(bucket.parse().unwrap(), key.to_owned()).unwrap()
 }
 
-pub fn get(key: &ObjectKey) -> Get {
-    Get { key: key.clone(), r: Level::Default, pr: Level::Default, wait_for_repair: false }
+pub fn get(key: &ObjectKey) -> GetRequest {
+    GetRequest::new(key.clone())
 }
 
-pub fn put(key: &ObjectKey, value: &str) -> Put {
-    Put { value: live(value), ..delete(key) }
+pub fn put(key: &ObjectKey, value: &str) -> PutRequest {
+    PutRequest { value: live(value), ..delete(key) }
 }
 
-pub fn delete(key: &ObjectKey) -> Put {
-    let (request, level) = (RequestId(rand::random()), Level::Default);
-    Put { key: key.clone(), value: Value::Tombstone, context: None, request, w: level, pw: level, r: level }
+pub fn delete(key: &ObjectKey) -> PutRequest {
+    PutRequest::new(key.clone(), Value::Tombstone, RequestId(rand::random()))
 }
 
 pub fn live(value: &str) -> Value {

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
-use starling_proto::data::{Put, RequestError, Ttl};
+use starling_proto::data::{PutRequest, RequestError};
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
@@ -30,7 +30,7 @@ async fn a_write_returns_a_context_only_if_its_value_is_the_only_sibling() {
     let first = put(&key, "apples");
     let written = node.write(first.clone()).await.unwrap();
     assert!(written.context.is_some() && !written.repeated);
-    node.write(Put { context: written.context, ..put(&key, "pears") }).await.unwrap();
+    node.write(PutRequest { context: written.context, ..put(&key, "pears") }).await.unwrap();
     let retried = node.write(first).await.unwrap();
     assert_eq!((retried.repeated, retried.siblings, retried.context), (true, 1, None), "it has not seen `pears`");
     let blind = node.write(put(&key, "plums")).await.unwrap();
@@ -48,7 +48,7 @@ async fn a_fallback_replaces_a_primary_at_once_if_it_is_known_to_be_down_and_els
             "breaker" => node.open_breaker(&primaries[0]).await,
             _ => {}
         }
-        let (written, took) = timed(node.write(Put { w: Level::All, ..put(&key, "apples") })).await;
+        let (written, took) = timed(node.write(PutRequest { w: Level::All, ..put(&key, "apples") })).await;
         assert_eq!((written.unwrap().acknowledged.fallbacks, took), (1, wait), "{known_by}");
         assert_eq!((fallbacks[0].copy_of(&key), node.counter("hedges")), (node.own_copy(&key), hedges));
     }
@@ -69,7 +69,7 @@ async fn requests_wait_for_slow_replicas_once_the_budget_for_hedges_is_spent() {
     let node = TestNode::start().await;
     let Placed { key, primaries, .. } = node.own_key();
     primaries[0].script().delay = ms(1000);
-    let write = || timed(node.write(Put { w: Level::All, ..put(&key, "apples") }));
+    let write = || timed(node.write(PutRequest { w: Level::All, ..put(&key, "apples") }));
     assert!(join_all((0..120).map(|_| write())).await.iter().all(|(_, took)| *took == 250));
     assert_eq!(write().await.1, 1000);
     assert_eq!(timed(node.read(get(&key))).await.1, 1000);
@@ -101,11 +101,8 @@ async fn a_write_whose_own_sync_fails_is_not_acknowledged() {
 async fn a_request_without_time_left_does_nothing() {
     let node = TestNode::start().await;
     let (key, too_late) = (node.own_key().key, Err(RequestError::Refused(Refusal::DeadlinePassed)));
-    assert_eq!(
-        node.coordinator().put(node.request_within(ms(0)), put(&key, "apples").into()).await.map(drop),
-        too_late
-    );
-    assert_eq!(node.coordinator().get(node.request_within(ms(0)), get(&key), 1 << 20).await.map(drop), too_late);
+    assert_eq!(node.coordinator().put(node.request_within(ms(0)), put(&key, "apples"), None).await.map(drop), too_late);
+    assert_eq!(node.coordinator().get(node.request_within(ms(0)), get(&key)).await.map(drop), too_late);
     assert_eq!((node.own_copy(&key), node.counter("writes_coordinated")), (None, 0));
 }
 
@@ -125,8 +122,7 @@ async fn a_full_queue_of_the_writer_counts_as_overload_and_a_full_disk_does_not(
 #[tokio::test(start_paused = true)]
 async fn names_and_values_may_reach_their_limits_and_a_delete_may_exceed_them() {
     let node = TestNode::with(&[("max_key_size", "100B"), ("max_value_size", "2KiB")]).await;
-    let check =
-        |put| node.coordinator().check_put(put, Ttl::BucketDefault).map(drop).map_err(|error| error.to_string());
+    let check = |put| node.coordinator().validate(put).map(drop).map_err(|error| error.to_string());
     let name = |bucket, length| key(&"b".repeat(bucket), &"k".repeat(length));
     assert_eq!(check(put(&name(128, 100), &"v".repeat(2048))), Ok(()));
     assert!(check(put(&name(129, 100), "v")).unwrap_err().contains("bucket's name has 129 bytes"));
@@ -149,7 +145,7 @@ async fn a_write_reaches_all_replicas_although_its_client_has_gone() {
 async fn transfers_slow_down_when_syncs_do_and_a_repeated_write_is_no_sync() {
     let node = TestNode::start().await;
     let key = node.own_key().key;
-    let delays_transfers = async |writes: [Put; 5], sync| {
+    let delays_transfers = async |writes: [PutRequest; 5], sync| {
         node.slow_down_disk(ms(sync));
         join_all(writes.map(|write| node.write(write))).await;
         settle().await;
@@ -180,7 +176,7 @@ async fn a_write_that_was_sent_is_not_called_refused_when_the_own_disk_refuses_i
     node.slow_down_disk(ms(10));
     node.disk.stall(true);
     assert_eq!(node.write(put(&key, "apples")).await.unwrap().acknowledged.primaries, 2);
-    let to_all = node.write(Put { w: Level::All, ..put(&key, "pears") }).await;
+    let to_all = node.write(PutRequest { w: Level::All, ..put(&key, "pears") }).await;
     assert!(matches!(to_all, Err(RequestError::WriteOutcomeUnknown { .. })), "{to_all:?}");
     assert_eq!(node.own_copy(&key), None);
 }

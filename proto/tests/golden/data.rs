@@ -1,4 +1,4 @@
-//! The data service.
+//! The data service of protocol 1.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
-use starling_proto::data::{
-    DataServiceRequest, DataServiceResponse, Expiry, Get, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Keys,
-    KeysPage, LiveSibling, Location, PutIf, PutLasting, PutReplyWithExpiry, PutWithTtl, ReplicaContent, ReplicaView,
-    RequestError, Ttl,
+use starling_proto::compat::data::{
+    DataServiceRequest, DataServiceResponse, Get, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Keys, PutIf,
+    PutLasting, PutReplyWithExpiry, PutWithTtl,
 };
+use starling_proto::data::{Expiry, KeysPage, LiveSibling, Location, ReplicaContent, ReplicaView, RequestError, Ttl};
 
 use crate::examples::{bucket, bytes, clock, conditional, dot, key, layout, metadata, put, quorum, report, written};
 use crate::table::{Table, every};
@@ -100,7 +100,7 @@ fn absent() -> GetReply {
     }
 }
 
-fn location() -> Location {
+pub fn location() -> Location {
     let holds = ReplicaContent::Copy { clock: clock(), siblings: 1 };
     Location {
         token: Token(0x0102_0304_0506_0708),

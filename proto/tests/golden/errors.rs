@@ -17,17 +17,22 @@ use crate::table::{Table, every};
 pub fn add_rows(table: &mut Table) {
     let (counted, replicas) = (Tally { primaries: 1, fallbacks: 0 }, vec![report()]);
     table.heading("RequestError");
-    every!(table, RequestError {
-        Invalid => RequestError::Invalid(text()),
-        Refused => RequestError::Refused(Refusal::DiskFull),
-        NotServing => RequestError::NotServing(text()),
-        ReadQuorumNotMet => RequestError::ReadQuorumNotMet { quorum: quorum(), counted, replicas: replicas.clone() },
-        WriteOutcomeUnknown => RequestError::WriteOutcomeUnknown { quorum: quorum(), acknowledged: counted, replicas },
-        Incomplete => RequestError::Incomplete(text()),
-        Internal => RequestError::Internal(text()),
-        Overloaded => RequestError::Overloaded { retry_after: Duration::from_millis(1_500) },
-        ConditionNotMet => RequestError::ConditionNotMet(ConditionNotMet { condition: Condition::Unchanged }),
-    });
+    // `Other` exists only in protocol 2.
+    table.row("Invalid", &RequestError::Invalid(text()));
+    table.row("Refused", &RequestError::Refused(Refusal::DiskFull));
+    table.row("NotServing", &RequestError::NotServing(text()));
+    table.row(
+        "ReadQuorumNotMet",
+        &RequestError::ReadQuorumNotMet { quorum: quorum(), counted, replicas: replicas.clone() },
+    );
+    table.row(
+        "WriteOutcomeUnknown",
+        &RequestError::WriteOutcomeUnknown { quorum: quorum(), acknowledged: counted, replicas },
+    );
+    table.row("Incomplete", &RequestError::Incomplete(text()));
+    table.row("Internal", &RequestError::Internal(text()));
+    table.row("Overloaded", &RequestError::Overloaded { retry_after: Duration::from_millis(1_500) });
+    table.row("ConditionNotMet", &RequestError::ConditionNotMet(ConditionNotMet { condition: Condition::Unchanged }));
     table.heading("PeerError");
     every!(table, PeerError {
         Refused => PeerError::Refused(Refusal::DiskFull),

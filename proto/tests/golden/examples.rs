@@ -18,7 +18,7 @@ use starling_core::paxos::Ballot;
 use starling_core::quorum::{Level, Quorum, ReplicaCount, Tally};
 use starling_core::report::{Outcome, Repair, ReplicaReport, Role};
 use starling_core::token::PartitionCount;
-use starling_proto::data::{ConditionalPut, Put, PutReply};
+use starling_proto::compat::data::{ConditionalPut, Put, PutReply};
 
 pub fn conditional() -> ConditionalPut {
     ConditionalPut { put: put(), condition: Condition::Absent }

@@ -9,6 +9,7 @@ mod access;
 mod control;
 mod control_calls;
 mod data;
+mod data_2;
 mod enums;
 mod errors;
 mod examples;
@@ -19,8 +20,8 @@ mod table;
 use std::time::Instant;
 
 use futures::SinkExt as _;
+use starling_proto::compat::data::DataServiceRequest;
 use starling_proto::connection::client_transport;
-use starling_proto::data::DataServiceRequest;
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerServiceResponse;
 use tarpc::{ClientMessage, Request, Response, ServerError};

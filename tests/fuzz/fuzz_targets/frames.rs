@@ -7,6 +7,7 @@ use std::io::Cursor;
 use futures::StreamExt as _;
 use libfuzzer_sys::fuzz_target;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::compat::data as data_1;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse};
@@ -23,6 +24,8 @@ fuzz_target!(|bytes: &[u8]| {
         let stream = || Cursor::new(bytes.to_vec());
         let mut data = channel::<_, DataServiceRequest, DataServiceResponse>(stream(), Class::Data, &budget);
         while let Some(Ok(_)) = data.next().await {}
+        let mut old_data = channel::<_, data_1::DataServiceRequest, data_1::DataServiceResponse>(stream(), Class::Data, &budget);
+        while let Some(Ok(_)) = old_data.next().await {}
         let mut peer = channel::<_, PeerServiceRequest, PeerServiceResponse>(stream(), Class::Bulk, &budget);
         while let Some(Ok(_)) = peer.next().await {}
         let mut control =

@@ -35,7 +35,7 @@ use starling_client::Fetched;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
-use starling_proto::data::Put;
+use starling_proto::data::PutRequest;
 pub use starling_recorder::{Bucket, DirectClient, Get, Session, Write};
 pub use user_connection::{Admission, UserConnection};
 pub use wait::{eventually, short_or_soak};
@@ -45,7 +45,7 @@ pub use wrong_clock::WrongClock;
 const BUILD_FIRST: &str = "run `cargo build --workspace --bins` first";
 
 /// A write without context, with default quorums.
-pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> Put {
+pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> PutRequest {
     starling_recorder::put_request(object_key(bucket, key), value, request)
 }
 

@@ -3,9 +3,8 @@
 
 use starling_client::ClientTls;
 use starling_core::ids::RequestId;
-use starling_core::quorum::Level;
 use starling_proto::RpcError;
-use starling_proto::data::Get;
+use starling_proto::data::GetRequest;
 use starling_proto::hello::HelloError;
 use starling_proto::login::{Denied, DeniedKind};
 use starling_recorder::DirectClient;
@@ -80,7 +79,7 @@ impl Cluster {
 
 impl UserConnection {
     pub async fn read(&self, bucket: &str) -> Admission {
-        let get = Get { key: object_key(bucket, "k"), r: Level::Default, pr: Level::Default, wait_for_repair: false };
+        let get = GetRequest::new(object_key(bucket, "k"));
         Admission::of_call(&self.0.try_get(get).await)
     }
 

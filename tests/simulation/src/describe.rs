@@ -3,10 +3,7 @@
 use starling_core::condition::Condition;
 use starling_core::name::ObjectKey;
 use starling_core::report::Role;
-use starling_proto::data::{
-    ConditionalPut, DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Put,
-    PutReply, PutReplyWithExpiry, Ttl,
-};
+use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
 use starling_proto::peer::{GcStep, PeerServiceRequest, PeerServiceResponse, Store, StoreRead};
 use starling_storage::{engine::Change, inspect};
@@ -75,8 +72,12 @@ impl MessageDescriber<'_> {
             PeerServiceRequest::Store { request }
             | PeerServiceRequest::StoreRead { request: StoreRead { store: request, .. } } => Some(self.store(request)),
             PeerServiceRequest::Reap { request } => Some(gc_step(request)),
-            PeerServiceRequest::Forward { request } => Some(format!("forwards: {}", put(request))),
-            PeerServiceRequest::ForwardIf { request } => Some(format!("forwards: {}", conditional_put(request))),
+            PeerServiceRequest::Forward { request } => {
+                Some(format!("forwards: {}", put(&request.clone().upgrade(Ttl::Never, None))))
+            }
+            PeerServiceRequest::ForwardIf { request } => {
+                Some(format!("forwards: {}", put(&request.put.clone().upgrade(Ttl::Never, Some(request.condition)))))
+            }
             PeerServiceRequest::Offer { request } => {
                 let hints = request.hints.iter();
                 let hints = hints.map(|(key, clock)| format!("{} {}", names::key(key), self.names.clock(clock)));
@@ -155,30 +156,12 @@ impl MessageDescriber<'_> {
 
     fn client_response(&self, response: &DataServiceResponse) -> Option<String> {
         match response {
-            DataServiceResponse::Get(Ok(reply))
-            | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. }))
-            | DataServiceResponse::GetAnnotated(Ok(GetReplyWithMetadata {
-                got: GetReplyWithExpiry { got: reply, .. },
-                ..
-            })) => Some(self.get_reply(reply)),
-            DataServiceResponse::Put(Ok(reply))
-            | DataServiceResponse::PutFor(Ok(reply))
-            | DataServiceResponse::PutForGood(Ok(reply))
-            | DataServiceResponse::PutIf(Ok(reply))
-            | DataServiceResponse::PutLasting(Ok(PutReplyWithExpiry { written: reply, .. })) => {
-                Some(self.put_reply(reply))
+            DataServiceResponse::Get(Ok(reply)) => Some(self.get_reply(reply)),
+            DataServiceResponse::Put(Ok(reply)) => Some(self.put_reply(reply)),
+            DataServiceResponse::Get(Err(error)) | DataServiceResponse::Put(Err(error)) => {
+                Some(format!("{}: {error}", self.keys()))
             }
-            DataServiceResponse::Get(Err(error))
-            | DataServiceResponse::GetLasting(Err(error))
-            | DataServiceResponse::GetAnnotated(Err(error))
-            | DataServiceResponse::Put(Err(error))
-            | DataServiceResponse::PutFor(Err(error))
-            | DataServiceResponse::PutForGood(Err(error))
-            | DataServiceResponse::PutIf(Err(error))
-            | DataServiceResponse::PutLasting(Err(error)) => Some(format!("{}: {error}", self.keys())),
-            DataServiceResponse::GetOwn(_)
-            | DataServiceResponse::GetOwnLasting(_)
-            | DataServiceResponse::Keys(_)
+            DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
             | DataServiceResponse::Locate(_)
             | DataServiceResponse::Layout(_) => None,
@@ -222,48 +205,32 @@ fn gc_step(step: &GcStep) -> String {
 
 fn client_request(request: &DataServiceRequest) -> Option<String> {
     match request {
-        DataServiceRequest::Get { request }
-        | DataServiceRequest::GetLasting { request }
-        | DataServiceRequest::GetAnnotated { request } => {
+        DataServiceRequest::Get { request } => {
             let wait = if request.wait_for_repair { ", and waits for the repair" } else { "" };
             Some(format!("get {} r={} pr={}{wait}", names::key(&request.key), request.r, request.pr))
         }
-        DataServiceRequest::Put { request } => Some(put(request)),
-        DataServiceRequest::PutFor { request } => {
-            Some(format!("{}{}", put(&request.put), ttl(Ttl::For(request.lifetime))))
-        }
-        DataServiceRequest::PutForGood { request } => Some(format!("{}{}", put(request), ttl(Ttl::Never))),
-        DataServiceRequest::PutIf { request } => {
-            Some(format!("{}{}", conditional_put(&request.write), ttl(request.lasts)))
-        }
-        DataServiceRequest::PutLasting { request } => {
-            let written = match request.condition {
-                None => put(&request.put),
-                Some(condition) => conditional_put(&ConditionalPut { put: request.put.clone(), condition }),
-            };
-            Some(format!("{written}{}", ttl(request.ttl)))
-        }
-        DataServiceRequest::GetOwn { .. }
-        | DataServiceRequest::GetOwnLasting { .. }
-        | DataServiceRequest::Keys { .. }
+        DataServiceRequest::Put { request } => Some(format!("{}{}", put(request), ttl(request.ttl))),
+        DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }
         | DataServiceRequest::Locate { .. }
         | DataServiceRequest::Layout { .. } => None,
     }
 }
 
-fn put(put: &Put) -> String {
+fn put(put: &PutRequest) -> String {
     let context = if put.context.is_some() { "with a context" } else { "without a context" };
     let (key, value) = (names::key(&put.key), names::value(&put.value));
-    format!("put {key} = {value}, {context}, w={} pw={}, request {}", put.w, put.pw, names::request(put.request))
-}
-
-fn conditional_put(request: &ConditionalPut) -> String {
-    let condition = match request.condition {
-        Condition::Absent => "if absent",
-        Condition::Unchanged => "if unchanged",
+    let condition = match put.condition {
+        None => "",
+        Some(Condition::Absent) => ", if absent",
+        Some(Condition::Unchanged) => ", if unchanged",
     };
-    format!("{}, {condition}", put(&request.put))
+    format!(
+        "put {key} = {value}, {context}, w={} pw={}, request {}{condition}",
+        put.w,
+        put.pw,
+        names::request(put.request_id)
+    )
 }
 
 fn ttl(ttl: Ttl) -> String {

@@ -84,19 +84,8 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
             request.hints.iter().map(|(key, _)| names::key(key)).collect()
         }
         Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.keys.iter().map(names::key).collect(),
-        Body::ClientRequest(
-            DataServiceRequest::Get { request }
-            | DataServiceRequest::GetLasting { request }
-            | DataServiceRequest::GetAnnotated { request },
-        ) => {
-            vec![names::key(&request.key)]
-        }
-        Body::ClientRequest(DataServiceRequest::Put { request } | DataServiceRequest::PutForGood { request }) => {
-            vec![names::key(&request.key)]
-        }
-        Body::ClientRequest(DataServiceRequest::PutFor { request }) => vec![names::key(&request.put.key)],
-        Body::ClientRequest(DataServiceRequest::PutIf { request }) => vec![names::key(&request.write.put.key)],
-        Body::ClientRequest(DataServiceRequest::PutLasting { request }) => vec![names::key(&request.put.key)],
+        Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
+        Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
         _ => return None,
     };
     Some(keys)

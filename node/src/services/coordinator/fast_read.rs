@@ -1,5 +1,5 @@
 //! The fast path of a read ([`starling_core::agreement`]): this node's copy, and the clocks of as few peers as the
-//! quorum needs. If they do not agree, or one of them is late, a full read begins (`get.rs`).
+//! quorum needs. If they do not agree, or one of them is late, a full read begins (`full_read.rs`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use starling_core::preference::move_slow_ones_last;
 use starling_core::quorum::Quorum;
 use starling_core::report::Failure;
 use starling_core::ring::Phase;
-use starling_proto::data::{Get, RequestError};
+use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Digest, Read};
 
@@ -40,7 +40,7 @@ impl Coordinator {
     pub(super) async fn fast_read(
         &self,
         request: &Request,
-        get: &Get,
+        get: &GetRequest,
         quorum: Quorum,
         admitted: &mut Admitted,
     ) -> Result<Option<Answer>, RequestError> {
@@ -99,7 +99,7 @@ impl Coordinator {
     async fn read_own_copy(
         &self,
         request: &Request,
-        get: &Get,
+        get: &GetRequest,
         admitted: &mut Admitted,
     ) -> Result<(PrimaryReply, Option<Object>), Abandoned> {
         let began = Instant::now();
@@ -119,7 +119,7 @@ impl Coordinator {
         &self,
         link: &Link,
         request: &Request,
-        get: &Get,
+        get: &GetRequest,
         patience: Duration,
     ) -> Result<PrimaryReply, Abandoned> {
         let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });

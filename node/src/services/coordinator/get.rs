@@ -1,31 +1,24 @@
-//! Reads: asks replicas, merges their answers, and repairs replicas that are behind.
+//! The steps of a client's get, in their order. HTTP and the native protocol both call [`Coordinator::get`].
+//!
+//! 1. **Coordinate** (here): work out the quorum, and admit the request. Any node coordinates a read, so nothing is routed.
+//! 2. **Fast read** (`fast_read.rs`): compare the own copy with the clocks of as few peers as the quorum needs.
+//! 3. **Full read** (`full_read.rs`), if the fast read has no result: ask all primaries, merge, and repair.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use starling_core::get::{Action, Answer, Event, Get as Machine, HintHolder, Plan};
-use starling_core::ids::NodeId;
+use starling_core::expiry::ExpiryTime;
+use starling_core::get::Answer;
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, Object};
-use starling_core::preference::PreferenceList;
-use starling_core::quorum::{InvalidQuorum, Quorum};
-use starling_core::report::{Failure, Role};
+use starling_core::object::CausalContext;
+use starling_core::quorum::Quorum;
 use starling_core::ring::Ring;
-use starling_proto::data::{Get, GetReplyWithMetadata, RequestError};
-use starling_proto::hello::Class;
-use starling_proto::peer::{Read, Store};
-use tokio::sync::oneshot;
+use starling_proto::data::{GetReply, GetRequest, RequestError};
 
-use crate::local_store::store_failure;
-use crate::services::coordinator::calls_in_flight::CallsInFlight;
-use crate::services::coordinator::response::{context_of, present};
-use crate::services::coordinator::{Coordinator, Request, Task, invalid};
-use crate::support::admission::Admitted;
+use crate::services::coordinator::response::{context_of, reply_to_get};
+use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::security::ContextSigner;
-use crate::support::telemetry::labels::LegCall;
 
 /// The result of a read, and the ring by which it was made.
 pub struct Found {
@@ -40,31 +33,23 @@ impl Found {
     pub fn context(&self, key: &ObjectKey, seen: CausalContext) -> Bytes {
         self.signer.sign(key, context_of(&self.ring, key, seen))
     }
+
+    /// The reply for a client of the native protocol.
+    ///
+    /// # Errors
+    /// The object does not fit into a message of `max_bytes`.
+    pub fn into_reply(self, key: &ObjectKey, time: &ExpiryTime, max_bytes: usize) -> Result<GetReply, RequestError> {
+        let reply = reply_to_get(&self.ring, key, &self.answer.object, time, max_bytes, &self.signer)?;
+        Ok(GetReply { quorum: Some(self.quorum), replicas: self.answer.replicas, ..reply })
+    }
 }
 
 impl Coordinator {
-    /// Reads for a client of the native protocol that takes messages of up to `max_bytes`.
+    /// Carries out a client's get.
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn get(
-        self: Arc<Self>,
-        request: Request,
-        get: Get,
-        max_bytes: usize,
-    ) -> Result<GetReplyWithMetadata, RequestError> {
-        let key = get.key.clone();
-        let Found { ring, answer, quorum, signer } = Arc::clone(&self).find(request, get).await?;
-        let mut reply = present(&ring, &key, &answer.object, &self.cluster.expiry_time(), max_bytes, &signer)?;
-        (reply.got.got.quorum, reply.got.got.replicas) = (Some(quorum), answer.replicas);
-        Ok(reply)
-    }
-
-    /// Reads for a client.
-    ///
-    /// # Errors
-    /// [`RequestError`].
-    pub async fn find(self: Arc<Self>, request: Request, get: Get) -> Result<Found, RequestError> {
+    pub async fn get(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
         let began = Instant::now();
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());
@@ -74,13 +59,13 @@ impl Coordinator {
         found
     }
 
-    /// Reads, and repeats the read when a newer ring is in effect.
+    /// Reads a key, for a get or as a step of a write. Repeats the read when a newer ring is in effect.
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn read(self: Arc<Self>, mut request: Request, get: Get) -> Result<Found, RequestError> {
+    pub async fn read(self: Arc<Self>, mut request: Request, get: GetRequest) -> Result<Found, RequestError> {
         loop {
-            let read = Arc::clone(&self).read_once(request.clone(), get.clone()).await;
+            let read = self.coordinate_read(&request, &get).await;
             match self.retry_by_newer_ring(&request, read.as_ref().err()).await {
                 Some(newer) => request = newer,
                 None => return read,
@@ -88,183 +73,29 @@ impl Coordinator {
         }
     }
 
-    async fn read_once(self: Arc<Self>, request: Request, get: Get) -> Result<Found, RequestError> {
-        let signer = self.signer.clone();
-        let ring = Arc::clone(&request.ring);
-        let (answer, quorum) = Arc::clone(&self).coordinate_get(request, get).await?;
-        self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
-        if !answer.met {
-            self.counters.quorums_missed.add(1);
-            let (counted, replicas) = (answer.counted, answer.replicas);
-            return Err(RequestError::ReadQuorumNotMet { quorum, counted, replicas });
-        }
-        Ok(Found { ring, answer, quorum, signer })
-    }
-
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.
-    async fn coordinate_get(self: Arc<Self>, request: Request, get: Get) -> Result<(Answer, Quorum), RequestError> {
+    async fn coordinate_read(self: &Arc<Self>, request: &Request, get: &GetRequest) -> Result<Found, RequestError> {
         let copies = request.ring.read().replicas_of(get.key.bucket());
-        // For each ring, because the number of replicas may have changed.
+        // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
         let settings = self.cluster.store.bucket_settings(&get.key);
         let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
         let quorum = Quorum::of_read(r, pr, copies).map_err(invalid)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
-        let answer = match self.fast_read(&request, &get, quorum, &mut admitted).await? {
+        let answer = match self.fast_read(request, get, quorum, &mut admitted).await? {
             Some(answer) => {
                 self.counters.reads_coordinated.add(1);
                 answer
             }
-            None => Box::pin(self.full_read(request, Get { r, pr, ..get }, quorum, admitted)).await?,
+            None => {
+                Box::pin(self.full_read(request.clone(), GetRequest { r, pr, ..get.clone() }, quorum, admitted)).await?
+            }
         };
         self.admission.note_answered(began);
-        Ok((answer, quorum))
-    }
-
-    async fn full_read(
-        self: &Arc<Self>,
-        request: Request,
-        get: Get,
-        quorum: Quorum,
-        mut admitted: Admitted,
-    ) -> Result<Answer, RequestError> {
-        let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
-        let plan = task.read_plan(self, &get, quorum).map_err(invalid)?;
-        self.counters.reads_coordinated.add(1);
-        let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
-        // Admitted until the last repair has ended.
-        let work = async move { task.read(&coordinator, plan, &mut admitted, reply).await };
-        let answer = self.cluster.tasks.run_until_answered(work.boxed(), answer).await;
-        let answer = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;
-        tracing::debug!(key = ?get.key, met = answer.met, counted = ?answer.counted, "coordinated a read");
-        Ok(answer)
-    }
-
-    /// The primaries for which other nodes hold hints.
-    fn hinted(&self, list: &PreferenceList) -> Vec<HintHolder> {
-        let hints_for = |primary: &NodeId| {
-            let primary = *primary;
-            self.cluster.holders_of_hints_for(primary).into_iter().map(move |holder| HintHolder { primary, holder })
-        };
-        list.primaries().iter().flat_map(hints_for).collect()
-    }
-}
-
-impl Task {
-    fn read_plan(&self, coordinator: &Coordinator, get: &Get, quorum: Quorum) -> Result<Plan, InvalidQuorum> {
-        let preference = self.request.ring.preference(&self.key);
-        let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
-        let (reads, primaries) = (preference.reads(), preference.primaries());
-        let fallbacks: Vec<NodeId> =
-            reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
-        Ok(Plan {
-            primaries: self.candidates(&coordinator.cluster, &primaries.all()),
-            fallbacks: self.candidates(&coordinator.cluster, &fallbacks),
-            hinted: coordinator.hinted(reads),
-            quorum,
-            wait_for_repair: repair_quorums.is_some(),
-            repair_quorums: repair_quorums.unwrap_or_default(),
-            deadline: self.time_limit(),
-            wall: coordinator.cluster.expiry_time().now,
-            give_up_after: coordinator.cluster.config.replica_timeout,
-        })
-    }
-
-    /// Runs the state machine to its end. Replies as soon as the answer is decided.
-    async fn read(
-        self,
-        coordinator: &Coordinator,
-        plan: Plan,
-        admitted: &mut Admitted,
-        reply: oneshot::Sender<Result<Answer, RequestError>>,
-    ) {
-        let (mut machine, mut actions) = Machine::start(plan);
-        let mut running = CallsInFlight::new(self.begun);
-        let (mut reply, mut is_size_known) = (Some(reply), false);
-        loop {
-            for action in std::mem::take(&mut actions) {
-                match action {
-                    Action::Ask { node } => running.push(self.ask(coordinator, node)),
-                    Action::Repair { node, role, object } => {
-                        coordinator.counters.read_repairs.add(1);
-                        running.push(self.repair(coordinator, node, role, object));
-                    }
-                    Action::Answer(answer) => {
-                        coordinator.count_hedges(&answer.replicas);
-                        drop(reply.take().map(|reply| reply.send(Ok(answer))));
-                    }
-                }
-            }
-            if machine.is_done() {
-                return;
-            }
-            let wake = machine.next_wake(self.begun.elapsed()).map(|at| self.begun + at);
-            let event = running.next(wake).await.unwrap_or(Event::Tick);
-            if let Event::Reply { object: Some(object), .. } = &event
-                && !std::mem::replace(&mut is_size_known, true)
-                && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.value_bytes())
-            {
-                return drop(reply.take().map(|reply| reply.send(Err(overloaded))));
-            }
-            actions = machine.step(self.begun.elapsed(), event);
+        self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
+        if !answer.met {
+            self.counters.quorums_missed.add(1);
+            return Err(RequestError::ReadQuorumNotMet { quorum, counted: answer.counted, replicas: answer.replicas });
         }
-    }
-
-    fn ask<'a>(&self, coordinator: &'a Coordinator, node: NodeId) -> BoxFuture<'a, Event> {
-        let (key, epoch, trace) = (self.key.clone(), self.epoch(), self.request.trace);
-        async move {
-            let cluster = &coordinator.cluster;
-            let leg = coordinator.telemetry.leg(trace, LegCall::Read, node);
-            let reply = if node == cluster.id() {
-                cluster.store.read_copy(epoch, key).await.map_err(store_failure)
-            } else {
-                match cluster.links.get(node, Class::Peer) {
-                    Some(link) => link.read(Read { epoch, key }, leg.trace(), cluster.config.replica_timeout).await,
-                    None => Err(Failure::Unreachable),
-                }
-            };
-            leg.end(reply.as_ref().err().copied());
-            match reply {
-                Ok((standing, object)) => Event::Reply { from: node, standing, object },
-                Err(failure) => {
-                    cluster.note_failure(node, failure);
-                    Event::Failed { by: node, failure }
-                }
-            }
-        }
-        .boxed()
-    }
-
-    fn repair<'a>(
-        &self,
-        coordinator: &'a Coordinator,
-        node: NodeId,
-        role: Role,
-        object: Object,
-    ) -> BoxFuture<'a, Event> {
-        let (key, epoch, gc_fence, trace) = (self.key.clone(), self.epoch(), self.gc_rounds_over(), self.request.trace);
-        async move {
-            let cluster = &coordinator.cluster;
-            let leg = coordinator.telemetry.leg(trace, LegCall::Repair, node);
-            let repaired = if node == cluster.id() {
-                cluster.store.merge(epoch, gc_fence, key, object, role).await.map_err(store_failure)
-            } else {
-                match cluster.links.get(node, Class::Peer) {
-                    Some(link) => {
-                        let store = Store { epoch, key, object, role };
-                        link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await
-                    }
-                    None => Err(Failure::Unreachable),
-                }
-            };
-            leg.end(repaired.err());
-            match repaired {
-                Ok(()) => Event::Repaired { node },
-                Err(failure) => {
-                    cluster.note_failure(node, failure);
-                    Event::RepairFailed { node, failure }
-                }
-            }
-        }
-        .boxed()
+        Ok(Found { ring: Arc::clone(&request.ring), answer, quorum, signer: self.signer.clone() })
     }
 }

@@ -26,7 +26,7 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::report::{Failure, Refusal};
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
-use starling_proto::data::{Keys, KeysPage, MAX_PAGE, PAGE_TIME, RequestError};
+use starling_proto::data::{KeysPage, KeysRequest, MAX_PAGE, PAGE_TIME, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::{List, ListReply, PeerClient};
 
@@ -46,7 +46,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer.
-    pub async fn list_keys(self: Arc<Self>, mut request: Request, mut keys: Keys) -> Result<KeysPage, RequestError> {
+    pub async fn list_keys(
+        self: Arc<Self>,
+        mut request: Request,
+        mut keys: KeysRequest,
+    ) -> Result<KeysPage, RequestError> {
         let limit = keys.limit.clamp(1, MAX_PAGE);
         keys.limit = limit;
         let mut time = PageTime::begin(Instant::now(), request.deadline);
@@ -69,7 +73,7 @@ impl Coordinator {
     async fn list_records(
         self: Arc<Self>,
         request: &mut Request,
-        keys: &Keys,
+        keys: &KeysRequest,
         records: usize,
     ) -> Result<KeysPage, RequestError> {
         loop {
@@ -86,7 +90,7 @@ impl Coordinator {
     async fn list_records_once(
         self: Arc<Self>,
         request: &Request,
-        keys: &Keys,
+        keys: &KeysRequest,
         records: usize,
         copies: ReplicaCount,
         holders: &HintHolders,
@@ -318,7 +322,7 @@ fn incomplete(layout: &Layout, failed: &FailedNodes) -> RequestError {
     RequestError::Incomplete(reasons.join("; "))
 }
 
-fn merge_pages(layout: &Layout, request: &Keys, listed: &[ListReply], now: WallTime) -> KeysPage {
+fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now: WallTime) -> KeysPage {
     // Behind the last key of a node that has more keys, the merge would be incomplete.
     let truncated = listed.iter().filter(|reply| reply.more).filter_map(|reply| reply.keys.last());
     let horizon: Option<Bytes> = truncated.map(|(key, _)| key.clone()).min();
@@ -437,7 +441,12 @@ mod tests {
         };
         let page = |limit, listed: &[ListReply]| {
             let (bucket, prefix, after) = ("b".parse().unwrap(), Bytes::new(), None);
-            let page = merge_pages(&three(), &Keys { bucket, prefix, after, limit }, listed, WallTime(2_000));
+            let page = merge_pages(
+                &three(),
+                &KeysRequest { prefix, after, limit, ..KeysRequest::new(bucket) },
+                listed,
+                WallTime(2_000),
+            );
             (page.keys, page.next)
         };
         let (dead, live) = (true, false);

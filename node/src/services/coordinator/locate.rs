@@ -6,12 +6,12 @@ use starling_core::name::ObjectKey;
 use starling_core::object::SiblingMode;
 use starling_core::report::Failure;
 use starling_core::token::Token;
-use starling_proto::data::{GetReplyWithExpiry, Location, ReplicaContent, ReplicaView, RequestError};
+use starling_proto::data::{GetReply, Location, ReplicaContent, ReplicaView, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::Read;
 use starling_storage::StoreError;
 
-use crate::services::coordinator::response::present;
+use crate::services::coordinator::response::reply_to_get;
 use crate::services::coordinator::{Coordinator, Request};
 
 impl Coordinator {
@@ -19,11 +19,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn get_own_copy(&self, key: ObjectKey, max_bytes: usize) -> Result<GetReplyWithExpiry, RequestError> {
+    pub async fn get_own_copy(&self, key: ObjectKey, max_bytes: usize) -> Result<GetReply, RequestError> {
         let ring = self.cluster.serving_ring()?;
         let wanted = key.clone();
         let own = self.cluster.store.read(move |store| store.get(&wanted)).await.map_err(request_error)?;
-        Ok(present(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes, &self.signer)?.got)
+        reply_to_get(&ring, &key, &own.unwrap_or_default(), &self.cluster.expiry_time(), max_bytes, &self.signer)
     }
 
     /// The preference list of a key, and what each node on it holds.

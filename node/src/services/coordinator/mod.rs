@@ -1,15 +1,16 @@
 //! Coordinates requests: drives the core's state machines against real replicas and real time.
 //!
-//! A put goes through [`put`] (checks, expiry time, condition) → `route.rs` (which node coordinates it) → `write.rs`
-//! (sending it to the replicas). A get goes through `get.rs`. The decisions are in [`starling_core::write_routing`],
-//! [`starling_core::put`] and [`starling_core::get`]. A request continues after the client's answer until every
-//! replica has answered or was given up. Most reads need none of this: see `fast_read.rs`.
+//! [`put`] lists the steps of a write, and [`get`] those of a read. The decisions are in [`starling_core::write_routing`],
+//! [`starling_core::put`] and [`starling_core::get`]. A request continues after the client's answer until every replica has
+//! answered or was given up.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
 mod calls_in_flight;
+mod coordinate;
 mod drain;
 mod fast_read;
+mod full_read;
 pub mod get;
 mod hedge_budget;
 mod listing;
@@ -17,10 +18,11 @@ mod locate;
 pub mod put;
 mod read_sampler;
 mod refused_writes;
+mod replicate;
 pub mod response;
 mod response_times;
 mod route;
-mod write;
+mod validate;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -123,8 +125,8 @@ impl Coordinator {
         Ok(Request { ring, fences: self.cluster.store.fences(), deadline, trace })
     }
 
-    /// The same request by a newer ring, or after a newer GC round, if it failed because this node or a replica was
-    /// behind. Waits until this node has caught up. None if the request is not worth repeating.
+    /// Prepares a retry of a request that failed because a replica has a newer ring, or has ended a newer GC round. Waits
+    /// until this node has caught up. None if the request is not worth repeating.
     async fn retry_by_newer_ring(&self, request: &Request, error: Option<&RequestError>) -> Option<Request> {
         if !error.is_some_and(|error| is_refused_for(error, Refusal::OtherLayout)) {
             return self.retry_after_gc(request, error).await;
@@ -207,8 +209,8 @@ impl Task {
     }
 }
 
-/// When a request is answered at the latest. At the caller's deadline its call is aborted on both sides, so an answer has
-/// to leave earlier to arrive: a missed quorum says which replicas are to blame, a timeout does not.
+/// When a request is answered at the latest. Both sides abort the call at the caller's deadline, so the answer has to leave
+/// earlier. An error for a missed quorum names the replicas that failed, which a timeout would not.
 fn answer_by(deadline: Instant, now: Instant) -> Instant {
     const MAX_MARGIN: Duration = Duration::from_millis(100);
     let left = deadline.saturating_duration_since(now);
@@ -219,23 +221,7 @@ fn invalid(error: impl Display) -> RequestError {
     RequestError::Invalid(error.to_string())
 }
 
-/// What each replica did, if the error is a missed quorum.
-pub fn replicas_of(error: &RequestError) -> &[ReplicaReport] {
-    match error {
-        RequestError::ReadQuorumNotMet { replicas, .. } | RequestError::WriteOutcomeUnknown { replicas, .. } => {
-            replicas
-        }
-        RequestError::Invalid(_)
-        | RequestError::Refused(_)
-        | RequestError::NotServing(_)
-        | RequestError::Incomplete(_)
-        | RequestError::Internal(_)
-        | RequestError::Overloaded { .. }
-        | RequestError::ConditionNotMet(_) => &[],
-    }
-}
-
-/// The error for a caller who may not read the key. The read before a write reports which replicas have it.
+/// The error for a caller who may not read the key. The read before a write would reveal which replicas hold the key.
 pub fn without_read_results(mut error: RequestError) -> RequestError {
     if let RequestError::ReadQuorumNotMet { replicas, .. } = &mut error {
         replicas.retain(|replica| matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_)));
@@ -249,7 +235,7 @@ fn is_refused_for(error: &RequestError, reason: Refusal) -> bool {
     let has_refused = |replica: &ReplicaReport| {
         replica.outcome == Outcome::Failed(refused) || replica.repair == Repair::Failed(refused)
     };
-    *error == RequestError::Refused(reason) || replicas_of(error).iter().any(has_refused)
+    *error == RequestError::Refused(reason) || error.replicas().iter().any(has_refused)
 }
 
 #[cfg(test)]

@@ -5,59 +5,61 @@ use starling_core::context::{Context, InvalidContext};
 use starling_core::expiry::ExpiryTime;
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Object, Sibling};
+use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::token::Token;
-use starling_proto::data::{GetReply, GetReplyWithExpiry, GetReplyWithMetadata, LiveSibling, Put, RequestError};
+use starling_proto::data::{GetReply, PutRequest, RequestError, SiblingView};
 
 use crate::cluster::capacity::Capacity;
 use crate::support::security::{ContextSigner, without_signature};
 
-/// An object as a reader sees it at that time.
+/// The reply that shows an object to a reader at that time. The caller adds what the replicas did.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if it does not fit a message of `max_bytes`.
-pub fn present(
+pub fn reply_to_get(
     ring: &Ring,
     key: &ObjectKey,
     object: &Object,
     time: &ExpiryTime,
     max_bytes: usize,
     signer: &ContextSigner,
-) -> Result<GetReplyWithMetadata, RequestError> {
+) -> Result<GetReply, RequestError> {
     if !Capacity::of_client(max_bytes).takes(key, object) {
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
     let mode = ring.read().rules(key.bucket()).mode;
     let live = object.present(mode, time.now);
-    let until = live.iter().map(|sibling| sibling.value.until()).collect();
-    let shown = |sibling: &&Sibling| {
-        let value = sibling.value.bytes()?.clone();
-        Some(LiveSibling { value, dot: sibling.dot, stamp: sibling.stamp })
+    let view = |sibling: &&Sibling| {
+        Some(SiblingView {
+            value: sibling.value.bytes()?.clone(),
+            dot: sibling.dot,
+            stamp: sibling.stamp,
+            expires: sibling.value.until(),
+            metadata: sibling.value.metadata().cloned().unwrap_or_default(),
+            options: NoOptions {},
+        })
     };
-    let got = GetReply {
-        siblings: live.iter().filter_map(shown).collect(),
+    Ok(GetReply {
+        siblings: live.iter().filter_map(view).collect(),
         context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, object.seen_at(time)))),
         deleted: object.is_deleted(mode, time.now),
         clock: object.clock().clone(),
-        quorum: None,
-        replicas: Vec::new(),
-    };
-    let metadata_of = |sibling: &&Sibling| sibling.value.metadata().cloned().unwrap_or_default();
-    let metadata = if object.has_metadata() { live.iter().map(metadata_of).collect() } else { Vec::new() };
-    Ok(GetReplyWithMetadata { got: GetReplyWithExpiry { got, until }, metadata })
+        ..GetReply::default()
+    })
 }
 
-/// The context for a client that has read a key: `seen` is what the read showed. It is not signed yet.
+/// The context for a client that has read a key: `seen` is what the read showed. The context is not signed yet.
 pub fn context_of(ring: &Ring, key: &ObjectKey, seen: CausalContext) -> Bytes {
     Context::new(ring.origin(), Token::of(key), seen).encode()
 }
 
-/// What the writer had seen, by its context. Nothing without one.
+/// What the writer had seen, according to its context. Empty if the put has no context.
 ///
 /// # Errors
 /// [`RequestError::Invalid`] if the context is damaged, or from another key or cluster (R5).
-pub fn seen_by_writer(ring: &Ring, put: &Put) -> Result<CausalContext, RequestError> {
+pub fn seen_by_writer(ring: &Ring, put: &PutRequest) -> Result<CausalContext, RequestError> {
     let invalid = |error: InvalidContext| RequestError::Invalid(error.to_string());
     match &put.context {
         None => Ok(CausalContext::default()),

@@ -1,4 +1,4 @@
-//! Finds a coordinator for a write: this node or a primary. [`starling_core::write_routing`] decides which one.
+//! The third step of a put: chooses its coordinator, which is this node or a primary. [`starling_core::write_routing`] decides which one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,67 +9,41 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal};
 use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Plan, Primary, WriteRouting};
-use starling_proto::data::{ConditionalPut, PutReply, RequestError};
-use starling_proto::hello::{Class, Features};
+use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
+use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
-use starling_proto::{CallContext, RpcError};
+use starling_proto::{CallContext, RpcError, compat};
 
-use crate::cluster::link::Link;
-use crate::services::coordinator::put::Write;
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::telemetry::labels::LegCall;
 
 /// Where a write comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
+pub(super) enum Origin {
     Client,
     /// Another node forwarded it.
     Peer,
 }
 
 impl Coordinator {
-    /// Finds a coordinator for a client's write, and returns the outcome. The write is tried again, under the same
-    /// request id, if a coordinator does not take it or a newer ring is in effect.
-    pub(super) async fn route(self: Arc<Self>, request: Request, write: Write) -> Result<PutReply, RequestError> {
-        self.route_from(Origin::Client, request, write).await
-    }
-
-    /// Coordinates a write that another node forwarded. Only a primary does, so that no write is forwarded twice. It
-    /// must have all data of the partition, because newer writes that it lacks would win over this one (R6, R8).
-    ///
-    /// # Errors
-    /// [`RequestError`].
-    pub async fn coordinate_forwarded(
-        self: Arc<Self>,
-        request: Request,
-        write: Write,
-    ) -> Result<PutReply, RequestError> {
-        let key = &write.put.key;
-        if !request.ring.read().primaries_of(key).contains(&self.cluster.id()) {
-            return Err(RequestError::Refused(Refusal::OtherLayout));
-        }
-        if self.cluster.store.may_lack_writes(&request.ring, key) {
-            return Err(RequestError::Refused(Refusal::Filling));
-        }
-        self.route_from(Origin::Peer, request, write).await
-    }
-
-    async fn route_from(
-        self: Arc<Self>,
+    /// Finds a coordinator for a write, and returns the outcome. The write is tried again, under the same request id, if a
+    /// coordinator does not accept it or a newer ring is in effect.
+    pub(super) async fn route(
+        self: &Arc<Self>,
         origin: Origin,
         mut request: Request,
-        write: Write,
+        put: PutRequest,
     ) -> Result<PutReply, RequestError> {
-        let quorum = self.write_quorum(&request, &write.put)?;
+        let quorum = self.write_quorum(&request, &put)?;
         let mut routing = WriteRouting::default();
-        let mut target = routing.begin(&self.plan(origin, &request, &write), request.time_left());
+        let mut target = routing.begin(&self.routing_plan(origin, &request, &put), request.time_left());
         loop {
             let (event, result) = match target {
                 Target::ThisNode => {
-                    let written = Arc::clone(&self).coordinate(request.clone(), write.clone()).await;
+                    let written = self.coordinate(request.clone(), put.clone()).await;
                     (event_of(&written), written)
                 }
-                Target::Primary { node, patience } => Box::pin(self.forward(node, patience, &request, &write)).await,
+                Target::Primary { node, patience } => Box::pin(self.forward(node, patience, &request, &put)).await,
             };
             let answer = match routing.step(event, request.time_left()) {
                 Action::Try(next) => {
@@ -80,8 +54,7 @@ impl Coordinator {
             };
             let newer = match origin {
                 Origin::Client => self.retry_by_newer_ring(&request, result.as_ref().err()).await,
-                // The forwarding node cannot know that a GC round has ended here. For a newer ring it tries again
-                // itself.
+                // The forwarding node cannot know that a GC round has ended here. It handles a newer ring itself.
                 Origin::Peer => self.retry_after_gc(&request, result.as_ref().err()).await,
             };
             let Some(newer) = newer else {
@@ -92,19 +65,19 @@ impl Coordinator {
                 };
             };
             request = newer;
-            target = routing.begin(&self.plan(origin, &request, &write), request.time_left());
+            target = routing.begin(&self.routing_plan(origin, &request, &put), request.time_left());
         }
     }
 
-    fn plan(&self, origin: Origin, request: &Request, write: &Write) -> Plan {
+    fn routing_plan(&self, origin: Origin, request: &Request, put: &PutRequest) -> Plan {
         if origin == Origin::Peer {
             return Plan::forwarded_here();
         }
-        let primaries = request.ring.read().primaries_of(&write.put.key);
+        let primaries = request.ring.read().primaries_of(&put.key);
         let plan = Plan {
             primaries: Vec::new(),
-            own_place: self.own_place(request, &write.put.key, &primaries),
-            is_conditional: write.condition.is_some(),
+            own_place: self.own_place(request, &put.key, &primaries),
+            is_conditional: put.condition.is_some(),
             replica_timeout: self.cluster.config.replica_timeout,
         };
         if plan.may_forward() { Plan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
@@ -130,33 +103,36 @@ impl Coordinator {
         place.filter(|_| !self.cluster.store.may_lack_writes(&request.ring, key))
     }
 
-    /// Sends the write to a primary. Returns what that means for the routing, and what the primary said.
+    /// Sends the write to a primary. Returns the event for the routing, and the primary's answer.
     async fn forward(
         &self,
         to: NodeId,
         patience: Duration,
         request: &Request,
-        write: &Write,
+        put: &PutRequest,
     ) -> (Event, Result<PutReply, RequestError>) {
         let no_answer = |failure: Failure| Err(RequestError::Internal(format!("node {to} {failure}")));
-        let can_decode =
-            |link: &Arc<Link>| write.put.value.metadata().is_none() || link.features().include(Features::METADATA);
-        let Some(link) = self.cluster.links.get(to, Class::Peer).filter(can_decode) else {
+        let Some(link) = self.cluster.links.get(to, Class::Peer) else {
             return (Event::Refused, no_answer(Failure::Unreachable));
         };
         // The value stays in this node's memory until the answer.
-        let _admitted = match self.admission.admit(write.put.value.size()) {
+        let _admitted = match self.admission.admit(put.value.size()) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let (Write { put, condition }, deadline) = (write.clone(), request.deadline);
+        let (put, deadline) = (put.clone(), request.deadline);
         let call = |client: Arc<PeerClient>, mut context: CallContext| {
             context.deadline = deadline;
             let forwarded = async move {
-                match condition {
+                let condition = put.condition;
+                let put = compat::data::Put::try_from(put)?;
+                let reply = match condition {
                     None => client.forward(context, put).await,
-                    Some(condition) => client.forward_if(context, ConditionalPut { put, condition }).await,
-                }
+                    Some(condition) => {
+                        client.forward_if(context, compat::data::ConditionalPut { put, condition }).await
+                    }
+                };
+                Ok(reply?.map(PutReply::from))
             };
             // The primary may continue until the deadline when this node has lost patience.
             tokio::time::timeout(patience, forwarded).map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
@@ -183,6 +159,11 @@ fn event_of(written: &Result<PutReply, RequestError>) -> Event {
     match written {
         Ok(_) => Event::Acknowledged,
         Err(RequestError::WriteOutcomeUnknown { .. }) => Event::Unknown,
+        Err(RequestError::Other(other)) => match other.effect {
+            Effect::NothingDone => Event::NothingDone,
+            Effect::TryElsewhere => Event::Refused,
+            Effect::OutcomeUnknown => Event::Unknown,
+        },
         Err(_) => Event::NothingDone,
     }
 }

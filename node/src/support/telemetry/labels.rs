@@ -2,7 +2,7 @@
 
 use starling_core::quorum::Level;
 use starling_core::report::{Failure, Refusal};
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError};
 
 macro_rules! label {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident => $text:literal),+ $(,)? }) => {
@@ -94,6 +94,11 @@ impl Outcome {
             RequestError::ReadQuorumNotMet { .. } | RequestError::Incomplete(_) => Outcome::QuorumNotMet,
             RequestError::WriteOutcomeUnknown { .. } => Outcome::Unknown,
             RequestError::Internal(_) => Outcome::Internal,
+            RequestError::Other(other) => match other.effect {
+                Effect::NothingDone => Outcome::Invalid,
+                Effect::TryElsewhere => Outcome::Unavailable,
+                Effect::OutcomeUnknown => Outcome::Unknown,
+            },
         }
     }
 

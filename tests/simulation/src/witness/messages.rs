@@ -11,10 +11,7 @@ use starling_core::object::{SiblingMode, Value};
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
-use starling_proto::data::{
-    DataServiceRequest, DataServiceResponse, GetReply, GetReplyWithExpiry, GetReplyWithMetadata, Put, PutReply,
-    PutReplyWithExpiry,
-};
+use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, Ttl};
 use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse, Store};
 
 use super::ledger::Supersedes;
@@ -76,8 +73,12 @@ impl Witness {
 
     fn peer_request(&mut self, from: HostId, call: CallId, request: &PeerServiceRequest, link: &str) {
         match request {
-            PeerServiceRequest::Forward { request } => self.write_requested(call, request),
-            PeerServiceRequest::ForwardIf { request } => self.write_requested(call, &request.put),
+            PeerServiceRequest::Forward { request } => {
+                self.write_requested(call, &request.clone().upgrade(Ttl::Never, None), None)
+            }
+            PeerServiceRequest::ForwardIf { request } => {
+                self.write_requested(call, &request.put.clone().upgrade(Ttl::Never, None), None)
+            }
             PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request } => {
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.key.clone()));
             }
@@ -103,7 +104,7 @@ impl Witness {
             (
                 Some(PendingCall::Put { request, quorum }),
                 PeerServiceResponse::Forward(Ok(reply)) | PeerServiceResponse::ForwardIf(Ok(reply)),
-            ) => self.check_write_context(&quorum.key, request, reply, link),
+            ) => self.check_write_context(&quorum.key, request, &reply.clone().into(), link),
             (Some(PendingCall::PeerRead(key)), PeerServiceResponse::ReadDigest(Ok(digest))) => {
                 digest.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
             }
@@ -118,19 +119,8 @@ impl Witness {
 
     fn client_request(&mut self, call: CallId, request: &DataServiceRequest) {
         match request {
-            DataServiceRequest::Put { request } | DataServiceRequest::PutForGood { request } => {
-                self.write_requested(call, request);
-            }
-            DataServiceRequest::PutFor { request } => self.write_requested(call, &request.put),
-            DataServiceRequest::PutIf { request } => {
-                self.conditional_write_requested(call, &request.write.put, Some(request.write.condition));
-            }
-            DataServiceRequest::PutLasting { request } => {
-                self.conditional_write_requested(call, &request.put, request.condition);
-            }
-            DataServiceRequest::Get { request }
-            | DataServiceRequest::GetLasting { request }
-            | DataServiceRequest::GetAnnotated { request } => {
+            DataServiceRequest::Put { request } => self.write_requested(call, request, request.condition),
+            DataServiceRequest::Get { request } if !request.options.own_copy => {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
                 let quorum = QuorumRequest { key: request.key.clone(), levels, since: self.ring_log.lowest_epoch() };
                 let (waits_for_repair, sent) = (request.wait_for_repair, time::now());
@@ -142,26 +132,11 @@ impl Witness {
 
     fn client_response(&mut self, call: CallId, response: &DataServiceResponse, link: &str) {
         match (self.pending_calls.remove(&call), response) {
-            (
-                Some(PendingCall::Put { request, quorum }),
-                DataServiceResponse::Put(Ok(reply))
-                | DataServiceResponse::PutFor(Ok(reply))
-                | DataServiceResponse::PutForGood(Ok(reply))
-                | DataServiceResponse::PutIf(Ok(reply))
-                | DataServiceResponse::PutLasting(Ok(PutReplyWithExpiry { written: reply, .. })),
-            ) => {
+            (Some(PendingCall::Put { request, quorum }), DataServiceResponse::Put(Ok(reply))) => {
                 self.check_acknowledgement(&quorum, request, reply);
                 self.check_write_context(&quorum.key, request, reply, link);
             }
-            (
-                Some(PendingCall::Get { quorum, waits_for_repair, sent }),
-                DataServiceResponse::Get(Ok(reply))
-                | DataServiceResponse::GetLasting(Ok(GetReplyWithExpiry { got: reply, .. }))
-                | DataServiceResponse::GetAnnotated(Ok(GetReplyWithMetadata {
-                    got: GetReplyWithExpiry { got: reply, .. },
-                    ..
-                })),
-            ) => {
+            (Some(PendingCall::Get { quorum, waits_for_repair, sent }), DataServiceResponse::Get(Ok(reply))) => {
                 self.check_read(&quorum, reply);
                 if waits_for_repair {
                     self.check_repair(&quorum, reply, sent);
@@ -171,12 +146,9 @@ impl Witness {
         }
     }
 
-    /// Records that a client or a forwarding node has sent a write.
-    fn write_requested(&mut self, call: CallId, put: &Put) {
-        self.conditional_write_requested(call, put, None);
-    }
-
-    fn conditional_write_requested(&mut self, call: CallId, put: &Put, condition: Option<Condition>) {
+    /// Records that a client or a forwarding node has sent a write. `condition` is the client's. A forwarding node has already turned the
+    /// condition into a context.
+    fn write_requested(&mut self, call: CallId, put: &PutRequest, condition: Option<Condition>) {
         let context = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context));
         let is_blind_delete = put.context.is_none() && put.value == Value::Tombstone;
         let supersedes = match self.mode(&put.key) {
@@ -189,10 +161,10 @@ impl Witness {
         if is_blind_delete {
             self.ledger.note_blind_delete(&put.key);
         }
-        self.ledger.request_sent(put.request, supersedes, &put.value);
+        self.ledger.request_sent(put.request_id, supersedes, &put.value);
         let levels = Levels { replicas: put.w, primaries: put.pw };
         let quorum = QuorumRequest { key: put.key.clone(), levels, since: self.ring_log.lowest_epoch() };
-        self.pending_calls.insert(call, PendingCall::Put { request: put.request, quorum });
+        self.pending_calls.insert(call, PendingCall::Put { request: put.request_id, quorum });
     }
 
     fn check_acknowledgement(&mut self, quorum: &QuorumRequest, request: RequestId, reply: &PutReply) {

@@ -9,11 +9,10 @@ use starling_core::condition::Condition;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::metadata::{CONTENT_TYPE, Metadata};
 use starling_core::object::Value;
-use starling_core::quorum::Level;
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_proto::call_within;
 use starling_proto::connection::{client_limits, client_transport};
-use starling_proto::data::{self, ConditionalPut, DataServiceClient, PutIf, PutWithTtl, RequestError, Ttl};
+use starling_proto::data::{DataServiceClient, PutRequest, RequestError, Ttl};
 use starling_proto::hello::{Class, Hello};
 use starling_proto::network::dial;
 
@@ -163,28 +162,18 @@ impl WorkloadClient {
             return WriteResult::NotApplied;
         };
         let service = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
-        let (ttl, condition) = (write.ttl.filter(|_| write.value.is_some()), write.condition);
-        let put = data::Put {
-            key: parameters.key.clone(),
-            value: write.value.map_or(Value::Tombstone, |bytes| Value::new(bytes, None, metadata_of(write.request))),
+        let ttl = write.ttl.filter(|_| write.value.is_some()).map_or(Ttl::BucketDefault, Ttl::For);
+        let value = write.value.map_or(Value::Tombstone, |bytes| Value::new(bytes, None, metadata_of(write.request)));
+        let put = PutRequest {
             context: write.context,
-            request: write.request,
             w: parameters.levels.replicas,
             pw: parameters.levels.primaries,
-            r: Level::Default,
+            ttl,
+            condition: write.condition,
+            ..PutRequest::new(parameters.key.clone(), value, write.request)
         };
         let timeout = DIRECT_TIMEOUT - DIAL_TIMEOUT;
-        let call = async {
-            match (condition, ttl) {
-                (Some(condition), ttl) => {
-                    let lasts = ttl.map_or(Ttl::BucketDefault, Ttl::For);
-                    let write = ConditionalPut { put, condition };
-                    service.put_if(call_within(timeout), PutIf { write, lasts }).await
-                }
-                (None, Some(lifetime)) => service.put_for(call_within(timeout), PutWithTtl { put, lifetime }).await,
-                (None, None) => service.put(call_within(timeout), put).await,
-            }
-        };
+        let call = service.put(call_within(timeout), put);
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(Ok(written))) => WriteResult::Acknowledged {
                 context: written.context,

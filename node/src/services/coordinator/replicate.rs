@@ -1,4 +1,4 @@
-//! Coordinates a write: applies it to this node's copy, and sends the result to the other replicas.
+//! The last step of a put: applies the write to this node's copy, and sends the result to the other replicas.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,30 +6,23 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use starling_core::coordinate::{Coordinated, Write as StoreWrite, WriteRefused};
-use starling_core::fault::{self, Fault};
-use starling_core::hlc::Hlc;
-use starling_core::ids::{Birth, NodeId, RequestId};
+use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, SiblingMode};
+use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::put::{Action, Answer, Event, Plan, Put as Machine, Verdict};
-use starling_core::quorum::{InvalidQuorum, Level, Quorum};
+use starling_core::put::{Action, Answer, Event, Plan, Put as Machine};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::control::KeyLimit;
-use starling_proto::data::{Put, PutReply, RequestError};
+use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::peer::Store;
 use starling_storage::StoreError;
 use tokio::sync::oneshot;
 
-use crate::cluster::Cluster;
 use crate::services::coordinator::calls_in_flight::CallsInFlight;
-use crate::services::coordinator::put::Write;
 use crate::services::coordinator::refused_writes::exceeded_limit;
-use crate::services::coordinator::response::{context_of, seen_by_writer};
-use crate::services::coordinator::route::outcome_unknown;
-use crate::services::coordinator::{Coordinator, Request, Task, invalid};
+use crate::services::coordinator::{Coordinator, Task};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
 
@@ -43,122 +36,10 @@ enum StepResult {
     Replica(Event),
 }
 
-impl Coordinator {
-    /// Coordinates a write on this node.
-    ///
-    /// # Errors
-    /// [`RequestError::WriteOutcomeUnknown`] below the quorum. Otherwise nothing was done.
-    pub(super) async fn coordinate(self: Arc<Self>, request: Request, write: Write) -> Result<PutReply, RequestError> {
-        let Write { put, condition } = write;
-        let ring = Arc::clone(&request.ring);
-        let (key, mode) = (put.key.clone(), ring.read().rules(put.key.bucket()).mode);
-        let ((w, pw), quorum) = (self.write_levels(&request, &put), self.write_quorum(&request, &put)?);
-        self.check_clock(mode)?;
-        let now = self.cluster.expiry_time().now;
-        let write = StoreWrite {
-            seen: seen_by_writer(&ring, &put)?,
-            value: put.value,
-            request: put.request,
-            condition,
-            mode,
-            wall: Hlc::from_millis(now.0),
-            fresh_birth: Birth(rand::random()),
-        };
-        let task = Task::begin(&self, request, key.clone(), |link| &link.writes)?;
-        let plan = task.write_plan(&self.cluster, w, pw).map_err(invalid)?;
-        let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
-        self.counters.writes_coordinated.add(1);
-        let (reply, answer) = oneshot::channel();
-        let work = task.write(Arc::clone(&self), admitted, plan, write, reply).boxed();
-        let answer = self.cluster.tasks.run_until_answered(work, answer).await;
-        let (answer, minted) = answer.unwrap_or_else(|| Err(outcome_unknown(quorum)))?;
-        self.admission.note_answered(began);
-        if let Some(minted) = &minted {
-            self.counters.longest_clock.raise_to(minted.object.clock().len() as u64);
-        }
-        let Answer { verdict, quorum, acknowledged, replicas } = answer;
-        tracing::debug!(?key, ?verdict, ?acknowledged, "coordinated a write");
-        match (verdict, minted.as_deref()) {
-            (Verdict::NothingDone(refusal), _) => {
-                // The queue of the writer was full. Admission counts only its own refusals.
-                self.counters.requests_refused.add(u64::from(refusal == Refusal::Overloaded));
-                Err(RequestError::Refused(refusal))
-            }
-            (Verdict::Unknown, _) | (Verdict::Acknowledged, None) => {
-                self.counters.quorums_missed.add(1);
-                Err(RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas })
-            }
-            (Verdict::Acknowledged, Some(Minted { object, how })) => Ok(PutReply {
-                siblings: object.present(mode, now).len(),
-                context: stands_alone(object, put.request).then(|| context_of(&ring, &key, object.seen())),
-                repeated: *how == Coordinated::Repeated,
-                quorum,
-                acknowledged,
-                replicas,
-            }),
-        }
-    }
-
-    /// Each coordinator applies the bucket's setting for each ring, because the number of replicas may have changed.
-    fn write_levels(&self, request: &Request, put: &Put) -> (Level, Level) {
-        let copies = request.ring.read().replicas_of(put.key.bucket());
-        let settings = self.cluster.store.bucket_settings(&put.key);
-        (settings.w_for(put.w, copies), settings.pw_for(put.pw, copies))
-    }
-
-    pub(super) fn write_quorum(&self, request: &Request, put: &Put) -> Result<Quorum, RequestError> {
-        let copies = request.ring.read().replicas_of(put.key.bucket());
-        let (w, pw) = self.write_levels(request, put);
-        Quorum::of_write(w, pw, copies).map_err(invalid)
-    }
-
-    /// Tells the operator of a key that takes no more writes. Only debug lines contain keys.
-    fn note_refused_write(&self, key: &ObjectKey, refused: &WriteRefused) {
-        tracing::debug!(?key, %refused, "refused a write");
-        let Some(limit) = exceeded_limit(refused) else { return };
-        match limit {
-            KeyLimit::Siblings => self.counters.refused_siblings.add(1),
-            KeyLimit::Bytes => self.counters.refused_object_size.add(1),
-        }
-        self.refused_writes.note(key, limit, Instant::now());
-        let bucket = key.bucket().as_str();
-        tracing::warn!(bucket, %refused, "refused a write; `starling doctor` names the key");
-    }
-
-    /// R6: with a clock that is ahead, this write would win over later ones.
-    fn check_clock(&self, mode: SiblingMode) -> Result<(), RequestError> {
-        let ahead = || self.cluster.clock_skew().unwrap_or_default().ahead;
-        match mode {
-            SiblingMode::LastWriteWins if ahead() > self.cluster.config.max_clock_drift => {
-                Err(RequestError::Refused(Refusal::ClockDrift))
-            }
-            SiblingMode::LastWriteWins | SiblingMode::Keep => Ok(()),
-        }
-    }
-}
-
-/// Whether the write is the only sibling, so that its writer knows all of the object.
-fn stands_alone(object: &Object, request: RequestId) -> bool {
-    matches!(object.siblings(), [only] if only.request == request) || fault::is_on(Fault::ContextOfTheUnseen)
-}
-
 impl Task {
-    /// Without the fallbacks: see [`Machine::may_need_fallbacks`].
-    fn write_plan(&self, cluster: &Cluster, w: Level, pw: Level) -> Result<Plan, InvalidQuorum> {
-        let primaries = self.request.ring.primaries(&self.key);
-        Ok(Plan {
-            coordinator: cluster.id(),
-            primaries: self.candidates(cluster, &primaries.all()),
-            fallbacks: Vec::new(),
-            quorums: primaries.write_quorums(w, pw)?,
-            deadline: self.time_limit(),
-            give_up_after: cluster.config.replica_timeout,
-        })
-    }
-
     /// Runs the state machine to its end. Replies as soon as the outcome is decided. The write stays admitted, because its
     /// value stays in memory until the last replica has answered.
-    async fn write(
+    pub(super) async fn replicate(
         self,
         coordinator: Arc<Coordinator>,
         _admitted: Admitted,
@@ -269,6 +150,21 @@ impl Task {
             })
         }
         .boxed()
+    }
+}
+
+impl Coordinator {
+    /// Tells the operator that a key accepts no more writes. The key itself is logged only at debug level.
+    fn note_refused_write(&self, key: &ObjectKey, refused: &WriteRefused) {
+        tracing::debug!(?key, %refused, "refused a write");
+        let Some(limit) = exceeded_limit(refused) else { return };
+        match limit {
+            KeyLimit::Siblings => self.counters.refused_siblings.add(1),
+            KeyLimit::Bytes => self.counters.refused_object_size.add(1),
+        }
+        self.refused_writes.note(key, limit, Instant::now());
+        let bucket = key.bucket().as_str();
+        tracing::warn!(bucket, %refused, "refused a write; `starling doctor` names the key");
     }
 }
 

@@ -1,0 +1,172 @@
+//! A full read: asks all primaries, merges their answers, and repairs the replicas that are behind.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use starling_core::get::{Action, Answer, Event, Get as Machine, HintHolder, Plan};
+use starling_core::ids::NodeId;
+use starling_core::object::Object;
+use starling_core::preference::PreferenceList;
+use starling_core::quorum::{InvalidQuorum, Quorum};
+use starling_core::report::{Failure, Role};
+use starling_proto::data::{GetRequest, RequestError};
+use starling_proto::hello::Class;
+use starling_proto::peer::{Read, Store};
+use tokio::sync::oneshot;
+
+use crate::local_store::store_failure;
+use crate::services::coordinator::calls_in_flight::CallsInFlight;
+use crate::services::coordinator::{Coordinator, Request, Task, invalid};
+use crate::support::admission::Admitted;
+use crate::support::telemetry::labels::LegCall;
+
+impl Coordinator {
+    pub(super) async fn full_read(
+        self: &Arc<Self>,
+        request: Request,
+        get: GetRequest,
+        quorum: Quorum,
+        mut admitted: Admitted,
+    ) -> Result<Answer, RequestError> {
+        let task = Task::begin(self, request, get.key.clone(), |link| &link.reads)?;
+        let plan = task.read_plan(self, &get, quorum).map_err(invalid)?;
+        self.counters.reads_coordinated.add(1);
+        let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
+        // Admitted until the last repair has ended.
+        let work = async move { task.read_and_repair(&coordinator, plan, &mut admitted, reply).await };
+        let answer = self.cluster.tasks.run_until_answered(work.boxed(), answer).await;
+        let answer = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;
+        tracing::debug!(key = ?get.key, met = answer.met, counted = ?answer.counted, "coordinated a read");
+        Ok(answer)
+    }
+
+    /// The primaries for which other nodes hold hints.
+    fn hinted(&self, list: &PreferenceList) -> Vec<HintHolder> {
+        let hints_for = |primary: &NodeId| {
+            let primary = *primary;
+            self.cluster.holders_of_hints_for(primary).into_iter().map(move |holder| HintHolder { primary, holder })
+        };
+        list.primaries().iter().flat_map(hints_for).collect()
+    }
+}
+
+impl Task {
+    fn read_plan(&self, coordinator: &Coordinator, get: &GetRequest, quorum: Quorum) -> Result<Plan, InvalidQuorum> {
+        let preference = self.request.ring.preference(&self.key);
+        let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
+        let (reads, primaries) = (preference.reads(), preference.primaries());
+        let fallbacks: Vec<NodeId> =
+            reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
+        Ok(Plan {
+            primaries: self.candidates(&coordinator.cluster, &primaries.all()),
+            fallbacks: self.candidates(&coordinator.cluster, &fallbacks),
+            hinted: coordinator.hinted(reads),
+            quorum,
+            wait_for_repair: repair_quorums.is_some(),
+            repair_quorums: repair_quorums.unwrap_or_default(),
+            deadline: self.time_limit(),
+            wall: coordinator.cluster.expiry_time().now,
+            give_up_after: coordinator.cluster.config.replica_timeout,
+        })
+    }
+
+    /// Runs the state machine to its end. Replies as soon as the answer is decided.
+    async fn read_and_repair(
+        self,
+        coordinator: &Coordinator,
+        plan: Plan,
+        admitted: &mut Admitted,
+        reply: oneshot::Sender<Result<Answer, RequestError>>,
+    ) {
+        let (mut machine, mut actions) = Machine::start(plan);
+        let mut running = CallsInFlight::new(self.begun);
+        let (mut reply, mut is_size_known) = (Some(reply), false);
+        loop {
+            for action in std::mem::take(&mut actions) {
+                match action {
+                    Action::Ask { node } => running.push(self.ask(coordinator, node)),
+                    Action::Repair { node, role, object } => {
+                        coordinator.counters.read_repairs.add(1);
+                        running.push(self.repair(coordinator, node, role, object));
+                    }
+                    Action::Answer(answer) => {
+                        coordinator.count_hedges(&answer.replicas);
+                        drop(reply.take().map(|reply| reply.send(Ok(answer))));
+                    }
+                }
+            }
+            if machine.is_done() {
+                return;
+            }
+            let wake = machine.next_wake(self.begun.elapsed()).map(|at| self.begun + at);
+            let event = running.next(wake).await.unwrap_or(Event::Tick);
+            if let Event::Reply { object: Some(object), .. } = &event
+                && !std::mem::replace(&mut is_size_known, true)
+                && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.value_bytes())
+            {
+                return drop(reply.take().map(|reply| reply.send(Err(overloaded))));
+            }
+            actions = machine.step(self.begun.elapsed(), event);
+        }
+    }
+
+    fn ask<'a>(&self, coordinator: &'a Coordinator, node: NodeId) -> BoxFuture<'a, Event> {
+        let (key, epoch, trace) = (self.key.clone(), self.epoch(), self.request.trace);
+        async move {
+            let cluster = &coordinator.cluster;
+            let leg = coordinator.telemetry.leg(trace, LegCall::Read, node);
+            let reply = if node == cluster.id() {
+                cluster.store.read_copy(epoch, key).await.map_err(store_failure)
+            } else {
+                match cluster.links.get(node, Class::Peer) {
+                    Some(link) => link.read(Read { epoch, key }, leg.trace(), cluster.config.replica_timeout).await,
+                    None => Err(Failure::Unreachable),
+                }
+            };
+            leg.end(reply.as_ref().err().copied());
+            match reply {
+                Ok((standing, object)) => Event::Reply { from: node, standing, object },
+                Err(failure) => {
+                    cluster.note_failure(node, failure);
+                    Event::Failed { by: node, failure }
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn repair<'a>(
+        &self,
+        coordinator: &'a Coordinator,
+        node: NodeId,
+        role: Role,
+        object: Object,
+    ) -> BoxFuture<'a, Event> {
+        let (key, epoch, gc_fence, trace) = (self.key.clone(), self.epoch(), self.gc_rounds_over(), self.request.trace);
+        async move {
+            let cluster = &coordinator.cluster;
+            let leg = coordinator.telemetry.leg(trace, LegCall::Repair, node);
+            let repaired = if node == cluster.id() {
+                cluster.store.merge(epoch, gc_fence, key, object, role).await.map_err(store_failure)
+            } else {
+                match cluster.links.get(node, Class::Peer) {
+                    Some(link) => {
+                        let store = Store { epoch, key, object, role };
+                        link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await
+                    }
+                    None => Err(Failure::Unreachable),
+                }
+            };
+            leg.end(repaired.err());
+            match repaired {
+                Ok(()) => Event::Repaired { node },
+                Err(failure) => {
+                    cluster.note_failure(node, failure);
+                    Event::RepairFailed { node, failure }
+                }
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,89 @@
+//! The data service of protocol 2. Its lines are in `data.golden`.
+
+use std::time::Duration;
+
+use starling_core::condition::Condition;
+use starling_core::hlc::Hlc;
+use starling_core::options::NoOptions;
+use starling_core::quorum::Level;
+use starling_core::wall::WallTime;
+use starling_proto::data::{
+    BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
+    KeysRequest, LocateRequest, OtherError, PutReply, RequestError, SiblingView, Ttl, WithOptions,
+};
+
+use crate::data::location;
+use crate::examples::{bucket, bytes, clock, dot, key, layout, metadata, put, quorum, report, text, written};
+use crate::table::{Table, every};
+
+const LATER: WallTime = WallTime(1_800_000_000_000);
+
+#[test]
+fn the_data_service_has_not_changed() {
+    let mut table = Table::default();
+    add_requests(&mut table);
+    add_responses(&mut table);
+    table.compare("data.golden");
+}
+
+fn add_requests(table: &mut Table) {
+    table.heading("data: requests");
+    every!(table, DataServiceRequest {
+        Get => DataServiceRequest::Get {
+            request: GetRequest { r: Level::Count(2), wait_for_repair: true, ..GetRequest::new(key()) },
+        },
+        Put => DataServiceRequest::Put { request: put().upgrade(Ttl::For(Duration::from_millis(1_500)), None) },
+        Keys => DataServiceRequest::Keys {
+            request: KeysRequest { prefix: bytes("p"), after: Some(bytes("pa")), ..KeysRequest::new(bucket()) },
+        },
+        Buckets => DataServiceRequest::Buckets { request: BucketsRequest::default() },
+        Locate => DataServiceRequest::Locate { request: LocateRequest::new(key()) },
+        Layout => DataServiceRequest::Layout { options: NoOptions {} },
+    });
+    table.heading("data: options");
+    table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
+    let mut request = put().upgrade(Ttl::Keep, Some(Condition::Unchanged));
+    request.options.read_expiry = Some(LATER);
+    table.row("read_expiry", &DataServiceRequest::Put { request });
+}
+
+fn add_responses(table: &mut Table) {
+    let page = KeysPage { keys: vec![bytes("pb"), bytes("pc")], next: Some(bytes("pc")) };
+    table.heading("data: responses");
+    every!(table, DataServiceResponse {
+        Get => DataServiceResponse::Get(Ok(found())),
+        Put => DataServiceResponse::Put(Ok(PutReply { expiry: Expiry::At(LATER), ..written().into() })),
+        Keys => DataServiceResponse::Keys(Ok(WithOptions::new(page))),
+        Buckets => DataServiceResponse::Buckets(Ok(WithOptions::new(vec![bucket()]))),
+        Locate => DataServiceResponse::Locate(Ok(WithOptions::new(location()))),
+        Layout => DataServiceResponse::Layout(Ok(WithOptions::new(layout()))),
+    });
+    let other =
+        OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };
+    table.row("Get, failed", &DataServiceResponse::Get(Err(RequestError::Other(Box::new(other)))));
+    table.heading("Effect");
+    every!(table, Effect {
+        NothingDone => Effect::NothingDone,
+        TryElsewhere => Effect::TryElsewhere,
+        OutcomeUnknown => Effect::OutcomeUnknown,
+    });
+}
+
+fn found() -> GetReply {
+    let sibling = SiblingView {
+        value: bytes("value"),
+        dot: dot(),
+        stamp: Hlc::from_millis(1_700_000_000_000),
+        expires: Some(LATER),
+        metadata: metadata(),
+        options: NoOptions {},
+    };
+    GetReply {
+        siblings: vec![sibling],
+        context: Some(bytes("context")),
+        clock: clock(),
+        quorum: Some(quorum()),
+        replicas: vec![report()],
+        ..GetReply::default()
+    }
+}
