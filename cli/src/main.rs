@@ -1,31 +1,34 @@
-//! `starling`, the command line.
+//! `starling`, the CLI.
 //!
-//! clap parses the arguments (`args.rs`). A command (`commands/`) asks the cluster, and returns a report (`report/`), which is
-//! printed as text or as JSON. `docs/reference/json.md` documents the JSON. The reports that HTTP serves too are made in
-//! `starling-admin`.
+//! The modules are layers. Each layer uses only the layers that are listed before it.
 //!
-//! Where to read next: `commands/get.rs` and `report/get.rs` for the simplest command; `session.rs` for connections to data,
-//! `admin.rs` for administration, `login/` for who connects; `failure.rs` for the exit codes.
+//! | layer | job |
+//! | --- | --- |
+//! | `output` | prints text and JSON; failures and their exit codes |
+//! | `report` | the result of each command, as data that prints itself |
+//! | `args` | the shared flags, environment variables, and the configuration file |
+//! | `connect` | authenticates, and connects to the cluster |
+//! | `commands` | a module for each command: asks the cluster, and prints a report |
+//! | `dispatch` | parses the whole command line, and runs its command |
+//! | `shell` | dispatches one line after another |
 //!
-//! Left out on purpose: everything that an application needs (that is `starling-client`), and RocksDB.
+//! Where to read next: `commands/get.rs` and `report/get.rs` are the simplest command.
+//!
+//! Left out on purpose: everything that an application needs (`starling-client`), the reports that HTTP serves too
+//! (`starling-admin`), the file formats of imports and exports (`starling-import`), and RocksDB.
 
-mod admin;
 mod analysis;
 mod args;
 mod commands;
+mod connect;
+mod dispatch;
 #[cfg(test)]
 #[path = "../../admin/tests/support/examples.rs"]
 mod examples;
 mod export_file;
-mod failure;
-mod login;
-mod member;
-mod mistakes;
 mod output;
 mod report;
-mod session;
-mod settings;
-mod tracing;
+mod shell;
 
 use std::env;
 use std::process::ExitCode;
@@ -33,9 +36,9 @@ use std::process::ExitCode;
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::Cli;
-use crate::failure::Failure;
-use crate::output::{Format, Out};
+use crate::dispatch::mistakes::refuse;
+use crate::dispatch::{Cli, Command};
+use crate::output::{Failure, Format, Out};
 
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
@@ -47,10 +50,7 @@ fn main() -> ExitCode {
         }
     };
     let out = Out::new(cli.global.output);
-    run(cli, &out).unwrap_or_else(|failure| {
-        out.fail(&failure);
-        failure.exit()
-    })
+    run(cli, &out).unwrap_or_else(|failure| out.exit_with(&failure))
 }
 
 fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
@@ -62,7 +62,10 @@ fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         let _guard = runtime.enter();
         exit_on_interrupt(hint, out)?;
     }
-    let ended = runtime.block_on(commands::run(cli, out));
+    let ended = match cli.command {
+        Command::Shell => runtime.block_on(shell::run(&cli.global, out)),
+        _ => runtime.block_on(dispatch::run(cli, out)),
+    };
     // The command has awaited everything that matters.
     runtime.shutdown_background();
     ended
@@ -79,20 +82,4 @@ fn exit_on_interrupt(hint: String, out: &Out) -> Result<(), Failure> {
         std::process::exit(failure.kind.code().into())
     });
     Ok(())
-}
-
-/// Prints why a command line cannot be parsed. Help and version are no failures.
-fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
-    let error = mistakes::explain(error, words);
-    if !error.use_stderr() {
-        // It does not matter if nobody reads it.
-        let _ = error.print();
-        return ExitCode::SUCCESS;
-    }
-    let failure = Failure::from_clap(&error);
-    match format {
-        Format::Json => Out::new(format).fail(&failure),
-        Format::Human => drop(error.print()),
-    }
-    failure.exit()
 }

@@ -3,7 +3,6 @@
 //! Nothing here connects to a node or prints anything.
 
 pub mod diagnosis;
-pub mod identity;
 pub mod impact;
 pub mod peer_checks;
 pub mod refused_writes;

@@ -20,13 +20,12 @@ use starling_core::wall::Lifetime;
 use starling_proto::access::Whoami;
 use starling_proto::control::SettingsChange;
 
-use crate::admin::may_read_metrics;
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
-use crate::failure::{Failure, Intent};
-use crate::member::MemberConnection;
-use crate::output::Out;
-use crate::session::impossible;
+use crate::connect::admin::may_read_metrics;
+use crate::connect::member::MemberConnection;
+use crate::connect::session::impossible;
+use crate::output::{Failure, Intent, Out};
 
 const EXAMPLES: &str = "\
 Examples:

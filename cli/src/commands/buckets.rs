@@ -5,10 +5,9 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::args::{Global, Timeout};
-use crate::failure::{Failure, Intent};
-use crate::output::Out;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
 use crate::report::listing::BucketsReport;
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

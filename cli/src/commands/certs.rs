@@ -11,10 +11,8 @@ use starling_security::{
     AUTHORITY_LIFETIME, CERTIFICATE_LIFETIME, CertificateInfo, Folder, SecurityError, forbid_core_dumps,
 };
 
-use crate::args::{Global, parse_duration};
-use crate::failure::Failure;
-use crate::login::LoginOptions;
-use crate::output::Out;
+use crate::args::{Global, LoginOptions, parse_duration};
+use crate::output::{Failure, Out};
 use crate::report::certs::{CertsReport, Done, is_authority, stem};
 use crate::report::wall_time;
 

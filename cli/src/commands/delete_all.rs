@@ -14,10 +14,9 @@ use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, bytes_parser, parse_duration};
-use crate::failure::{FAILED, Failure, Intent, UNDECIDED};
-use crate::output::Out;
+use crate::connect::session::Session;
+use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -14,12 +14,11 @@ use starling_local::{ClusterView, LocalCluster, NodeState};
 use starling_proto::control::{PeerHealth, PeerProbe, PeerView, RefusedWrites};
 use starling_proto::problems::NodeProblem;
 
-use crate::admin::AdminSession;
 use crate::analysis::diagnosis::{NodeProbe, diagnose};
 use crate::args::Global;
-use crate::failure::{FAILED, Failure};
-use crate::login::warn_of_expiry;
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::connect::login::warn_of_expiry;
+use crate::output::{FAILED, Failure, Out};
 use crate::report::doctor::DoctorReport;
 use crate::report::wall_time;
 

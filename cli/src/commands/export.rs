@@ -22,11 +22,10 @@ use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, bytes_parser, parse_duration};
+use crate::connect::session::Session;
 use crate::export_file::{Entry, ExportError, FORMAT, Header, Line, Lines, Packed, PartialExport, Totals, fields_of};
-use crate::failure::{Failure, Intent};
-use crate::output::{Out, json_line};
+use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
-use crate::session::Session;
 
 /// An export holds data that only some users may read.
 const MODE: u32 = 0o600;

@@ -9,12 +9,11 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, Timeout};
-use crate::failure::{Failure, Intent, NOT_FOUND};
-use crate::output::Out;
+use crate::commands::trace::traced;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, NOT_FOUND, Out};
 use crate::report::get::GetReport;
 use crate::report::trace::Traced;
-use crate::session::Session;
-use crate::tracing::traced;
 
 const EXAMPLES: &str = "\
 Examples:

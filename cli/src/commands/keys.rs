@@ -11,10 +11,9 @@ use starling_core::name::BucketName;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
 use crate::args::{Global, bytes_parser, parse_duration};
-use crate::failure::{Failure, Intent};
-use crate::output::Out;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
 use crate::report::listing::KeysReport;
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

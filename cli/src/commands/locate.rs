@@ -6,9 +6,8 @@ use clap::Args;
 use starling_admin::locate::LocateReport;
 
 use crate::args::{Global, KeyArgs, Timeout};
-use crate::failure::{Failure, Intent};
-use crate::output::Out;
-use crate::session::Session;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,11 +16,10 @@ use starling_core::token::Partition;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView, VerifiedPage};
 use starling_proto::deadline_in;
 
-use crate::admin::{AdminSession, require_answer};
 use crate::args::{Global, parse_duration};
 use crate::commands::top::{self, TopArgs};
-use crate::failure::{FAILED, Failure, Intent, Kind};
-use crate::output::Out;
+use crate::connect::admin::{AdminSession, require_answer};
+use crate::output::{FAILED, Failure, Intent, Kind, Out};
 use crate::report::node::{DrainReport, InfoReport, ReplaceDiskReport};
 use crate::report::repair::VerifyReport;
 

@@ -15,12 +15,11 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs, bytes_parser, parse_duration};
-use crate::failure::{Failure, Intent};
-use crate::output::Out;
+use crate::commands::trace::traced;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
 use crate::report::trace::Traced;
 use crate::report::write::WriteReport;
-use crate::session::Session;
-use crate::tracing::traced;
 
 const EXAMPLES: &str = "\
 Examples:

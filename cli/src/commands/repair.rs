@@ -13,10 +13,9 @@ use starling_core::token::Partition;
 use starling_proto::control::{RepairProgress, RepairScope};
 use starling_proto::deadline_in;
 
-use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
-use crate::failure::{FAILED, Failure, Kind};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{FAILED, Failure, Kind, Out};
 use crate::report::repair::RepairReport;
 
 const EXAMPLES: &str = "\

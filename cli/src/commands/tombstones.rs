@@ -4,10 +4,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::admin::AdminSession;
 use crate::args::Global;
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:

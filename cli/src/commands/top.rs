@@ -5,11 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use starling_admin::top::TopReport;
 
-use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
 use crate::commands::watch::watch;
-use crate::failure::{Failure, Kind};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Kind, Out};
 
 const EXAMPLES: &str = "\
 Examples:

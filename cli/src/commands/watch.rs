@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::failure::Failure;
-use crate::output::Out;
-use crate::report::Report;
+use crate::output::{Failure, Out, Report};
 
 pub const EVERY: Duration = Duration::from_secs(1);
 /// The watch ends after this many failures in a row.

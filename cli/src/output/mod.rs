@@ -1,20 +1,22 @@
 //! Output: reports go to standard output, everything else to standard error.
 
+pub mod explain;
+pub mod failure;
 mod page;
 mod terminal;
 
 use std::cell;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-pub use self::page::{Cell, Page, Table};
+pub use self::failure::{ErrorReport, FAILED, Failure, Intent, Kind, NOT_FOUND, UNDECIDED};
+pub use self::page::{Cell, Page, Report, Table};
 pub use self::terminal::{Terminal, Tone};
-use crate::failure::{Failure, Kind};
-use crate::report::{ErrorReport, Report};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
@@ -105,6 +107,12 @@ impl Out {
             (_, Format::Human) => self.tell(|page| report.show(page)),
             (_, Format::Json) => self.write_stderr(&format!("{}\n", json_line(&report))),
         }
+    }
+
+    /// Prints the failure, and returns its exit code.
+    pub fn exit_with(&self, failure: &Failure) -> ExitCode {
+        self.fail(failure);
+        failure.exit()
     }
 
     /// A line that moves during a wait, if standard error is a terminal.

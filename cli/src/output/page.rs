@@ -5,6 +5,24 @@ use comfy_table::{Attribute, CellAlignment, Color, ContentArrangement};
 
 use crate::output::terminal::{NODE_COLOURS, Terminal, Tone};
 
+/// A result that can be shown as text.
+pub trait Report {
+    /// Writes the report for people.
+    fn show(&self, page: &mut Page);
+
+    fn human(&self, terminal: Terminal) -> String {
+        let mut page = Page::new(terminal);
+        self.show(&mut page);
+        page.into_text()
+    }
+
+    /// The text without colours, in lines of any length.
+    #[cfg(test)]
+    fn text(&self) -> String {
+        self.human(Terminal::plain())
+    }
+}
+
 /// The text of a report, written from top to bottom for one terminal.
 pub struct Page {
     terminal: Terminal,

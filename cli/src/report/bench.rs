@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use starling_admin::units::{count, latency, plural, size};
 
-use crate::failure::Kind;
+use crate::output::Kind;
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 

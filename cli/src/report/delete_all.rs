@@ -6,7 +6,7 @@ use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural};
 
-use crate::failure::Kind;
+use crate::output::Kind;
 use crate::output::{Page, Tone};
 use crate::report::Report;
 

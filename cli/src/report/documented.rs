@@ -9,14 +9,15 @@ use starling_admin::ring::RingReport;
 use starling_core::ids::NodeId;
 use starling_core::report::{Outcome, Repair, ReplicaReport, Role};
 
-use crate::failure::{Failure, Kind};
-use crate::output::json_line;
+use crate::output::failure::tests;
+use crate::output::{ErrorReport, json_line};
+use crate::output::{Failure, Kind};
 use crate::report::explain::tests::{a_write, names, report as replica};
 use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::get::GetReport;
 use crate::report::{
-    ErrorReport, access, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import,
-    listing, local, locate, node, plan, repair, restore, tests, tombstones, top, trace, transfers, write,
+    access, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
+    local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, write,
 };
 
 const DOCUMENT: &str = include_str!("../../../docs/reference/json.md");

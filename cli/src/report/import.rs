@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural, size};
 
-use crate::failure::Kind;
+use crate::output::Kind;
 use crate::output::{Page, Tone, shortened};
 use crate::report::Report;
 

@@ -18,7 +18,6 @@ pub mod delete_all;
 pub mod doctor;
 #[cfg(test)]
 mod documented;
-pub mod explain;
 pub mod export;
 pub mod force;
 pub mod get;
@@ -43,48 +42,13 @@ pub mod write;
 use std::fmt::Display;
 use std::time::SystemTime;
 
-use serde::{Serialize, Serializer};
+use serde::Serializer;
 use starling_admin::SilentNode;
 use starling_core::wall::WallTime;
 
-use crate::failure::Failure;
-use crate::output::{Page, Terminal, Tone};
-use crate::report::explain::Explain;
-
-pub trait Report {
-    /// Writes the report for people.
-    fn show(&self, page: &mut Page);
-
-    fn human(&self, terminal: Terminal) -> String {
-        let mut page = Page::new(terminal);
-        self.show(&mut page);
-        page.into_text()
-    }
-
-    /// The text without colours, in lines of any length.
-    #[cfg(test)]
-    fn text(&self) -> String {
-        self.human(Terminal::plain())
-    }
-}
-
-#[derive(Debug, Serialize)]
-pub struct ErrorReport<'a> {
-    pub error: &'a Failure,
-}
-
-impl Report for ErrorReport<'_> {
-    fn show(&self, page: &mut Page) {
-        let Failure { message, hint, replicas, .. } = self.error;
-        page.labelled("error:", Tone::Bad, message);
-        if !replicas.is_empty() {
-            explain::show_replicas(replicas, page);
-        }
-        if let Some(hint) = hint {
-            page.next(hint);
-        }
-    }
-}
+pub use crate::output::Report;
+use crate::output::explain::{self, Explain};
+use crate::output::{Page, Tone};
 
 fn show_silent(nodes: &[SilentNode], page: &mut Page) {
     for SilentNode { node, reason } in nodes {
@@ -114,7 +78,6 @@ pub mod tests {
     use starling_core::layout::{Layout, Member, NextLayout};
 
     use super::*;
-    use crate::failure::Kind;
 
     /// The layout after [`layout`], with other members.
     pub fn next_layout(change: impl FnOnce(&mut Vec<Member>)) -> Layout {
@@ -127,15 +90,5 @@ pub mod tests {
 
     pub fn silent(node: &str) -> Vec<SilentNode> {
         vec![SilentNode { node: node.to_owned(), reason: "could not be reached".to_owned() }]
-    }
-
-    pub fn failure() -> Failure {
-        Failure::new(Kind::NoCluster, "n1 belongs to no cluster yet").hint("run `starling cluster init`")
-    }
-
-    #[test]
-    fn a_failure_says_what_to_do_next() {
-        let expected = "error: n1 belongs to no cluster yet\nnext: run `starling cluster init`\n";
-        assert_eq!(ErrorReport { error: &failure() }.text(), expected);
     }
 }

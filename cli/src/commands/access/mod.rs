@@ -18,9 +18,8 @@ pub use self::token::TokenArgs;
 pub use self::user::UserArgs;
 pub use self::whoami::WhoamiArgs;
 use crate::args::Global;
-use crate::failure::{Failure, Intent};
-use crate::member::MemberConnection;
-use crate::output::Out;
+use crate::connect::member::MemberConnection;
+use crate::output::{Failure, Intent, Out};
 use crate::report::access::AccessChanged;
 
 /// For each step: the login, and the call. A node may have to hash a password, and waits for the other members.

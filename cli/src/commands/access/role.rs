@@ -10,8 +10,7 @@ use starling_proto::access::AccessRequest;
 
 use crate::args::Global;
 use crate::commands::access::{LIMIT, accounts, change_and_print, listed};
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,8 +16,7 @@ use starling_proto::access::{AccessRequest, NewToken};
 
 use crate::args::{Global, parse_duration};
 use crate::commands::access::{LIMIT, accounts, change, change_and_print};
-use crate::failure::{Failure, Kind};
-use crate::output::{Out, json_line};
+use crate::output::{Failure, Kind, Out, json_line};
 use crate::report::access::{SavedToken, missing_remark};
 
 const EXAMPLES: &str = "\

@@ -12,9 +12,8 @@ use starling_security::forbid_core_dumps;
 
 use crate::args::Global;
 use crate::commands::access::{LIMIT, accounts, change_and_print, listed};
-use crate::failure::Failure;
-use crate::login::{ask_password, read_secret_file};
-use crate::output::Out;
+use crate::connect::login::{ask_password, read_secret_file};
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,12 +6,11 @@ use clap::Args;
 use starling_admin::access::WhoamiReport;
 use starling_admin::names::Names;
 
-use crate::admin::connect_to_seed;
 use crate::args::Global;
 use crate::commands::access::LIMIT;
-use crate::failure::{Failure, Intent};
-use crate::login::warn_of_expiry;
-use crate::output::Out;
+use crate::connect::admin::connect_to_seed;
+use crate::connect::login::warn_of_expiry;
+use crate::output::{Failure, Intent, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -11,7 +11,7 @@ use crate::commands::bench::filling::Filled;
 use crate::commands::bench::http::{HttpClient, HttpCluster};
 use crate::commands::bench::keys::KeySet;
 use crate::commands::bench::requests::Requests;
-use crate::failure::{Failure, Intent, Kind};
+use crate::output::{Failure, Intent, Kind};
 
 pub struct Client {
     requests: Arc<Requests>,

@@ -19,7 +19,7 @@ use starling_core::name::BucketName;
 use crate::commands::bench::REDRAW_EVERY;
 use crate::commands::bench::keys::{KeySet, name};
 use crate::commands::bench::requests::Requests;
-use crate::failure::{Failure, Intent};
+use crate::output::{Failure, Intent};
 
 /// Puts in flight. A node syncs all that arrive together at once.
 const AT_ONCE: usize = 256;
@@ -154,7 +154,7 @@ impl IntoFuture for FirstPut {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::Kind;
+    use crate::output::Kind;
 
     fn filling(clients: usize) -> Filling {
         Filling::new(KeySet::new("4f9c02".to_owned(), 0), clients)

@@ -27,9 +27,9 @@ use starling_proto::network::{BoxedStream, Network as _, Tcp};
 use tokio::sync::Mutex;
 
 use crate::commands::bench::BenchArgs;
-use crate::failure::{Failure, Intent, Kind};
-use crate::login;
-use crate::session::Session;
+use crate::connect::login;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Kind};
 
 const VCLOCK: &str = "x-riak-vclock";
 

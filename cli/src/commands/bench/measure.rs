@@ -8,11 +8,11 @@ use starling_admin::units::{age, count, latency};
 use starling_load::{Load, Measured, Phase, Progress, Running};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::admin::AdminSession;
 use crate::commands::bench::REDRAW_EVERY;
 use crate::commands::bench::client::Client;
 use crate::commands::bench::usage::Usage;
-use crate::failure::{Failure, Kind};
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Kind};
 use crate::report::bench::NodesUsage;
 
 pub struct Measurement {

@@ -31,7 +31,6 @@ use starling_core::quorum::Level;
 use starling_load::{Load, Pace};
 use starling_proto::MAX_TIMEOUT;
 
-use crate::admin::AdminSession;
 use crate::args::{Global, parse_duration};
 use crate::commands::bench::client::Client;
 use crate::commands::bench::filling::{Filled, fill};
@@ -40,10 +39,10 @@ use crate::commands::bench::measure::{Measurement, measure};
 use crate::commands::bench::output_files::OutputFiles;
 use crate::commands::bench::requests::Requests;
 use crate::commands::bench::workload::{Distribution, Workload};
-use crate::failure::{FAILED, Failure};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::connect::session::Session;
+use crate::output::{FAILED, Failure, Out};
 use crate::report::bench::{BenchReport, ErrorCount, HttpComparison, OperationStats};
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -287,15 +286,18 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_foun
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
+    use clap::Parser;
 
     use super::*;
-    use crate::args::{Cli, Command};
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: BenchArgs,
+    }
 
     fn args(flags: &[&str]) -> BenchArgs {
-        let words = ["starling", "bench"].iter().chain(flags);
-        let Command::Bench(args) = Cli::try_parse_from(words).unwrap().command else { panic!("it is a benchmark") };
-        args
+        Line::try_parse_from(["bench"].iter().chain(flags)).unwrap().args
     }
 
     #[test]

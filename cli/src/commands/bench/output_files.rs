@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use starling_load::{Measured, latency_chart, write_histogram_log};
 
-use crate::failure::{Failure, Kind};
+use crate::output::{Failure, Kind};
 
 pub struct OutputFiles {
     histogram: Option<OutputFile>,

@@ -11,8 +11,8 @@ use starling_core::quorum::Level;
 use starling_load::Values;
 
 use crate::commands::bench::BenchArgs;
-use crate::failure::{Failure, Intent};
-use crate::session::Session;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent};
 
 /// Shared by all clients.
 pub struct Requests {

@@ -7,8 +7,8 @@ use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, reason};
 use starling_proto::control::ProcessUsage;
 
-use crate::admin::AdminSession;
-use crate::failure::Failure;
+use crate::connect::admin::AdminSession;
+use crate::output::Failure;
 use crate::report::bench::{NodesUsage, cpu_us_per_operation};
 
 /// Counters at one moment.

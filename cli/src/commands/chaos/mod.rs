@@ -19,8 +19,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, parse_duration};
 use crate::commands::chaos::progress::{Screen, is_redrawn};
-use crate::failure::{FAILED, Failure, Kind, UNDECIDED};
-use crate::output::{Out, json_line};
+use crate::output::{FAILED, Failure, Kind, Out, UNDECIDED, json_line};
 use crate::report::chaos::{ChaosReport, FaultsReport, PlanReport};
 
 const EXAMPLES: &str = "\

@@ -8,9 +8,7 @@ use starling_admin::units::{age, count, latency};
 use starling_chaos::outcome::NodeState;
 use starling_chaos::{Experiment, Stage, Target};
 
-use crate::failure::Failure;
-use crate::output::{Out, Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Failure, Out, Page, Report, Table, Tone};
 
 pub struct Screen<'a> {
     experiment: &'a Experiment,

@@ -21,12 +21,11 @@ use starling_core::name::{InvalidName, NodeName, Zone};
 use starling_core::quorum::ReplicaCount;
 use starling_proto::control::{Committed, PeerView, Plan};
 
-use crate::admin::AdminSession;
 use crate::args::Global;
 use crate::commands::cluster::init::{parse_replicas, parse_weight};
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
-use crate::failure::{Failure, Intent, Kind};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::plan::{CommitReport, PlanReport, UnstageReport};
 
 const JOIN_EXAMPLES: &str = "\

@@ -12,12 +12,11 @@ use starling_core::ids::{ClusterId, InvalidId};
 use starling_core::name::NodeName;
 use starling_proto::control::ForceRemove;
 
-use crate::admin::AdminSession;
 use crate::analysis::impact::Impact;
 use crate::args::Global;
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
-use crate::failure::{Failure, Intent, Kind};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::force::{ForcePlanReport, ForceReport};
 
 const EXAMPLES: &str = "\

@@ -17,10 +17,9 @@ use starling_core::token::PartitionCount;
 use starling_proto::control::{ClusterView, Init, PeerView};
 use starling_proto::deadline_in;
 
-use crate::admin::connect;
 use crate::args::{Global, parse_duration};
-use crate::failure::{Failure, Intent, Kind};
-use crate::output::Out;
+use crate::connect::admin::connect;
+use crate::output::{Failure, Intent, Kind, Out};
 
 /// Nodes that were just started find each other within this time.
 const GOSSIP_LIMIT: Duration = Duration::from_secs(5);

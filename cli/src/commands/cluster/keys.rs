@@ -8,9 +8,9 @@ use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_core::keyring::KeyPurpose;
 
-use crate::admin::connect;
 use crate::args::{Global, parse_duration};
-use crate::failure::{Failure, Intent};
+use crate::connect::admin::connect;
+use crate::output::{Failure, Intent};
 
 const GOSSIP: &str = "\
 Examples:

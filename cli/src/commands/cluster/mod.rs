@@ -19,14 +19,13 @@ use starling_admin::ring::RingReport;
 use starling_admin::status::StatusReport;
 pub use wait::wait_settled;
 
-use crate::admin::{AdminSession, connect};
 use crate::args::{Global, Timeout};
 use crate::commands::watch::{EVERY, watch};
-use crate::failure::{Failure, Intent};
-use crate::login::warn_of_expiry;
-use crate::output::Out;
+use crate::connect::admin::{AdminSession, connect};
+use crate::connect::login::warn_of_expiry;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Out};
 use crate::report::history::HistoryReport;
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,11 +7,10 @@ use starling_core::ids::ClusterId;
 use starling_core::name::NodeName;
 use starling_proto::control::RestoreCopies;
 
-use crate::admin::AdminSession;
 use crate::args::Global;
 use crate::commands::cluster::force::confirm;
-use crate::failure::{Failure, Intent, Kind};
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::restore::RestoreReport;
 
 const EXAMPLES: &str = "\

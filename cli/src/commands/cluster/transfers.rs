@@ -3,11 +3,10 @@
 use clap::Args;
 use starling_admin::transfers::{RingChange, ring_change};
 
-use crate::admin::AdminSession;
 use crate::args::Global;
 use crate::commands::watch::{EVERY, watch};
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::connect::admin::AdminSession;
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -13,8 +13,7 @@ use starling_proto::deadline_in;
 
 use crate::args::parse_duration;
 use crate::commands::watch::EVERY;
-use crate::failure::{Failure, Kind};
-use crate::output::Out;
+use crate::output::{Failure, Kind, Out};
 
 /// Without a terminal, the progress is a line at this interval.
 const NOTE_EVERY: Duration = Duration::from_secs(10);

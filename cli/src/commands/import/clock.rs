@@ -7,9 +7,8 @@ use starling_core::wall::WallTime;
 
 use crate::args::Global;
 use crate::commands::import::job::may_pass;
-use crate::failure::{Failure, Intent, Kind};
-use crate::member::MemberConnection;
-use crate::output::Out;
+use crate::connect::member::MemberConnection;
+use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::wall_time;
 
 /// Attempts to ask a node for the time.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use crate::commands::import::job::{Outcome, may_pass};
-use crate::failure::{FAILED, Failure, Kind, UNDECIDED};
+use crate::output::{FAILED, Failure, Kind, UNDECIDED};
 use crate::report::import::Problem;
 
 #[derive(Debug, Default)]

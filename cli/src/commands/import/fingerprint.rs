@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::commands::import::input::Input;
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// The length of the first and of the last part that are compared during a run.
 const END_BYTES: u64 = 1 << 20;

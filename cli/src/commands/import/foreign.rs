@@ -6,7 +6,7 @@ use encoding_rs::{Encoding, UTF_8};
 
 use crate::commands::import::input::Input;
 use crate::commands::import::text::Text;
-use crate::failure::Failure;
+use crate::output::Failure;
 
 const PART_BYTES: usize = 1 << 16;
 

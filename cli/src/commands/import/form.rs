@@ -8,14 +8,12 @@ use std::collections::HashSet;
 
 use serde::de::IgnoredAny;
 
-use crate::commands::import::RecordFormat;
-use crate::commands::import::cells;
-use crate::commands::import::headerless;
 use crate::commands::import::lines::LineCounter;
 use crate::commands::import::quotes::SPACED_QUOTE;
 use crate::commands::import::scan::Excerpt;
+use crate::commands::import::{RecordFormat, cells, headerless};
 use crate::export_file::Line;
-use crate::failure::Failure;
+use crate::output::Failure;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header is one of the first rows.

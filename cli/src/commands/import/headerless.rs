@@ -9,7 +9,7 @@ use crate::commands::import::cells;
 use crate::commands::import::form::{
     Asked, Row, Table, check_names, column, is_declaration, is_spaced, no_field, trimmed, width,
 };
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// `readings`: the first rows of the file, for each character that may separate its columns.
 ///

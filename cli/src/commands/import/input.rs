@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::failure::Failure;
+use crate::output::Failure;
 
 #[derive(Debug, Clone)]
 pub struct Input {
@@ -81,7 +81,7 @@ impl Read for FromStart {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::Kind;
+    use crate::output::Kind;
 
     #[test]
     fn a_pipe_can_be_read_twice() {

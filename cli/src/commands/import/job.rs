@@ -21,9 +21,9 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::commands::import::ImportArgs;
 use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::source::{Content, Expiry, Record};
-use crate::failure::{Failure, Intent, Kind};
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};
-use crate::session::Session;
 
 /// Attempts for each record. Within each, the client retries until `--timeout`.
 const ATTEMPTS: u32 = 6;

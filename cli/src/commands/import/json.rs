@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 
 use crate::commands::import::form::no_field;
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// What people write where JSON has no place for it.
 const NOT_JSON: [(&str, &str); 7] = [

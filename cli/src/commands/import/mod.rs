@@ -63,10 +63,9 @@ use crate::commands::import::scan::Scan;
 use crate::commands::import::source::{Record, RepeatedHeader, Source};
 use crate::commands::import::state::{Options, StateFile};
 use crate::commands::import::text::parse_encoding;
-use crate::failure::{Failure, Kind};
-use crate::output::Out;
+use crate::connect::session::Session;
+use crate::output::{Failure, Kind, Out};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
-use crate::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,7 +10,7 @@ use crate::commands::import::input::Input;
 use crate::commands::import::lines::LineCounter;
 use crate::commands::import::text::{NotText, Text, encoding_of};
 use crate::export_file;
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// Enough for the header of a csv file with the lines above it.
 const START_BYTES: usize = 1 << 20;

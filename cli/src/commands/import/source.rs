@@ -16,16 +16,15 @@ use starling_core::coordinate::MAX_OBJECT_BYTES;
 use starling_core::name::{InvalidName, MAX_KEY_BYTES};
 use starling_core::wall::WallTime;
 
-use crate::commands::import::cells;
 use crate::commands::import::form::{self, END_ROW, Form, Table, UNCLOSED};
 use crate::commands::import::input::{FromStart, Input};
-use crate::commands::import::json;
 use crate::commands::import::objects::{Objects, compact};
 use crate::commands::import::quotes::{FoundRow, Quotes, SPACED_QUOTE};
 use crate::commands::import::scan::Scan;
 use crate::commands::import::text::Text;
+use crate::commands::import::{cells, json};
 use crate::export_file::{self, Entry, ExportError, Lines, Packed};
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// For JSON.
 pub const MAX_LINE_BYTES: usize = 16 << 20;

@@ -16,9 +16,10 @@ use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::args::xdg_dir;
 use crate::commands::import::checkpoint::Checkpoint;
 use crate::commands::import::fingerprint::Fingerprint;
-use crate::failure::Failure;
+use crate::output::Failure;
 use crate::report::import::RecordFailure;
 
 /// The only format that this program reads and writes.
@@ -68,7 +69,7 @@ impl StateFile {
     /// # Errors
     /// The input or the options differ from those in the file, or another import still runs.
     pub fn open(input: Fingerprint, options: Options, restart: bool) -> Result<(StateFile, Checkpoint), Failure> {
-        let cache = cache_dir();
+        let cache = xdg_dir("XDG_CACHE_HOME", ".cache").map(|cache| cache.join("starling/import"));
         let usual = cache.clone().unwrap_or_else(|| input.path.with_file_name("."));
         let substitute = || [env::temp_dir(), "/dev/shm".into()].iter().find_map(|shared| private_dir_in(shared));
         let folder = if is_writable(&usual) { cache } else { substitute().or(cache) };
@@ -117,12 +118,6 @@ impl StateFile {
         }
         Ok(())
     }
-}
-
-fn cache_dir() -> Option<PathBuf> {
-    let variable = |name: &str| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let cache = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
-    cache.map(|cache| cache.join("starling/import"))
 }
 
 fn is_writable(folder: &Path) -> bool {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use starling_local::{ClusterView, NodeRef};
 
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::output::{Failure, Out};
 use crate::report::local::LogReport;
 
 const EXAMPLES: &str = "\

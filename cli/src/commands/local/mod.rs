@@ -24,9 +24,8 @@ use starling_local::{ClusterView, LocalCluster, NodeRef, NodeStatus};
 use starling_proto::control;
 
 use crate::args::{Global, parse_duration};
-use crate::failure::Failure;
-use crate::login::log_in_locally;
-use crate::output::Out;
+use crate::connect::login::log_in_locally;
+use crate::output::{Failure, Out};
 use crate::report::local::{LocalNode, LocalNodes, LocalStatusReport};
 use crate::report::wall_time;
 

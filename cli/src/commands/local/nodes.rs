@@ -11,7 +11,7 @@ use starling_core::name::NodeName;
 use starling_local::{LocalCluster, NodeState};
 use starling_proto::control::{ClusterView, NodeStatus};
 
-use crate::failure::{Failure, Kind};
+use crate::output::{Failure, Kind};
 
 /// The answers of the nodes that run.
 pub async fn running(cluster: &LocalCluster) -> Result<Vec<NodeStatus>, Failure> {

@@ -8,8 +8,7 @@ use starling_core::name::NodeName;
 use starling_local::{Exit, LocalCluster, LocalError, NodeRef, NodeState};
 
 use crate::commands::local::nodes::joined;
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::output::{Failure, Out};
 use crate::report::local::{ProcessChange, ProcessReport};
 
 const DECLINED: &str = "nothing was deleted";

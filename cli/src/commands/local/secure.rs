@@ -4,7 +4,7 @@ use std::path::Path;
 
 use starling_local::ClusterView;
 
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// `starling local` sets these for the nodes of a secure cluster.
 const OURS: [&str; 2] = ["--tls", "--certs-dir"];

@@ -9,8 +9,7 @@ use starling_proto::control::{NodeStanding, NodeStatus};
 
 use crate::commands::local::nodes::{newest_layout, one_cluster, running};
 use crate::commands::local::wait::{wait_connected, wait_until};
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::output::{Failure, Out};
 use crate::report::local::{ProcessChange, ProcessReport};
 
 /// Starts single nodes and waits until they answer.

@@ -24,9 +24,8 @@ use crate::commands::cluster::{Rules, init, wait_settled};
 use crate::commands::local::nodes::{address_of, control_of, joined, newest_layout, one_cluster, running};
 use crate::commands::local::wait::{wait_connected, wait_until, wait_visible};
 use crate::commands::local::{local_nodes, secure};
-use crate::failure::{Failure, Intent};
-use crate::login::log_in_locally;
-use crate::output::Out;
+use crate::connect::login::log_in_locally;
+use crate::output::{Failure, Intent, Out};
 use crate::report::local::UpReport;
 
 const EXAMPLES: &str = "\

@@ -11,7 +11,7 @@ use starling_proto::control::{NodeStanding, NodeStatus};
 use starling_proto::deadline_in;
 
 use crate::commands::local::nodes::{address_of, joined};
-use crate::failure::Failure;
+use crate::output::Failure;
 
 const POLL: Duration = Duration::from_millis(50);
 /// Lines of the log that an error shows.

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use starling_core::name::UserName;
 use starling_security::Folder;
 
-use crate::failure::Failure;
-use crate::login::LoginOptions;
+use crate::args::LoginOptions;
+use crate::output::Failure;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct LoginMethod {
     /// It has signed the certificates of the nodes.
     pub authority: PathBuf,
     pub proof: Proof,
@@ -24,12 +24,12 @@ pub enum Proof {
     TypedPassword(UserName),
 }
 
-impl Plan {
+impl LoginMethod {
     /// None for plain text, which is used only if no option is set.
     ///
     /// # Errors
     /// A usage error if options are missing, or contradict each other.
-    pub fn of(options: LoginOptions) -> Result<Option<Plan>, Failure> {
+    pub fn of(options: LoginOptions) -> Result<Option<LoginMethod>, Failure> {
         if options == LoginOptions::default() {
             return Ok(None);
         }
@@ -43,7 +43,7 @@ impl Plan {
             Failure::usage("a login needs TLS, but the certificate of the nodes' authority is not set")
                 .hint("use --certs-dir DIR or --tls-authority-file FILE; an open cluster needs no login")
         })?;
-        Ok(Some(Plan { authority, proof: Proof::of(options, folder.as_ref())? }))
+        Ok(Some(LoginMethod { authority, proof: Proof::of(options, folder.as_ref())? }))
     }
 }
 
@@ -81,7 +81,7 @@ impl Proof {
 }
 
 /// Completes "the login was …".
-impl fmt::Display for Plan {
+impl fmt::Display for LoginMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.proof {
             Proof::Certificate { certificate, .. } => write!(f, "by the certificate {}", certificate.display()),
@@ -97,15 +97,16 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::login::options::tests::options;
+    use crate::args::login::tests::options;
 
     #[test]
     fn a_certificate_in_the_folder_comes_before_a_typed_password() {
         let dir = tempfile::tempdir().unwrap();
-        let plan = |more: &str| Plan::of(LoginOptions { certs_dir: Some(dir.path().to_owned()), ..options(more) });
-        let text = |more: &str| plan(more).unwrap().unwrap().to_string();
+        let method =
+            |more: &str| LoginMethod::of(LoginOptions { certs_dir: Some(dir.path().to_owned()), ..options(more) });
+        let text = |more: &str| method(more).unwrap().unwrap().to_string();
         assert_eq!(text("user=alice"), "as alice, by password");
-        assert!(plan("").unwrap_err().hint.unwrap().starts_with("name your own user with --user"));
+        assert!(method("").unwrap_err().hint.unwrap().starts_with("name your own user with --user"));
         for user in ["alice", "root"] {
             fs::write(dir.path().join(format!("client-{user}.crt")), "").unwrap();
         }
@@ -116,15 +117,16 @@ mod tests {
 
     #[test]
     fn credentials_are_never_sent_as_plain_text() {
-        assert_eq!(Plan::of(options("")), Ok(None));
+        assert_eq!(LoginMethod::of(options("")), Ok(None));
         for given in ["user=alice", "token_file=t", "user=alice password_file=p"] {
-            assert!(Plan::of(options(given)).unwrap_err().message.starts_with("a login needs TLS"), "{given}");
+            assert!(LoginMethod::of(options(given)).unwrap_err().message.starts_with("a login needs TLS"), "{given}");
         }
     }
 
     #[test]
     fn incomplete_and_contradictory_options_are_refused() {
-        let refused = |given: &str| Plan::of(options(&format!("tls_authority_file=a {given}"))).unwrap_err().message;
+        let refused =
+            |given: &str| LoginMethod::of(options(&format!("tls_authority_file=a {given}"))).unwrap_err().message;
         assert_eq!(refused("password_file=p"), "--password-file needs --user");
         assert!(refused("tls_key_file=k").ends_with("work only together"));
         assert!(refused("user=alice token_file=t").contains("more than one way"));

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory};
 
-use crate::args::Cli;
-use crate::failure::Failure;
+use crate::dispatch::Cli;
+use crate::output::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,12 +6,12 @@
 use starling_core::layout::{Layout, Member};
 use starling_proto::control::PeerView;
 
-use crate::failure::Failure;
+use crate::output::Failure;
 
 /// The node with this name. A member comes before other nodes, and a node that runs before those that do not.
 ///
 /// # Errors
-/// [`Kind::Usage`](crate::failure::Kind::Usage) if there is no such node in this cluster, or more than one.
+/// [`Kind::Usage`](crate::output::Kind::Usage) if there is no such node in this cluster, or more than one.
 pub fn node_named<'a>(
     name: &str,
     peers: &'a [PeerView],

@@ -1,26 +1,20 @@
-//! The command line, and the arguments that several commands share.
+//! The whole command line: parses it, and runs the command that it names.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::path::PathBuf;
-use std::time::Duration;
+mod completions;
+mod man;
+pub mod mistakes;
 
-use bytes::Bytes;
-use clap::builder::{OsStringValueParser, TypedValueParser};
-use clap::{Args, Parser, Subcommand};
-use starling_core::ids::RequestId;
-use starling_core::name::{BucketName, InvalidName, MAX_KEY_BYTES, ObjectKey};
-use starling_core::quorum::Level;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
 use starling_proto::BUILD;
 
+use crate::args::Global;
 use crate::commands::{
-    access, bench, bucket, buckets, certs, chaos, cluster, completions, delete, delete_all, doctor, export, get,
-    import, keys, local, locate, man, node, put, repair, shell, tombstones,
+    access, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import, keys,
+    local, locate, node, put, repair, tombstones,
 };
-use crate::failure::Failure;
-use crate::login::LoginOptions;
-use crate::output::Format;
-use crate::settings::parse_address;
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -37,6 +31,22 @@ for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a ta
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
 overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 login or permission denied.";
 
+const SHELL_EXAMPLES: &str = "\
+Examples:
+  starling shell
+  starling shell <commands.txt             end at the first line that fails
+
+Each line is a command without the word `starling`:
+  put carts alice '3 apples'
+  get carts alice
+  set w all                                the default for every write
+  set                                      show the defaults
+  unset w
+  exit
+
+Tab completes commands, buckets, keys and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \
+lines that begin with a space.";
+
 /// Starling, a leaderless key-value database: read and write data, and manage clusters
 #[derive(Debug, Parser)]
 #[command(name = "starling", version = BUILD, after_help = EXAMPLES, max_term_width = 100)]
@@ -45,24 +55,6 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
-}
-
-#[derive(Debug, Clone, Args)]
-pub struct Global {
-    /// The address of a node, as host:port; repeat it for several [default: the local cluster]
-    #[arg(id = "seed", long = "node", global = true, value_name = "ADDR", value_parser = parse_address, help_heading = "Everywhere")]
-    pub nodes: Vec<String>,
-    /// The configuration file, instead of STARLING_CONFIG or ~/.config/starling/config.toml
-    #[arg(long, global = true, value_name = "FILE", help_heading = "Everywhere")]
-    pub config: Option<PathBuf>,
-    /// Text for people, or one line of JSON, which docs/reference/json.md documents
-    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Everywhere")]
-    pub output: Format,
-    #[command(flatten)]
-    pub login: LoginOptions,
-    /// No password may be asked for.
-    #[arg(skip)]
-    pub is_unattended: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -90,7 +82,9 @@ pub enum Command {
     Local(local::LocalArgs),
     Bench(bench::BenchArgs),
     Chaos(chaos::ChaosArgs),
-    Shell(shell::ShellArgs),
+    /// Run commands interactively, with completion and history
+    #[command(after_help = SHELL_EXAMPLES)]
+    Shell,
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
 }
@@ -105,71 +99,49 @@ impl Command {
     }
 }
 
-#[derive(Debug, Args)]
-pub struct KeyArgs {
-    /// The name of the bucket
-    pub bucket: BucketName,
-    /// The key: 1 to 2048 bytes
-    #[arg(value_parser = key_parser())]
-    pub key: Bytes,
-}
-
-impl KeyArgs {
-    pub fn object(&self) -> Result<ObjectKey, Failure> {
-        ObjectKey::new(self.bucket.clone(), self.key.clone()).map_err(|error| Failure::usage(error.to_string()))
+/// Runs any command except `shell`, which `main` starts: the shell calls this function for each line.
+pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
+    let Cli { global, command } = cli;
+    match command {
+        Command::Get(args) => get::run(args, &global, out).await,
+        Command::Put(args) => put::run(args, &global, out).await,
+        Command::Delete(args) => delete::run(args, &global, out).await,
+        Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
+        Command::Keys(args) => keys::run(args, &global, out).await,
+        Command::Buckets(args) => buckets::run(args, &global, out).await,
+        Command::Bucket(args) => bucket::run(args, &global, out).await,
+        Command::Repair(args) => repair::run(args, &global, out).await,
+        Command::Tombstones(args) => tombstones::run(args, &global, out).await,
+        Command::Import(args) => import::run(args, &global, out).await,
+        Command::Export(args) => export::run(args, &global, out).await,
+        Command::Locate(args) => locate::run(args, &global, out).await,
+        Command::Cluster(args) => cluster::run(args, &global, out).await,
+        Command::Node(args) => node::run(args, &global, out).await,
+        Command::Doctor(args) => doctor::run(args, &global, out).await,
+        Command::Certs(args) => certs::run(args, &global, out),
+        Command::Whoami(args) => access::whoami::run(args, &global, out).await,
+        Command::User(args) => access::user::run(args, &global, out).await,
+        Command::Role(args) => access::role::run(args, &global, out).await,
+        Command::Token(args) => access::token::run(args, &global, out).await,
+        Command::Local(args) => local::run(args, &global, out).await,
+        Command::Bench(args) => bench::run(args, &global, out).await,
+        Command::Chaos(args) => chaos::run(args, &global, out).await,
+        Command::Shell => Err(Failure::usage("this is already a shell")),
+        Command::Completions(args) => completions::run(args, out),
+        Command::Man(args) => man::run(&args),
     }
-}
-
-#[derive(Debug, Clone, Args)]
-pub struct Timeout {
-    /// The longest time for the command, with retries
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
-    pub timeout: Duration,
-}
-
-/// The options of put and delete.
-#[derive(Debug, Args)]
-pub struct WriteArgs {
-    /// Replicas that have to store the write: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pub w: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pub pw: Level,
-    #[command(flatten)]
-    pub timeout: Timeout,
-    /// Print the result of each replica
-    #[arg(long)]
-    pub explain: bool,
-    /// Print the steps of the request on all nodes, with their times
-    #[arg(long)]
-    pub trace: bool,
-    /// Repeat a write whose outcome is unknown, with the id from its error: it stays one write
-    #[arg(long, value_name = "ID")]
-    pub request: Option<RequestId>,
-}
-
-/// The errors of `humantime` only name positions in the text.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
-}
-
-pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {
-    bytes_parser().try_map(|key| match key.len() {
-        1..=MAX_KEY_BYTES => Ok(key),
-        length => Err(InvalidName::KeyLength(length)),
-    })
-}
-
-pub fn bytes_parser() -> impl TypedValueParser<Value = Bytes> {
-    OsStringValueParser::new().map(|text: OsString| Bytes::from(text.into_vec()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+    use std::os::unix::ffi::OsStringExt;
+
+    use bytes::Bytes;
     use clap::CommandFactory;
 
     use super::*;
+    use crate::output::Format;
 
     #[test]
     fn the_command_line_is_consistent() {

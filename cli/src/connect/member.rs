@@ -8,11 +8,12 @@ use starling_admin::network;
 use starling_client::{ClientError, ControlClient};
 use starling_core::layout::Layout;
 
-use crate::admin::{connect, connect_to_seed, may_read_metrics};
 use crate::args::Global;
-use crate::failure::{Failure, Intent};
-use crate::login::{self, log_in};
-use crate::session::{Session, unreachable};
+use crate::connect::admin::{connect, connect_to_seed, may_read_metrics};
+use crate::connect::login::{self, log_in};
+use crate::connect::session::Session;
+use crate::connect::unreachable::unreachable;
+use crate::output::{Failure, Intent};
 
 pub struct MemberConnection {
     pub control: ControlClient,

@@ -12,11 +12,11 @@ use starling_core::access::Grant;
 use starling_core::layout::Layout;
 use starling_proto::control::{ClusterView, PeerView};
 
-use crate::analysis::identity::node_named;
 use crate::args::Global;
-use crate::failure::{Failure, Intent, Kind};
-use crate::login::log_in;
-use crate::session::unreachable;
+use crate::connect::identity::node_named;
+use crate::connect::login::log_in;
+use crate::connect::unreachable::{members_seen, unreachable};
+use crate::output::{Failure, Intent, Kind};
 
 /// A [`Survey`] that fails as commands do.
 pub struct AdminSession(pub Survey);
@@ -139,11 +139,6 @@ fn members_to_ask(view: &ClusterView) -> Vec<String> {
 
 fn is_member(view: &ClusterView) -> bool {
     view.layout.as_ref().is_some_and(|layout| layout.member_named(&view.seen_by).is_some())
-}
-
-/// Nodes that belong to a cluster, as seen by a node that may not.
-pub fn members_seen(view: &ClusterView) -> impl Iterator<Item = &PeerView> {
-    view.peers.iter().filter(|peer| peer.alive && peer.cluster.is_some())
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use std::fmt;
 use clap::{CommandFactory as _, Parser as _};
 use starling_core::quorum::Level;
 
-use crate::args::{Cli, parse_duration};
-use crate::failure::Failure;
+use crate::args::parse_duration;
+use crate::dispatch::Cli;
+use crate::output::Failure;
 
 /// The options that can be set, with their commands. Other commands use the same names for something else.
 const OPTIONS: [(&str, &[&str]); 5] = [
@@ -93,7 +94,7 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Command;
+    use crate::dispatch::Command;
 
     fn words(line: &str) -> Vec<String> {
         shlex::split(line).unwrap()

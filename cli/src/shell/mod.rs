@@ -6,12 +6,11 @@
 mod completion;
 mod settings;
 
+use std::fs;
 use std::io::{self, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
-use std::{env, fs};
 
-use clap::Args;
 use rustyline::config::{BellStyle, CompletionType};
 use rustyline::error::ReadlineError;
 use rustyline::history::DefaultHistory;
@@ -19,37 +18,16 @@ use rustyline::{Config, Editor};
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::plural;
 
-use crate::args::{Cli, Command, Global};
-use crate::commands::shell::completion::Completer;
-use crate::commands::shell::settings::Settings;
-use crate::failure::{Failure, Kind};
-use crate::output::{Format, Out};
-use crate::session::Session;
-use crate::{commands, refuse};
-
-const EXAMPLES: &str = "\
-Examples:
-  starling shell
-  starling shell <commands.txt             end at the first line that fails
-
-Each line is a command without the word `starling`:
-  put carts alice '3 apples'
-  get carts alice
-  set w all                                the default for every write
-  set                                      show the defaults
-  unset w
-  exit
-
-Tab completes commands, buckets, keys and nodes. The history, with all values in it, is in ~/.local/state/starling/history; it omits \
-lines that begin with a space.";
+use crate::args::{Global, xdg_dir};
+use crate::connect::session::Session;
+use crate::dispatch::mistakes::refuse;
+use crate::dispatch::{self, Cli};
+use crate::output::{Failure, Format, Kind, Out};
+use crate::shell::completion::Completer;
+use crate::shell::settings::Settings;
 
 const PROMPT: &str = "starling> ";
 const MOST_LINES_KEPT: usize = 10_000;
-
-/// Run commands interactively, with completion and history
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub struct ShellArgs {}
 
 /// Commands of the shell itself.
 enum ShellCommand {
@@ -58,7 +36,7 @@ enum ShellCommand {
     Exit,
 }
 
-pub async fn run(_args: ShellArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+pub async fn run(global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let mut shell = Shell { global: global.clone(), settings: Settings::default() };
     if !io::stdin().is_terminal() {
         return shell.run_script().await;
@@ -107,7 +85,7 @@ impl Shell {
         let mut editor: Editor<Completer, DefaultHistory> =
             Editor::with_config(config).map_err(|error| terminal(&error))?;
         editor.set_helper(Some(completer));
-        let mut history = history_file();
+        let mut history = xdg_dir("XDG_STATE_HOME", ".local/state").map(|state| state.join("starling/history"));
         if let Some(path) = &history {
             // At first there is no file.
             editor.load_history(path).unwrap_or_default();
@@ -138,10 +116,7 @@ impl Shell {
     /// Runs a line, and prints its errors. Returns none for `exit`.
     async fn run_line(&mut self, line: &str) -> Option<ExitCode> {
         let out = Out::new(self.global.output);
-        let fail = |failure: Failure| {
-            out.fail(&failure);
-            failure.exit()
-        };
+        let fail = |failure: Failure| out.exit_with(&failure);
         let Some(words) = shlex::split(line) else {
             return Some(fail(Failure::usage("a quote is not closed")));
         };
@@ -173,14 +148,9 @@ impl Shell {
         };
         let cli = self.with_defaults(cli);
         let out = Out::new(cli.global.output);
-        if matches!(cli.command, Command::Shell(_)) {
-            let failure = Failure::usage("this is already a shell");
-            out.fail(&failure);
-            return failure.exit();
-        }
         let hint = cli.command.interrupt_hint();
-        // Boxed because of the recursion.
-        let done = Box::pin(commands::run(cli, &out));
+        // Boxed because the future is large.
+        let done = Box::pin(dispatch::run(cli, &out));
         let ended = tokio::select! {
             ended = done => ended,
             _ = tokio::signal::ctrl_c() => Err(match hint {
@@ -188,10 +158,7 @@ impl Shell {
                 None => Failure::failed("interrupted; the last request may have been applied or not"),
             }),
         };
-        ended.unwrap_or_else(|failure| {
-            out.fail(&failure);
-            failure.exit()
-        })
+        ended.unwrap_or_else(|failure| out.exit_with(&failure))
     }
 
     fn with_defaults(&self, cli: Cli) -> Cli {
@@ -215,13 +182,6 @@ fn shell_command(words: &[String]) -> Option<ShellCommand> {
 
 fn terminal(error: &ReadlineError) -> Failure {
     Failure::failed(format!("cannot read from the terminal: {error}"))
-}
-
-/// None without a home directory.
-fn history_file() -> Option<PathBuf> {
-    let variable = |name: &str| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state = variable("XDG_STATE_HOME").or_else(|| variable("HOME").map(|home| home.join(".local/state")));
-    state.map(|state| state.join("starling/history"))
 }
 
 /// Saves each line at once, in case the shell is killed. rustyline makes the file private.

@@ -8,10 +8,9 @@ use starling_admin::probe::{STATUS_LIMIT, reason};
 use starling_client::{Client, ClientError, Trace};
 use starling_core::layout::Member;
 
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::connect::session::Session;
+use crate::output::{Failure, Out};
 use crate::report::trace::TraceReport;
-use crate::session::Session;
 
 /// A request continues after its answer, until the last replica has done its part.
 const STRAGGLER_TIME: Duration = Duration::from_millis(200);

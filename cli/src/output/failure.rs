@@ -11,11 +11,12 @@ use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
 use starling_security::SecurityError;
 
-use crate::report::explain::ReplicaResult;
+use crate::output::explain::{self, ReplicaResult};
+use crate::output::page::{Page, Report};
+use crate::output::terminal::Tone;
 
 /// Exit codes. The others follow from [`Kind::code`].
 pub const FAILED: u8 = 1;
-pub const USAGE: u8 = 2;
 pub const NOT_FOUND: u8 = 3;
 pub const UNDECIDED: u8 = 4;
 
@@ -56,7 +57,7 @@ impl Kind {
         match self {
             Kind::ReaderGone => 0,
             Kind::Refused | Kind::Failed | Kind::Internal | Kind::Declined => FAILED,
-            Kind::Usage => USAGE,
+            Kind::Usage => 2,
             Kind::QuorumNotMet | Kind::OutcomeUnknown | Kind::Incomplete => UNDECIDED,
             Kind::NoCluster | Kind::Unreachable => 5,
             Kind::ConditionNotMet => 6,
@@ -216,6 +217,24 @@ impl Failure {
     }
 }
 
+#[derive(Debug, Serialize)]
+pub struct ErrorReport<'a> {
+    pub error: &'a Failure,
+}
+
+impl Report for ErrorReport<'_> {
+    fn show(&self, page: &mut Page) {
+        let Failure { message, hint, replicas, .. } = self.error;
+        page.labelled("error:", Tone::Bad, message);
+        if !replicas.is_empty() {
+            explain::show_replicas(replicas, page);
+        }
+        if let Some(hint) = hint {
+            page.next(hint);
+        }
+    }
+}
+
 fn after_a_missed_read(counted: usize, replicas: &[ReplicaReport]) -> &'static str {
     let has_answered = |replica: &&ReplicaReport| {
         replica.role == Role::Primary && matches!(replica.outcome, Outcome::Found { .. } | Outcome::NotFound)
@@ -277,11 +296,21 @@ fn port_busy(PortBusy { address, protocol, holder }: &PortBusy) -> Failure {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use starling_client::Attempt;
     use starling_local::Protocol;
 
     use super::*;
+
+    pub fn failure() -> Failure {
+        Failure::new(Kind::NoCluster, "n1 belongs to no cluster yet").hint("run `starling cluster init`")
+    }
+
+    #[test]
+    fn a_failure_says_what_to_do_next() {
+        let expected = "error: n1 belongs to no cluster yet\nnext: run `starling cluster init`\n";
+        assert_eq!(ErrorReport { error: &failure() }.text(), expected);
+    }
 
     fn timeout() -> ClientError {
         let attempt = Attempt { address: "127.0.0.1:1".to_owned(), reason: "did not answer".to_owned() };
@@ -305,18 +334,6 @@ mod tests {
         assert_eq!(code(ClientError::RetriesSpent { tried: Vec::new() }, write), 5);
         let unknown = ClientError::OutcomeUnknown { reason: "it was refused".to_owned(), tried: Vec::new() };
         assert_eq!(code(unknown, write), 4);
-    }
-
-    #[test]
-    fn a_mistake_on_the_command_line_keeps_its_suggestion() {
-        use clap::Parser;
-        let refusal = crate::args::Cli::try_parse_from(["starling", "delet"]).unwrap_err();
-        let failure = Failure::from_clap(&refusal);
-        assert_eq!(failure.message, "unrecognized subcommand 'delet'");
-        let refusal = crate::args::Cli::try_parse_from(["starling", "get", "tst"]).unwrap_err();
-        let message = Failure::from_clap(&refusal).message;
-        assert_eq!(message, "the following required arguments were not provided: <KEY>");
-        assert!(failure.hint.unwrap().contains("'delete'"));
     }
 
     #[test]

@@ -1,17 +1,35 @@
 //! Better errors for mistakes on the command line: clap finds only some of the likely ones.
 
+use std::process::ExitCode;
+
 use clap::CommandFactory as _;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::args::Cli;
-use crate::output::shortened;
+use crate::dispatch::Cli;
+use crate::output::{Failure, Format, Out, shortened};
 
 /// Commands that begin with a bucket and a key.
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
+/// Prints why a command line cannot be parsed. Help and version are no failures.
+pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
+    let error = explain(error, words);
+    if !error.use_stderr() {
+        // It does not matter if nobody reads it.
+        let _ = error.print();
+        return ExitCode::SUCCESS;
+    }
+    let failure = Failure::from_clap(&error);
+    if format == Format::Json {
+        return Out::new(format).exit_with(&failure);
+    }
+    let _ = error.print();
+    failure.exit()
+}
+
 /// Adds a suggestion if there is one, and shortens long arguments, which would hide the error. `words`: without the program's name.
-pub fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {
+fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {
     if let Some(name) = similar_command(&error, words) {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![name]));
     }
@@ -74,6 +92,17 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let error = Cli::try_parse_from(std::iter::once("starling".to_owned()).chain(words.clone())).unwrap_err();
         explain(error, &words).to_string()
+    }
+
+    #[test]
+    fn a_mistake_on_the_command_line_keeps_its_suggestion() {
+        let refusal = Cli::try_parse_from(["starling", "delet"]).unwrap_err();
+        let failure = Failure::from_clap(&refusal);
+        assert_eq!(failure.message, "unrecognized subcommand 'delet'");
+        let refusal = Cli::try_parse_from(["starling", "get", "tst"]).unwrap_err();
+        let message = Failure::from_clap(&refusal).message;
+        assert_eq!(message, "the following required arguments were not provided: <KEY>");
+        assert!(failure.hint.unwrap().contains("'delete'"));
     }
 
     #[test]

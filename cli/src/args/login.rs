@@ -7,8 +7,8 @@ use serde::Deserialize;
 use starling_core::name::UserName;
 
 use crate::args::Global;
-use crate::failure::Failure;
-use crate::settings::{read_login, variable};
+use crate::args::config_file::{ConfigText, variable};
+use crate::output::Failure;
 
 const USER: &str = "STARLING_USER";
 const HEADING: &str = "Logging in";
@@ -107,6 +107,33 @@ impl LoginOptions {
     fn names_its_user(&self) -> bool {
         self.token_file.is_some() || self.tls_certificate_file.is_some() || self.tls_key_file.is_some()
     }
+}
+
+/// The table `[login]` of the configuration file, and the file's path.
+///
+/// The rest of the file is checked only when the addresses come from it. `starling-node` reads the same variable, and a command
+/// with --node has to work where that names a node's file.
+fn read_login(
+    config: Option<&Path>,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<Option<(PathBuf, LoginOptions)>, Failure> {
+    #[derive(Deserialize)]
+    struct OnlyLogin {
+        #[serde(default)]
+        login: LoginOptions,
+    }
+    let text = match ConfigText::read(config, variable) {
+        // It may be a node's file, or under `sudo` in the home of another user.
+        Err(_) if config.is_none() => None,
+        read => read?,
+    };
+    let Some(text) = text.filter(|file| file.text.contains("login")) else { return Ok(None) };
+    if text.parse::<toml::Table>()?.get("login").is_some_and(|login| !login.is_table()) {
+        // serde's error would quote the value.
+        return Err(Failure::usage(format!("{}: `login` has to be a table, [login]", text.path.display())));
+    }
+    let OnlyLogin { login } = text.parse()?;
+    Ok(Some((text.path, login)))
 }
 
 #[cfg(test)]

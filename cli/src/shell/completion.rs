@@ -12,12 +12,13 @@ use starling_admin::names::natural;
 use starling_local::{ClusterView, LocalCluster};
 use tokio::runtime::Handle;
 
-use crate::admin::connect;
-use crate::args::{Cli, Global};
+use crate::args::Global;
 use crate::commands::access::accounts;
-use crate::failure::{Failure, Intent};
-use crate::mistakes::WITH_KEYS;
-use crate::session::Session;
+use crate::connect::admin::connect;
+use crate::connect::session::Session;
+use crate::dispatch::Cli;
+use crate::dispatch::mistakes::WITH_KEYS;
+use crate::output::{Failure, Intent};
 
 /// A completion should not make the user wait.
 const LIMIT: Duration = Duration::from_secs(1);

@@ -5,9 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use crate::args::Cli;
-use crate::failure::Failure;
-use crate::output::Out;
+use crate::dispatch::Cli;
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,11 +1,10 @@
 //! Who the user is, and the network that all connections of a command use.
 //!
-//! The options come from flags, variables and the configuration file (`options.rs`). They decide how to log in (`plan.rs`).
+//! The options come from flags, variables and the configuration file (`args/login.rs`). They decide how to log in (`method.rs`).
 //! [`log_in`] reads the secrets, and installs the result in `starling_admin::network`. No secret is ever an argument: other users
 //! of a machine can read those.
 
-mod options;
-mod plan;
+mod method;
 
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -18,17 +17,14 @@ use starling_local::{ClusterView, LocalCluster};
 use starling_proto::names::NamedNetwork;
 use starling_security::{SecurityError, forbid_core_dumps};
 
-pub use self::options::LoginOptions;
-use self::plan::{Plan, Proof};
-use crate::args::Global;
-use crate::failure::{Failure, Kind};
-use crate::output::Out;
+use self::method::{LoginMethod, Proof};
+use crate::args::{Global, LoginOptions, Seeds};
+use crate::output::{Failure, Kind, Out};
 use crate::report::wall_time;
-use crate::settings::Seeds;
 
 /// The login in use. The shell and `--watch` connect many times, but a password is typed once, and a pipe can be read once.
 /// [`ClientTls`] reads files again for each connection.
-static CURRENT: Mutex<Option<(Plan, ClientTls)>> = Mutex::new(None);
+static CURRENT: Mutex<Option<(LoginMethod, ClientTls)>> = Mutex::new(None);
 
 /// Finds the nodes, and makes all later connections log in as the options say.
 ///
@@ -40,7 +36,7 @@ pub fn log_in(global: &Global) -> Result<Seeds, Failure> {
     if options.certs_dir.is_none() && options.tls_authority_file.is_none() {
         options.certs_dir = local_certs_dir(&seeds);
     }
-    install(Plan::of(options)?, !global.is_unattended)?;
+    install(LoginMethod::of(options)?, !global.is_unattended)?;
     Ok(seeds)
 }
 
@@ -51,7 +47,7 @@ pub fn log_in_locally(view: &ClusterView, global: &Global) -> Result<(), Failure
         Some(dir) => LoginOptions { certs_dir: Some(dir), ..LoginOptions::default() },
         None => global.login.clone(),
     };
-    install(Plan::of(options)?, true)
+    install(LoginMethod::of(options)?, true)
 }
 
 /// None if connections are plain text.
@@ -71,8 +67,8 @@ pub fn warn_of_expiry(out: &Out) {
 /// A node has refused a connection. The next command of a shell reads or asks for the secrets again.
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {
-        Some((plan, _)) => {
-            format!("the login was {plan}, with the authority {}", plan.authority.display())
+        Some((method, _)) => {
+            format!("the login was {method}, with the authority {}", method.authority.display())
         }
         None => "log in with --certs-dir DIR, or with --tls-authority-file and --user or --token-file: \
                  `starling whoami --help` has examples"
@@ -118,22 +114,22 @@ fn local_certs_dir(seeds: &Seeds) -> Option<PathBuf> {
     view.certs_dir().filter(|_| seeds.addresses.iter().all(is_local))
 }
 
-fn install(plan: Option<Plan>, may_ask: bool) -> Result<(), Failure> {
-    let Some(plan) = plan else {
+fn install(method: Option<LoginMethod>, may_ask: bool) -> Result<(), Failure> {
+    let Some(method) = method else {
         *current() = None;
         network::install(Arc::new(NamedNetwork::tcp()));
         return Ok(());
     };
-    if current().as_ref().is_some_and(|(known, _)| *known == plan) {
+    if current().as_ref().is_some_and(|(known, _)| *known == method) {
         return Ok(());
     }
-    let tls = load(&plan, may_ask)?;
+    let tls = load(&method, may_ask)?;
     network::install(Arc::new(tls.clone()));
-    *current() = Some((plan, tls));
+    *current() = Some((method, tls));
     Ok(())
 }
 
-fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Failure> {
+fn load(LoginMethod { authority, proof }: &LoginMethod, may_ask: bool) -> Result<ClientTls, Failure> {
     forbid_core_dumps();
     let (identity, login) = match proof.clone() {
         Proof::Certificate { certificate, key } => (Some((certificate, key)), Login::Certificate.into()),
@@ -156,6 +152,6 @@ fn load(Plan { authority, proof }: &Plan, may_ask: bool) -> Result<ClientTls, Fa
     ClientTls::with_source(ClientFiles { authority: authority.clone(), identity }, login).map_err(Failure::wrong_file)
 }
 
-fn current() -> MutexGuard<'static, Option<(Plan, ClientTls)>> {
+fn current() -> MutexGuard<'static, Option<(LoginMethod, ClientTls)>> {
     CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,17 +1,16 @@
 //! The addresses to connect to: from --node, else STARLING_NODES, else the configuration file, else the local cluster.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::{env, fmt, fs};
 
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 use starling_local::{ClusterView, DEFAULT_BASE_PORT, LocalCluster};
 
-use crate::failure::Failure;
-use crate::login::LoginOptions;
+use crate::args::config_file::{ConfigText, variable};
+use crate::output::Failure;
 
 const NODES: &str = "STARLING_NODES";
-const CONFIG: &str = "STARLING_CONFIG";
 
 /// The first addresses. The client learns the others from these nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +45,7 @@ impl fmt::Display for Source {
 #[serde(deny_unknown_fields)]
 struct File {
     nodes: Option<Vec<String>>,
-    /// See [`read_login`].
+    /// `login.rs` reads this table.
     #[serde(rename = "login")]
     _login: Option<IgnoredAny>,
 }
@@ -113,81 +112,10 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     if usable { Ok(text.to_owned()) } else { Err(format!("`{text}` is not an address of the form host:port")) }
 }
 
-/// An empty variable counts as not set.
-pub fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// The table `[login]` of the configuration file, and the file's path.
-///
-/// The rest of the file is checked only when the addresses come from it. `starling-node` reads the same variable, and a command
-/// with --node has to work where that names a node's file.
-pub fn read_login(
-    config: Option<&Path>,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<Option<(PathBuf, LoginOptions)>, Failure> {
-    #[derive(Deserialize)]
-    struct OnlyLogin {
-        #[serde(default)]
-        login: LoginOptions,
-    }
-    let text = match ConfigText::read(config, variable) {
-        // It may be a node's file, or under `sudo` in the home of another user.
-        Err(_) if config.is_none() => None,
-        read => read?,
-    };
-    let Some(text) = text.filter(|file| file.text.contains("login")) else { return Ok(None) };
-    if text.parse::<toml::Table>()?.get("login").is_some_and(|login| !login.is_table()) {
-        // serde's error would quote the value.
-        return Err(Failure::usage(format!("{}: `login` has to be a table, [login]", text.path.display())));
-    }
-    let OnlyLogin { login } = text.parse()?;
-    Ok(Some((text.path, login)))
-}
-
-struct ConfigText {
-    path: PathBuf,
-    /// For errors: says where the path comes from, if that is not obvious.
-    origin: String,
-    text: String,
-}
-
-impl ConfigText {
-    /// None if no file is named, and the default one does not exist.
-    fn read(config: Option<&Path>, variable: impl Fn(&str) -> Option<String>) -> Result<Option<ConfigText>, Failure> {
-        let named = config.map(Path::to_owned).or_else(|| variable(CONFIG).map(PathBuf::from));
-        let default = || {
-            let home = || variable("HOME").map(|home| PathBuf::from(home).join(".config"));
-            let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute()).or_else(home);
-            folder.map(|folder| folder.join("starling/config.toml"))
-        };
-        let must_exist = named.is_some();
-        let origin = if config.is_none() && must_exist { format!(", named by {CONFIG}") } else { String::new() };
-        let Some(path) = named.or_else(default) else { return Ok(None) };
-        match fs::read_to_string(&path) {
-            // In a container, HOME may be a directory that this user cannot enter.
-            Err(_) if !must_exist && !path.exists() => Ok(None),
-            Err(error) => Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
-            Ok(text) => Ok(Some(ConfigText { path, origin, text })),
-        }
-    }
-
-    fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        let ConfigText { path, origin, text } = self;
-        toml::from_str(text).map_err(|error| {
-            // The text of the error quotes the line, which may hold a password by mistake.
-            let before = error.span().and_then(|span| text.get(..span.start));
-            let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
-            Failure::usage(format!("{}{origin}{line}: {}", path.display(), error.message())).hint(
-                "the file of this program has nodes = [\"host:port\", …] and a table [login]; the settings of a node are for \
-                 `starling-node`: use --config to name another file",
-            )
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn find(flags: &[&str], config: Option<&Path>, set: &[(&str, &str)]) -> Result<Seeds, Failure> {

@@ -1,0 +1,104 @@
+//! The arguments that several commands share.
+//!
+//! The addresses of the nodes (`seeds.rs`) and the login options (`login.rs`) can also come from environment variables and from the
+//! configuration file (`config_file.rs`).
+
+mod config_file;
+pub mod login;
+mod seeds;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketName, InvalidName, MAX_KEY_BYTES, ObjectKey};
+use starling_core::quorum::Level;
+
+pub use self::config_file::xdg_dir;
+pub use self::login::LoginOptions;
+use self::seeds::parse_address;
+pub use self::seeds::{Seeds, Source};
+use crate::output::{Failure, Format};
+
+#[derive(Debug, Clone, Args)]
+pub struct Global {
+    /// The address of a node, as host:port; repeat it for several [default: the local cluster]
+    #[arg(id = "seed", long = "node", global = true, value_name = "ADDR", value_parser = parse_address, help_heading = "Everywhere")]
+    pub nodes: Vec<String>,
+    /// The configuration file, instead of STARLING_CONFIG or ~/.config/starling/config.toml
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Everywhere")]
+    pub config: Option<PathBuf>,
+    /// Text for people, or one line of JSON, which docs/reference/json.md documents
+    #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Everywhere")]
+    pub output: Format,
+    #[command(flatten)]
+    pub login: LoginOptions,
+    /// No password may be asked for.
+    #[arg(skip)]
+    pub is_unattended: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct KeyArgs {
+    /// The name of the bucket
+    pub bucket: BucketName,
+    /// The key: 1 to 2048 bytes
+    #[arg(value_parser = key_parser())]
+    pub key: Bytes,
+}
+
+impl KeyArgs {
+    pub fn object(&self) -> Result<ObjectKey, Failure> {
+        ObjectKey::new(self.bucket.clone(), self.key.clone()).map_err(|error| Failure::usage(error.to_string()))
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct Timeout {
+    /// The longest time for the command, with retries
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    pub timeout: Duration,
+}
+
+/// The options of put and delete.
+#[derive(Debug, Args)]
+pub struct WriteArgs {
+    /// Replicas that have to store the write: a number, one, quorum, all or default
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub w: Level,
+    /// How many of them have to be primaries
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub pw: Level,
+    #[command(flatten)]
+    pub timeout: Timeout,
+    /// Print the result of each replica
+    #[arg(long)]
+    pub explain: bool,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long)]
+    pub trace: bool,
+    /// Repeat a write whose outcome is unknown, with the id from its error: it stays one write
+    #[arg(long, value_name = "ID")]
+    pub request: Option<RequestId>,
+}
+
+/// The errors of `humantime` only name positions in the text.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
+}
+
+pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {
+    bytes_parser().try_map(|key| match key.len() {
+        1..=MAX_KEY_BYTES => Ok(key),
+        length => Err(InvalidName::KeyLength(length)),
+    })
+}
+
+pub fn bytes_parser() -> impl TypedValueParser<Value = Bytes> {
+    OsStringValueParser::new().map(|text: OsString| Bytes::from(text.into_vec()))
+}

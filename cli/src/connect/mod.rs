@@ -1,0 +1,11 @@
+//! Connections to the cluster.
+//!
+//! `session.rs` connects for reads and writes. `admin.rs` and `member.rs` connect for administration. All of them authenticate
+//! through `login/`, and `unreachable.rs` explains why a connection has failed.
+
+pub mod admin;
+mod identity;
+pub mod login;
+pub mod member;
+pub mod session;
+pub mod unreachable;
