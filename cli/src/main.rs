@@ -25,7 +25,6 @@ mod dispatch;
 #[cfg(test)]
 #[path = "../../admin/tests/support/examples.rs"]
 mod examples;
-mod export_file;
 mod output;
 mod report;
 mod shell;

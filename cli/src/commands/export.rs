@@ -1,4 +1,4 @@
-//! `starling export`: writes a bucket to a file (`export_file.rs`).
+//! `starling export`: writes a bucket to a file, in the format of `starling_import::export`.
 //!
 //! Keys are listed page by page, read concurrently, and written in order. The export goes to `FILE.partial`, which gets its
 //! final name when it is complete and synced. An interrupted export resumes from the partial file, unless this is old: a nightly
@@ -20,10 +20,10 @@ use starling_admin::units::{age, millis, moment};
 use starling_client::Fetched;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
+use starling_import::export::{Entry, ExportError, FORMAT, Header, Line, Lines, PartialExport, Totals, fields_of};
 
 use crate::args::{Global, bytes_parser, parse_duration};
 use crate::connect::session::Session;
-use crate::export_file::{Entry, ExportError, FORMAT, Header, Line, Lines, Packed, PartialExport, Totals, fields_of};
 use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
 
@@ -82,7 +82,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
         format: FORMAT,
         cluster: session.layout().cluster().to_string(),
         bucket: args.bucket.to_string(),
-        prefix: Blob(args.prefix.clone()),
+        prefix: args.prefix.clone(),
     };
     let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
         let stdout = Sink::begin(BufWriter::new(io::stdout()), &header).map_err(|error| Failure::output(&error))?;
@@ -157,7 +157,7 @@ impl<W: Write> Sink<W> {
     /// Writes nothing for a key that was deleted since it was listed.
     fn write(&mut self, key: Bytes, fetched: &Fetched) -> io::Result<()> {
         for (number, sibling) in fetched.siblings().iter().enumerate() {
-            let (key, value) = (Blob(key.clone()), Packed(sibling.value.clone()));
+            let (key, value) = (key.clone(), sibling.value.clone());
             let (expires_at, metadata) = (fetched.expires(number).map(moment), fields_of(&fetched.metadata(number)));
             line(&mut self.to, &Line::Entry(Entry { key, value, expires_at, metadata }))?;
         }
@@ -300,7 +300,7 @@ fn refuse_other_export(path: &Path, found: &Header, wanted: &Header) -> Result<(
     Err(Failure::failed(format!(
         "{} is an export of bucket {bucket}, with the prefix '{}', or of another cluster",
         path.display(),
-        prefix.line()
+        Blob(prefix.clone()).line()
     ))
     .hint("use another file, or --restart to start again"))
 }
@@ -329,7 +329,7 @@ mod tests {
 
     fn header() -> Header {
         let (cluster, bucket) = ("c1".to_owned(), "carts".to_owned());
-        Header { format: FORMAT, cluster, bucket, prefix: Blob(Bytes::new()) }
+        Header { format: FORMAT, cluster, bucket, prefix: Bytes::new() }
     }
 
     #[test]
@@ -350,7 +350,7 @@ mod tests {
         let named = folder.path().join("carts.jsonl");
         let mut interrupted = PartialFile::open(&named, header(), false).unwrap();
         for key in ["alice", "bob"] {
-            let (key, value) = (Blob(Bytes::from(key)), Packed(Bytes::from_static(b"apples")));
+            let (key, value) = (Bytes::from(key), Bytes::from_static(b"apples"));
             line(&mut interrupted.file, &Line::Entry(Entry { key, value, expires_at: None, metadata: [].into() }))
                 .unwrap();
         }

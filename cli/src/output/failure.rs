@@ -8,6 +8,7 @@ use starling_admin::names::Names;
 use starling_client::ClientError;
 use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
+use starling_import::ImportError;
 use starling_local::{InvalidShape, LocalError, PortBusy, PortHolder};
 use starling_security::SecurityError;
 
@@ -63,6 +64,11 @@ impl Kind {
             Kind::ConditionNotMet => 6,
             Kind::Denied => 7,
         }
+    }
+
+    /// Whether a retry may succeed.
+    pub fn is_transient(self) -> bool {
+        matches!(self, Kind::Unreachable | Kind::QuorumNotMet | Kind::OutcomeUnknown)
     }
 }
 
@@ -257,6 +263,13 @@ impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Failure {
         let kind = if matches!(error, SecurityError::Invalid(_)) { Kind::Usage } else { Kind::Failed };
         Failure::new(kind, error.to_string())
+    }
+}
+
+impl From<ImportError> for Failure {
+    fn from(error: ImportError) -> Failure {
+        let kind = if matches!(error, ImportError::Usage { .. }) { Kind::Usage } else { Kind::Failed };
+        Failure { hint: error.hint().map(str::to_owned), ..Failure::new(kind, error.to_string()) }
     }
 }
 

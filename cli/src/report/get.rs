@@ -8,8 +8,8 @@ use starling_admin::names::Names;
 use starling_admin::units::{moment, plural, size};
 use starling_client::Fetched;
 use starling_core::name::ObjectKey;
+use starling_import::export::fields_of;
 
-use crate::export_file::fields_of;
 use crate::output::{Page, Tone};
 use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::{Report, shows_context};

@@ -6,7 +6,6 @@ use starling_admin::probe::STATUS_LIMIT;
 use starling_core::wall::WallTime;
 
 use crate::args::Global;
-use crate::commands::import::job::may_pass;
 use crate::connect::member::MemberConnection;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::wall_time;
@@ -66,7 +65,7 @@ impl ClusterClock {
 async fn repeat<T>(pause: Duration, ask: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     for _ in 1..ATTEMPTS {
         match ask().await {
-            Err(failure) if may_pass(failure.kind) => tokio::time::sleep(pause).await,
+            Err(failure) if failure.kind.is_transient() => tokio::time::sleep(pause).await,
             answer => return answer,
         }
     }

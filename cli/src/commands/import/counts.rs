@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::commands::import::job::{Outcome, may_pass};
+use crate::commands::import::job::Outcome;
 use crate::output::{FAILED, Failure, Kind, UNDECIDED};
 use crate::report::import::Problem;
 
@@ -30,7 +30,7 @@ impl Counts {
         self.records += 1;
         match outcome {
             Outcome::Failed(failure, _) if failure.kind == Problem::Malformed => {}
-            Outcome::Failed(_, Some(cause)) if may_pass(cause.kind) => self.unanswered += 1,
+            Outcome::Failed(_, Some(cause)) if cause.kind.is_transient() => self.unanswered += 1,
             _ => self.unanswered = 0,
         }
         match outcome {

@@ -16,11 +16,11 @@ use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_core::wall::Lifetime;
+use starling_import::{Content, Expiry, Record};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::commands::import::ImportArgs;
 use crate::commands::import::clock::ClusterClock;
-use crate::commands::import::source::{Content, Expiry, Record};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};
@@ -147,7 +147,7 @@ impl Worker {
                 Ok(Attempt::Mismatch(problem, message)) => {
                     return Some(Outcome::Failed(failed(problem, message), None));
                 }
-                Err(failure) if attempt < ATTEMPTS && may_pass(failure.kind) => {
+                Err(failure) if attempt < ATTEMPTS && failure.kind.is_transient() => {
                     doubt = doubt.or((failure.kind == Kind::OutcomeUnknown).then_some(failure));
                     tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
                     pause *= 2;
@@ -248,7 +248,9 @@ fn outcome(stored: &Stored, content: &Content) -> Outcome {
 
 /// Whether the record is one of the siblings.
 fn holds(read: &Fetched, content: &Content) -> bool {
-    (0..read.siblings().len()).any(|sibling| content.is_sibling(read, sibling))
+    // Only an export says which metadata a value has.
+    let has_metadata = |number| !content.is_exported() || read.metadata(number) == content.metadata;
+    read.siblings().iter().enumerate().any(|(number, sibling)| sibling.value == content.value && has_metadata(number))
 }
 
 /// Only exported values may have siblings.
@@ -269,23 +271,6 @@ fn compare(read: &Fetched, content: &Content) -> Attempt {
 
 fn record_failure(record: u64, line: u64, content: &Content, kind: Problem, message: String) -> RecordFailure {
     RecordFailure { record, line, key: Some(Blob(content.key.clone())), kind, message, again: true }
-}
-
-/// Whether a retry may succeed.
-pub fn may_pass(kind: Kind) -> bool {
-    match kind {
-        Kind::Unreachable | Kind::QuorumNotMet | Kind::OutcomeUnknown => true,
-        Kind::Usage
-        | Kind::Refused
-        | Kind::ConditionNotMet
-        | Kind::Denied
-        | Kind::Failed
-        | Kind::Internal
-        | Kind::Incomplete
-        | Kind::NoCluster
-        | Kind::Declined
-        | Kind::ReaderGone => false,
-    }
 }
 
 /// The same record gets the same id, so importing it twice is one write. The context is part of the id if the write replaces

@@ -1,71 +1,37 @@
-//! `starling import`: a file of records into a bucket, in parallel, resumable.
+//! `starling import`: writes the records of a file into a bucket, in parallel and resumably.
 //!
-//! The input is read once before anything else (`scan.rs`): all of it has to be text, which `text.rs` decodes. Its start tells how
-//! the records are written (`form.rs`).
+//! `starling-import` parses the file. In `pipeline.rs` a thread reads the records, and each record becomes a job (`job.rs`). The
+//! client runs many jobs at once, but the jobs of one key in the order of the file. The results are counted (`counts.rs`) and advance
+//! the checkpoint (`checkpoint.rs`), which is saved in a file (`state.rs`). An interrupted import resumes after the checkpoint.
 //!
-//! A thread reads records (`source.rs`). Each is a job (`job.rs`), and the client does many at once ([`Many`]), those of one key in
-//! the order of the file. The results are counted (`counts.rs`) and move the checkpoint (`checkpoint.rs`), which the state file
-//! (`state.rs`) keeps: an interrupted import continues after it.
+//! The request id of a record is a hash of its bucket, key and value. So a record that is sent again makes no sibling.
 //!
-//! The request id of a record is a hash of bucket, key and value (`job.rs`), so sending it twice is one write. Records after the
-//! checkpoint are sent again, and make no siblings.
-//!
-//! `--verify` uses the same path, but its jobs only read and compare, and there is no state file.
+//! `--verify` uses the same path, but its jobs only read and compare, and it saves no checkpoint.
 
-mod cells;
 mod checkpoint;
 mod clock;
 mod counts;
-mod fingerprint;
-mod foreign;
-mod form;
-mod headerless;
-mod input;
 mod job;
-mod json;
-mod lines;
-mod objects;
+mod pipeline;
 mod progress;
-mod quotes;
-mod scan;
-mod source;
 mod state;
-mod text;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use clap::{Args, ValueEnum};
-use encoding_rs::Encoding;
-use futures::stream::{self, Stream, StreamExt as _};
-use starling_admin::units::{millis, plural};
-use starling_client::Many;
+use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use starling_import::{Encoding, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
 use crate::args::{Global, parse_duration};
-use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::clock::ClusterClock;
-use crate::commands::import::counts::Counts;
-use crate::commands::import::fingerprint::{Fingerprint, Snapshot};
-use crate::commands::import::form::Asked;
-use crate::commands::import::input::Input;
-use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
-use crate::commands::import::progress::{Position, Progress};
-use crate::commands::import::scan::Scan;
-use crate::commands::import::source::{Record, RepeatedHeader, Source};
-use crate::commands::import::state::{Options, StateFile};
-use crate::commands::import::text::parse_encoding;
+use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
-use crate::output::{Failure, Kind, Out};
-use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
+use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -106,13 +72,6 @@ After an interruption, the same command continues. The checkpoint is in ~/.cache
 
 --verify writes nothing: it reads every record back, which has to be the only value of its key.";
 
-const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// A run ends after this many records in a row without an answer, or after `--concurrency` records if that is more: then no
-/// record in progress has succeeded either.
-const FEWEST_UNANSWERED: u64 = 5;
-/// Records that are read in advance.
-const READ_AHEAD: usize = 64;
-
 /// Import a file of records into a bucket
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -122,7 +81,7 @@ pub struct ImportArgs {
     /// The file with the records, or - for standard input
     file: PathBuf,
     /// The format of the file [default: from its first lines and its name]
-    #[arg(long, value_enum, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", value_parser = format_parser())]
     format: Option<RecordFormat>,
     /// The field with the key
     #[arg(long, value_name = "FIELD", default_value = "key")]
@@ -168,53 +127,28 @@ pub struct ImportArgs {
     timeout: Duration,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RecordFormat {
-    // A JSON object per line, or an array of them.
-    #[value(alias = "json")]
-    Jsonl,
-    // Values in columns under a header.
-    Csv,
-    // What `starling export` writes.
-    Export,
-}
-
-impl RecordFormat {
-    fn name(self) -> &'static str {
-        match self {
-            RecordFormat::Jsonl => "jsonl",
-            RecordFormat::Csv => "csv",
-            RecordFormat::Export => "export",
-        }
-    }
-}
-
 pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check_read_levels(&args)?;
-    let input = Input::open(&args.file)?;
-    let snapshot = Snapshot::of(&input)?;
-    let scan = Scan::of(&input, args.encoding)?;
     let file = args.file.display().to_string();
-    let asked = Asked {
+    let options = ReadOptions {
         file: &file,
         format: args.format,
+        encoding: args.encoding,
         key: &args.key,
         separator: args.separator,
         header: args.header,
         columns: args.columns.as_deref(),
     };
-    let form = form::find(&scan.excerpt, asked)?;
-    let format = form.format();
+    let input = ImportFile::open(&args.file, options)?;
+    let format = input.format();
     if format == RecordFormat::Export && args.replace {
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));
     }
-    if let Some(key) = form::total(&scan.excerpt, &form) {
+    if let Some(key) = input.total_row() {
         out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
     }
-    let source = Source::open(&input, &scan, form, &args.key)?;
-    source.check_first()?;
-    let input = Fingerprint::new(&input, snapshot, scan.hash)?;
+    let source = input.records()?;
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&args.bucket, args.r, args.pr)?;
     session.check_write(&args.bucket, args.w, args.pw)?;
@@ -222,24 +156,8 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         RecordFormat::Export => ClusterClock::read(global, out).await?,
         RecordFormat::Jsonl | RecordFormat::Csv => ClusterClock::local(),
     };
-    let mut import = Import::begin(&args, input, format, &session, out)?;
-    let halted = import.work(&args, source, &session, clock).await?;
-    if let RepeatedHeader { rows: rows @ 1.., line } = import.repeated_header {
-        import.progress.clear();
-        let rows = plural(rows, "row");
-        out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
-    }
-    if import.is_empty() {
-        out.warn(format!("{file} has no records"));
-    }
-    if args.verify {
-        let report = import.verification(&args);
-        out.print(&report)?;
-        return import.counts.verdict(halted, report.complete, report.failed);
-    }
-    let report = import.finish(&args, format)?;
-    out.print(&report)?;
-    import.counts.verdict(halted, report.complete, report.failed)
+    let import = Import::begin(&args, input.fingerprint().clone(), format, &session, out)?;
+    import.run(&args, source, &session, clock, out).await
 }
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
@@ -248,6 +166,15 @@ fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }
     Ok(())
+}
+
+fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
+    let names = [PossibleValue::new("jsonl").alias("json"), "csv".into(), "export".into()];
+    PossibleValuesParser::new(names).map(|name| match name.as_str() {
+        "csv" => RecordFormat::Csv,
+        "export" => RecordFormat::Export,
+        _ => RecordFormat::Jsonl,
+    })
 }
 
 fn parse_separator(text: &str) -> Result<u8, String> {
@@ -281,305 +208,6 @@ fn reading_options(args: &ImportArgs) -> String {
         let _ = write!(options, " --columns '{}'", names.join(","));
     }
     options
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    Early,
-    /// The whole file was read, and each record is finished.
-    Complete,
-    /// The file has changed meanwhile, so the checkpoint is useless.
-    Outdated,
-}
-
-/// A running import or verification.
-struct Import {
-    input: Fingerprint,
-    /// None for a verification.
-    state: Option<StateFile>,
-    checkpoint: Checkpoint,
-    /// Records that earlier runs have imported.
-    skipped: u64,
-    counts: Counts,
-    repeated_header: RepeatedHeader,
-    end: End,
-    interrupted: bool,
-    /// The run ends after this many records in a row without an answer.
-    most_unanswered: u64,
-    progress: Progress,
-    started: Instant,
-}
-
-impl Import {
-    fn begin(
-        args: &ImportArgs,
-        input: Fingerprint,
-        format: RecordFormat,
-        session: &Session,
-        out: &Out,
-    ) -> Result<Import, Failure> {
-        let (state, checkpoint) = match args.verify {
-            true => (None, Checkpoint::default()),
-            false => {
-                let options = Options {
-                    cluster: session.layout().cluster().to_string(),
-                    bucket: args.bucket.to_string(),
-                    format: format.name().to_owned(),
-                    key: args.key.clone(),
-                    replace: args.replace,
-                    reading: reading_options(args),
-                };
-                let (state, mut checkpoint) = StateFile::open(input.clone(), options, args.restart)?;
-                if args.replace {
-                    checkpoint.rewind();
-                }
-                (Some(state), checkpoint)
-            }
-        };
-        if checkpoint.done > 0 {
-            out.note(format!("continuing after record {} of an earlier import", checkpoint.done));
-        }
-        let progress = Progress::new(input.size, out.shows_progress());
-        let (skipped, counts, started) = (checkpoint.succeeded(), Counts::default(), Instant::now());
-        let most_unanswered = u64::from(args.concurrency).max(FEWEST_UNANSWERED);
-        Ok(Import {
-            input,
-            state,
-            checkpoint,
-            skipped,
-            counts,
-            repeated_header: RepeatedHeader::default(),
-            end: End::Early,
-            interrupted: false,
-            most_unanswered,
-            progress,
-            started,
-        })
-    }
-
-    /// Whether the whole file was read, and had no records.
-    fn is_empty(&self) -> bool {
-        self.end == End::Complete && self.checkpoint.done == 0
-    }
-
-    /// Imports all records, unless it is interrupted or has to end early. Returns the reason for that.
-    async fn work(
-        &mut self,
-        args: &ImportArgs,
-        mut source: Source,
-        session: &Session,
-        clock: ClusterClock,
-    ) -> Result<Option<Failure>, Failure> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop))?);
-        let (sender, records) = mpsc::channel(READ_AHEAD);
-        let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
-        let reader = tokio::task::spawn_blocking(move || {
-            let read = read(&mut source, &checkpoint, &sender, &reader_stop);
-            (read, source.repeated_header())
-        });
-        let records = stream::unfold(records, async |mut records| Some((records.recv().await?, records)));
-        let jobs = Many::of(records.map(move |record| Job { record, worker: Arc::clone(&worker) }));
-        let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
-        let (read, repeated_header) =
-            reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
-        self.repeated_header = repeated_header;
-        let unchanged = self.input.check_unchanged();
-        self.end = match (&unchanged, &read) {
-            (Err(_), _) => End::Outdated,
-            // Unless every record was finished, the import is not complete.
-            (Ok(()), Ok(Some(records))) if *records == self.checkpoint.done => End::Complete,
-            (Ok(()), _) => End::Early,
-        };
-        // An interrupt after the last record changes nothing.
-        let interrupted = (self.interrupted && self.end == End::Early).then(|| self.interruption(self.state.is_some()));
-        Ok(halted.or(read.err()).or(unchanged.err()).or(interrupted))
-    }
-
-    /// Counts the results of all records.
-    async fn collect(
-        &mut self,
-        outcomes: impl Stream<Item = Option<RecordResult>>,
-        stop: &AtomicBool,
-    ) -> Result<Option<Failure>, Failure> {
-        let mut outcomes = pin!(outcomes);
-        let mut halted = None;
-        let mut saving = tokio::time::interval(SAVE_EVERY);
-        let mut interrupts =
-            signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))?;
-        loop {
-            tokio::select! {
-                result = outcomes.next() => match result {
-                    None => return Ok(halted),
-                    Some(None) => {}
-                    Some(Some(result)) => halted = halted.or(self.count(result, stop)),
-                },
-                _ = saving.tick() => self.save()?,
-                _ = interrupts.recv() => {
-                    // After the first interrupt, the records in progress are finished. The second one ends the command.
-                    self.interrupted = true;
-                    if stop.swap(true, Ordering::Relaxed) {
-                        self.save()?;
-                        return Err(self.interruption(false));
-                    }
-                }
-            }
-        }
-    }
-
-    /// Returns a failure if the import has to end: no node can be reached, a right is missing, too many records in a row had no answer, or too many
-    /// failed.
-    fn count(&mut self, RecordResult { number, end, outcome }: RecordResult, stop: &AtomicBool) -> Option<Failure> {
-        self.counts.add(&outcome);
-        let (failure, cause) = match outcome {
-            Outcome::Failed(failure, cause) => (Some(failure), cause),
-            _ => (None, None),
-        };
-        let is_new = failure.is_some() && !self.checkpoint.failures.contains_key(&number);
-        self.checkpoint.finish(number, failure.filter(|_| !is_new || self.keeps_more()));
-        self.progress.show(
-            Position { record: number, end },
-            self.counts.records,
-            self.failed(),
-            self.started.elapsed(),
-        );
-        let halted = cause
-            .and_then(|cause| self.fatal(cause))
-            .or_else(|| (is_new && self.failed() > MOST_FAILED as u64).then(too_many));
-        if halted.is_some() {
-            stop.store(true, Ordering::Relaxed);
-        }
-        halted
-    }
-
-    fn fatal(&self, cause: Failure) -> Option<Failure> {
-        let next = self.next();
-        let unanswered = self.counts.unanswered;
-        match cause.kind {
-            Kind::Unreachable => Some(cause.hint(format!("start the nodes; then {next}"))),
-            Kind::Denied => Some(cause.hint(format!("`starling whoami` shows your rights; with the right, {next}"))),
-            _ if unanswered < self.most_unanswered => None,
-            kind => {
-                let message = format!("{unanswered} records in a row failed, the last of them: {}", cause.message);
-                let look = "`starling cluster status` shows which nodes are down";
-                Some(Failure::new(kind, message).hint(format!("{look}; once they are up, {next}")))
-            }
-        }
-    }
-
-    /// A verification never ends because of failures, and keeps only the first ones. An import needs all of them for the checkpoint,
-    /// and ends instead.
-    fn keeps_more(&self) -> bool {
-        self.state.is_some() || self.checkpoint.failures.len() < MOST_FAILED
-    }
-
-    /// The report of an import already says what to do next.
-    fn interruption(&self, is_reported: bool) -> Failure {
-        let failure = Failure::failed("interrupted");
-        if is_reported { failure } else { failure.hint(self.next()) }
-    }
-
-    fn next(&self) -> &'static str {
-        match self.state {
-            Some(_) => "the same command continues from here",
-            None => "the same command starts again",
-        }
-    }
-
-    fn failed(&self) -> u64 {
-        match self.state {
-            Some(_) => self.checkpoint.failures.len() as u64,
-            None => self.counts.failed,
-        }
-    }
-
-    fn save(&self) -> Result<(), Failure> {
-        self.state.as_ref().map_or(Ok(()), |state| state.save(&self.checkpoint, self.end == End::Outdated))
-    }
-
-    fn failures(&self) -> Vec<RecordFailure> {
-        self.checkpoint.failures.values().cloned().collect()
-    }
-
-    /// The milliseconds so far, and the records per second.
-    fn pace(&self) -> (u64, u64) {
-        let elapsed = self.started.elapsed();
-        let per_second = (self.counts.records as f64 / elapsed.as_secs_f64().max(1e-3)) as u64;
-        (millis(elapsed), per_second)
-    }
-
-    fn finish(&self, args: &ImportArgs, format: RecordFormat) -> Result<ImportReport, Failure> {
-        self.progress.clear();
-        let (elapsed_ms, per_second) = self.pace();
-        let report = ImportReport {
-            bucket: args.bucket.to_string(),
-            file: args.file.display().to_string(),
-            complete: self.end == End::Complete,
-            records: self.counts.records,
-            skipped: self.skipped,
-            stored: self.counts.stored,
-            repeated: self.counts.repeated,
-            unchanged: self.counts.unchanged,
-            expired: self.counts.expired,
-            with_siblings: self.counts.with_siblings,
-            failed: self.failed(),
-            carried: self.failed().saturating_sub(self.counts.failed),
-            failures: self.failures(),
-            bytes: self.counts.bytes,
-            elapsed_ms,
-            per_second,
-            outdated: self.end == End::Outdated,
-            is_export: format == RecordFormat::Export,
-        };
-        match &self.state {
-            Some(state) if report.complete && !report.again() => state.remove()?,
-            Some(_) | None => self.save()?,
-        }
-        Ok(report)
-    }
-
-    fn verification(&self, args: &ImportArgs) -> VerifyReport {
-        self.progress.clear();
-        let (elapsed_ms, per_second) = self.pace();
-        VerifyReport {
-            bucket: args.bucket.to_string(),
-            file: args.file.display().to_string(),
-            complete: self.end == End::Complete,
-            records: self.counts.records,
-            matching: self.counts.matching,
-            expired: self.counts.expired,
-            different: self.counts.different,
-            missing: self.counts.missing,
-            failed: self.counts.failed,
-            failures: self.failures(),
-            elapsed_ms,
-            per_second,
-        }
-    }
-}
-
-/// Reads the records that are not imported yet, on its own thread. Returns the number of all records, or none if it was stopped
-/// before the end.
-fn read(
-    source: &mut Source,
-    checkpoint: &Checkpoint,
-    records: &mpsc::Sender<Record>,
-    stop: &AtomicBool,
-) -> Result<Option<u64>, Failure> {
-    let mut number = 0;
-    while !stop.load(Ordering::Relaxed) {
-        let Some(record) = source.next()? else { return Ok(Some(number)) };
-        number = record.number;
-        if checkpoint.wants(number) && records.blocking_send(record).is_err() {
-            break;
-        }
-    }
-    Ok(None)
-}
-
-fn too_many() -> Failure {
-    Failure::failed(format!("the import has ended because more than {MOST_FAILED} records failed"))
-        .hint("they are listed above; import a corrected file with --restart")
 }
 
 #[cfg(test)]

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
+use starling_import::Fingerprint;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::args::xdg_dir;
 use crate::commands::import::checkpoint::Checkpoint;
-use crate::commands::import::fingerprint::Fingerprint;
 use crate::output::Failure;
 use crate::report::import::RecordFailure;
 
@@ -223,12 +223,10 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use starling_admin::blob::Blob;
+    use starling_import::{ImportFile, ReadOptions};
 
     use super::*;
     use crate::commands::import::checkpoint::tests::failure;
-    use crate::commands::import::fingerprint::Snapshot;
-    use crate::commands::import::input::Input;
-    use crate::commands::import::scan::Scan;
 
     fn options() -> Options {
         let text = str::to_owned;
@@ -256,9 +254,7 @@ mod tests {
         }
 
         fn open(&self, options: Options, restart: bool) -> Result<(StateFile, Checkpoint), Failure> {
-            let input = Input::open(&self.input)?;
-            let snapshot = Snapshot::of(&input)?;
-            let input = Fingerprint::new(&input, snapshot, Scan::of(&input, None)?.hash)?;
+            let input = ImportFile::open(&self.input, ReadOptions::default())?.fingerprint().clone();
             StateFile::open_in(Some(self.dir.path().join("cache")), input, options, restart)
         }
 

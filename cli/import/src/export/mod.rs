@@ -5,24 +5,21 @@
 //! complete key. `docs/reference/json.md` documents the format; a change of it gets a new format number, unless it only adds
 //! an optional field.
 
+mod encoded;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use starling_admin::blob::Blob;
-use starling_client::Metadata;
+use starling_core::metadata::Metadata;
 
 pub const FORMAT: u32 = 1;
 /// Enough for a value of 16 MiB in base64 with its key.
-pub const MAX_LINE_BYTES: usize = 24 << 20;
-/// The longest text of a value, with its escapes. It leaves room for the key.
-const MAX_TEXT_BYTES: usize = 22 << 20;
+const MAX_LINE_BYTES: usize = 24 << 20;
 /// The totals are in the last bytes of a file.
-pub const TAIL_BYTES: usize = 1024;
+pub(crate) const TAIL_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -37,13 +34,16 @@ pub struct Header {
     pub format: u32,
     pub cluster: String,
     pub bucket: String,
-    pub prefix: Blob,
+    #[serde(with = "encoded")]
+    pub prefix: Bytes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    pub key: Blob,
-    pub value: Packed,
+    #[serde(with = "encoded")]
+    pub key: Bytes,
+    #[serde(serialize_with = "encoded::serialize_value", deserialize_with = "encoded::deserialize")]
+    pub value: Bytes,
     /// None if the value does not expire.
     pub expires_at: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -56,41 +56,9 @@ pub struct Totals {
     pub values: u64,
 }
 
-/// A [`Blob`] that is also written as base64 if it has many control characters, or if its escapes would not fit a line.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "Blob")]
-pub struct Packed(pub Bytes);
-
-impl From<Blob> for Packed {
-    fn from(Blob(bytes): Blob) -> Packed {
-        Packed(bytes)
-    }
-}
-
-impl Serialize for Packed {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Base64 {
-            base64: String,
-        }
-        if !is_written_as_text(&self.0) {
-            return Base64 { base64: STANDARD.encode(&self.0) }.serialize(serializer);
-        }
-        Blob(self.0.clone()).serialize(serializer)
-    }
-}
-
 /// Metadata as JSON has it.
 pub fn fields_of(metadata: &Metadata) -> BTreeMap<String, String> {
     metadata.fields().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-}
-
-fn is_written_as_text(value: &[u8]) -> bool {
-    let is_short_escape = |byte: &&u8| matches!(byte, b'"' | b'\\' | b'\n' | b'\r' | b'\t');
-    let escapes = value.iter().filter(is_short_escape).count();
-    let controls = value.iter().filter(|byte| byte.is_ascii_control() && !is_short_escape(byte)).count();
-    // `\"` has one more character, `\u0001` has five.
-    controls <= value.len() / 16 && value.len() + escapes + 5 * controls <= MAX_TEXT_BYTES
 }
 
 /// Why a file cannot be read or resumed.
@@ -136,7 +104,7 @@ impl<R: Read> Lines<R> {
     }
 
     /// The next complete line that is not blank; none at the end of the file.
-    pub fn next(&mut self) -> Result<Option<Line>, ExportError> {
+    pub fn next_line(&mut self) -> Result<Option<Line>, ExportError> {
         let mut text = Vec::new();
         loop {
             self.file.by_ref().take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', &mut text)?;
@@ -155,7 +123,7 @@ impl<R: Read> Lines<R> {
     }
 
     pub fn header(&mut self) -> Result<Header, ExportError> {
-        match self.next() {
+        match self.next_line() {
             Ok(Some(Line::Export(header))) if header.format == FORMAT => Ok(header),
             Ok(Some(Line::Export(header))) => Err(ExportError::OtherFormat(header.format)),
             Ok(_) | Err(ExportError::Malformed(_)) => Err(ExportError::NotAnExport),
@@ -171,8 +139,8 @@ impl PartialExport {
         let header = lines.header()?;
         let mut complete = PartialExport { header, totals: Totals::default(), after: None, end: lines.end };
         let (mut last, mut values, mut end) = (None::<Bytes>, 0, lines.end);
-        while let Some(line) = lines.next()? {
-            let Line::Entry(Entry { key: Blob(key), .. }) = line else { break };
+        while let Some(line) = lines.next_line()? {
+            let Line::Entry(Entry { key, .. }) = line else { break };
             if let Some(before) = last.replace(key.clone()).filter(|before| *before != key) {
                 let Totals { keys, values: counted } = complete.totals;
                 complete.totals = Totals { keys: keys + 1, values: counted + values };
@@ -186,7 +154,7 @@ impl PartialExport {
 }
 
 /// The totals on the last line. None if the file is truncated. `end`: its last bytes, at least [`TAIL_BYTES`].
-pub fn totals(end: &[u8]) -> Option<Totals> {
+pub(crate) fn totals(end: &[u8]) -> Option<Totals> {
     let last = end.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
     match serde_json::from_slice(last) {
         Ok(Line::End(totals)) => Some(totals),
@@ -201,20 +169,18 @@ mod tests {
     use starling_core::name::MAX_KEY_BYTES;
 
     use super::*;
-    use crate::output::json_line;
+
+    fn json_line(line: &Line) -> String {
+        serde_json::to_string(line).unwrap()
+    }
 
     fn header() -> Line {
         let (cluster, bucket) = ("c1".to_owned(), "carts".to_owned());
-        Line::Export(Header { format: FORMAT, cluster, bucket, prefix: Blob(Bytes::new()) })
+        Line::Export(Header { format: FORMAT, cluster, bucket, prefix: Bytes::new() })
     }
 
     fn entry(key: &'static str, value: &'static [u8]) -> Line {
-        Line::Entry(Entry {
-            key: Blob(key.into()),
-            value: Packed(value.into()),
-            expires_at: None,
-            metadata: BTreeMap::new(),
-        })
+        Line::Entry(Entry { key: key.into(), value: value.into(), expires_at: None, metadata: BTreeMap::new() })
     }
 
     fn file(lines: &[Line], rest: &str) -> File {
@@ -230,8 +196,8 @@ mod tests {
     #[test]
     fn the_format_is_frozen() {
         let expiring = Line::Entry(Entry {
-            key: Blob(Bytes::from_static(b"\xff")),
-            value: Packed(Bytes::from_static(b"\x00\x01")),
+            key: Bytes::from_static(b"\xff"),
+            value: Bytes::from_static(b"\x00\x01"),
             expires_at: Some("2026-11-02T10:41:12.345Z".to_owned()),
             metadata: BTreeMap::new(),
         });
@@ -251,8 +217,8 @@ mod tests {
     #[test]
     fn every_value_fits_a_line() {
         for byte in [0u8, b'"', b'a', 0xff] {
-            let value = Packed(vec![byte; 16 << 20].into());
-            let key = Blob(vec![0; MAX_KEY_BYTES].into());
+            let value = vec![byte; 16 << 20].into();
+            let key = vec![0; MAX_KEY_BYTES].into();
             let line = json_line(&Line::Entry(Entry {
                 key,
                 value,
@@ -268,11 +234,11 @@ mod tests {
         for text in
             ["\"\"", r#"{"id":"1","a":"","b":""}"#, "a\n\tb\r\n", "\\\\", "", "Zoë", "\u{1b}[1m a title in bold"]
         {
-            let written = json_line(&Packed(text.into()));
-            assert!(written.starts_with("{\"utf8\""), "{written}");
+            let written = json_line(&entry("k", text.as_bytes()));
+            assert!(written.contains(r#""value":{"utf8""#), "{written}");
         }
         for binary in [&b"\x00\x01"[..], b"\x00\x00\x00\x07text", b"\xff"] {
-            assert!(json_line(&Packed(Bytes::copy_from_slice(binary))).starts_with("{\"base64\""));
+            assert!(json_line(&entry("k", binary)).contains(r#""value":{"base64""#));
         }
     }
 

@@ -4,9 +4,9 @@ use std::io::{self, BufRead as _, Read as _};
 
 use encoding_rs::{Encoding, UTF_8};
 
-use crate::commands::import::input::Input;
-use crate::commands::import::text::Text;
-use crate::output::Failure;
+use crate::error::ImportError;
+use crate::input::Input;
+use crate::text::Text;
 
 const PART_BYTES: usize = 1 << 16;
 
@@ -28,12 +28,15 @@ pub fn is_utf8(input: &Input) -> io::Result<bool> {
     }
 }
 
-pub fn misnamed(input: &Input, named: &'static Encoding) -> Failure {
+pub fn misnamed(input: &Input, named: &'static Encoding) -> ImportError {
     let (path, name) = (input.path.display(), named.name());
-    Failure::failed(format!("{path} is UTF-8, and not {name}")).hint(format!(
-        "leave out --encoding. If the file really is {name}, `iconv -f {name} -t UTF-8 {path} | starling import BUCKET -` \
+    ImportError::content(
+        format!("{path} is UTF-8, and not {name}"),
+        format!(
+            "leave out --encoding. If the file really is {name}, `iconv -f {name} -t UTF-8 {path} | starling import BUCKET -` \
          imports it"
-    ))
+        ),
+    )
 }
 
 /// The position of a control character that text never contains. In the right encoding, its byte is a letter.
@@ -43,22 +46,29 @@ pub fn unassigned(text: &[u8], encoding: &'static Encoding) -> Option<usize> {
 }
 
 /// `line`: the first one that is not in this encoding.
-pub fn malformed(input: &Input, encoding: &'static Encoding, line: u64) -> Failure {
+pub fn malformed(input: &Input, encoding: &'static Encoding, line: u64) -> ImportError {
     let path = input.path.display();
-    let failure = Failure::failed(format!("line {line} of {path} is not {}", encoding.name()));
+    let message = format!("line {line} of {path} is not {}", encoding.name());
     let names = "windows-1252 for Western Europe, windows-1250 for Central Europe, windows-1251 for Cyrillic, macintosh for \
                  an old Mac";
     if encoding != UTF_8 {
-        return failure.hint(format!(
-            "nothing was imported. Name another encoding: {names}; or `iconv -f CP850 -t UTF-8 {path} | starling import \
+        return ImportError::content(
+            message,
+            format!(
+                "nothing was imported. Name another encoding: {names}; or `iconv -f CP850 -t UTF-8 {path} | starling import \
              BUCKET -` if it is from DOS"
-        ));
+            ),
+        );
     }
     match is_mostly_utf8(input) {
-        Ok(true) => failure.hint("nothing was imported. Other lines are UTF-8, so correct the letters of this one"),
-        Ok(false) | Err(_) => {
-            failure.hint(format!("nothing was imported. Name the encoding of the file: --encoding {names}"))
-        }
+        Ok(true) => ImportError::content(
+            message,
+            "nothing was imported. Other lines are UTF-8, so correct the letters of this one",
+        ),
+        Ok(false) | Err(_) => ImportError::content(
+            message,
+            format!("nothing was imported. Name the encoding of the file: --encoding {names}"),
+        ),
     }
 }
 
@@ -76,38 +86,5 @@ fn is_mostly_utf8(input: &Input) -> io::Result<bool> {
             letters += chunk.valid().chars().filter(|c| !c.is_ascii()).count();
             others += usize::from(!chunk.invalid().is_empty());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use encoding_rs::WINDOWS_1252;
-
-    use super::*;
-    use crate::commands::import::scan::Scan;
-
-    /// The message and the hint.
-    fn refusal(bytes: &[u8], named: Option<&'static Encoding>) -> (String, String) {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("records");
-        std::fs::write(&path, bytes).unwrap();
-        let failure = Scan::of(&Input::open(&path).unwrap(), named).unwrap_err();
-        (failure.message, failure.hint.unwrap())
-    }
-
-    #[test]
-    fn text_in_utf_8_is_never_read_as_another_encoding() {
-        let (message, hint) = refusal("Zoë\r".as_bytes(), Some(WINDOWS_1252));
-        assert!(message.ends_with("is UTF-8, and not windows-1252") && hint.contains("leave out --encoding"));
-        let (message, hint) = refusal(&[&b"id\r"[..], "Zoë\rŁ\r".as_bytes(), b"Zo\xeb"].concat(), None);
-        assert!(message.starts_with("line 4 of ") && hint.contains("correct the letters"), "{message} {hint}");
-        assert!(refusal(b"id\nZo\xeb\n", None).1.contains("windows-1250"));
-    }
-
-    #[test]
-    fn a_byte_without_a_letter_shows_that_the_encoding_is_wrong() {
-        // `ü` in the encodings of DOS.
-        let (message, hint) = refusal(b"id\nM\x81ller\n", Some(WINDOWS_1252));
-        assert!(message.starts_with("line 2 of ") && hint.contains("CP850"), "{message} {hint}");
     }
 }

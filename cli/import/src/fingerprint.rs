@@ -11,8 +11,8 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::commands::import::input::Input;
-use crate::output::Failure;
+use crate::error::ImportError;
+use crate::input::Input;
 
 /// The length of the first and of the last part that are compared during a run.
 const END_BYTES: u64 = 1 << 20;
@@ -41,11 +41,15 @@ impl Fingerprint {
     ///
     /// # Errors
     /// The input cannot be read.
-    pub fn new(input: &Input, Snapshot { size, stamp }: Snapshot, hash: String) -> Result<Fingerprint, Failure> {
+    pub(crate) fn new(
+        input: &Input,
+        Snapshot { size, stamp }: Snapshot,
+        hash: String,
+    ) -> Result<Fingerprint, ImportError> {
         if input.is_piped {
             return Ok(Fingerprint { path: format!("pipe-{hash}").into(), size, hash, stamp: None });
         }
-        let path = input.path.canonicalize().map_err(|error| input.failure(&error))?;
+        let path = input.path.canonicalize().map_err(|error| input.read_error(error))?;
         Ok(Fingerprint { path, size, hash, stamp: Some(stamp) })
     }
 
@@ -56,15 +60,14 @@ impl Fingerprint {
 
     /// # Errors
     /// The file has changed, or cannot be read any more.
-    pub fn check_unchanged(&self) -> Result<(), Failure> {
+    pub fn check_unchanged(&self) -> Result<(), ImportError> {
         let Some(before) = &self.stamp else { return Ok(()) };
         let now = File::open(&self.path).and_then(|file| Snapshot::of_file(&file));
-        let now = now.map_err(|error| Failure::io(format_args!("read {}", self.path.display()), &error))?;
+        let now = now.map_err(|source| ImportError::Read { path: self.path.clone(), source })?;
         if (now.size, &now.stamp) == (self.size, before) {
             return Ok(());
         }
-        Err(Failure::failed(format!("{} was changed during the import", self.path.display()))
-            .hint("old and new records may be mixed: run the same command again with --restart"))
+        Err(ImportError::Changed { path: self.path.clone() })
     }
 }
 
@@ -77,8 +80,8 @@ pub struct Snapshot {
 impl Snapshot {
     /// # Errors
     /// The input cannot be read.
-    pub fn of(input: &Input) -> Result<Snapshot, Failure> {
-        Snapshot::of_file(input.file()).map_err(|error| input.failure(&error))
+    pub fn of(input: &Input) -> Result<Snapshot, ImportError> {
+        Snapshot::of_file(input.file()).map_err(|error| input.read_error(error))
     }
 
     fn of_file(mut file: &File) -> io::Result<Snapshot> {
@@ -104,7 +107,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use super::*;
-    use crate::commands::import::scan::Scan;
+    use crate::scan::Scan;
 
     fn of(path: &Path) -> Fingerprint {
         let input = Input::open(path).unwrap();
@@ -169,12 +172,12 @@ mod tests {
         for at in [0, content.len() - 1] {
             content[at] = b'y';
             write(&path, &content);
-            assert!(before.check_unchanged().unwrap_err().message.ends_with("was changed during the import"));
+            assert!(before.check_unchanged().unwrap_err().to_string().ends_with("was changed during the import"));
             content[at] = b'x';
         }
         write(&path, &content);
         before.check_unchanged().unwrap();
         fs::remove_file(&path).unwrap();
-        assert!(before.check_unchanged().unwrap_err().message.starts_with("cannot read "));
+        assert!(before.check_unchanged().unwrap_err().to_string().starts_with("cannot read "));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::commands::import::lines::LineCounter;
+use crate::lines::LineCounter;
 
 pub const SPACED_QUOTE: &str = "there is a space between a separator and a quote";
 pub const TEXT_AFTER_QUOTE: &str = "text follows a closing quote: a quote in a value has to be doubled";

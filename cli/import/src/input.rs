@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::output::Failure;
+use crate::error::ImportError;
 
 #[derive(Debug, Clone)]
 pub struct Input {
@@ -26,17 +26,18 @@ pub struct FromStart {
 impl Input {
     /// # Errors
     /// It cannot be read, or there is no space for the data of a pipe.
-    pub fn open(path: &Path) -> Result<Input, Failure> {
+    pub fn open(path: &Path) -> Result<Input, ImportError> {
         if path == Path::new("-") {
             return Input::spool(path, io::stdin().lock());
         }
-        let reading = |error| Failure::io(format_args!("read {}", path.display()), &error);
+        let reading = |source| ImportError::Read { path: path.to_owned(), source };
         let file = File::open(path).map_err(reading)?;
         let metadata = file.metadata().map_err(reading)?;
         if metadata.is_dir() {
-            return Err(
-                Failure::usage(format!("{} is a directory", path.display())).hint("name a file, or - for a pipe")
-            );
+            return Err(ImportError::usage(
+                format!("{} is a directory", path.display()),
+                "name a file, or - for a pipe",
+            ));
         }
         match metadata.is_file() {
             true => Ok(Input { path: path.to_owned(), is_piped: false, file: Arc::new(file) }),
@@ -45,15 +46,10 @@ impl Input {
     }
 
     /// The temporary file has no name, so it disappears with this process.
-    fn spool(path: &Path, mut pipe: impl Read) -> Result<Input, Failure> {
+    fn spool(path: &Path, mut pipe: impl Read) -> Result<Input, ImportError> {
         let copy = tempfile::tempfile().and_then(|mut file| io::copy(&mut pipe, &mut file).map(|_| file));
-        let folder = env::temp_dir();
-        let file = copy.map_err(|error| {
-            Failure::io(format_args!("copy {} to a temporary file in {}", path.display(), folder.display()), &error)
-                .hint(
-                    "set TMPDIR to a writable directory with room for the input; in a container, a volume or /dev/shm",
-                )
-        })?;
+        let file =
+            copy.map_err(|source| ImportError::Spool { path: path.to_owned(), directory: env::temp_dir(), source })?;
         Ok(Input { path: path.to_owned(), is_piped: true, file: Arc::new(file) })
     }
 
@@ -65,8 +61,8 @@ impl Input {
         &self.file
     }
 
-    pub fn failure(&self, error: &io::Error) -> Failure {
-        Failure::io(format_args!("read {}", self.path.display()), error)
+    pub fn read_error(&self, source: io::Error) -> ImportError {
+        ImportError::Read { path: self.path.clone(), source }
     }
 }
 
@@ -81,7 +77,6 @@ impl Read for FromStart {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::Kind;
 
     #[test]
     fn a_pipe_can_be_read_twice() {
@@ -98,6 +93,6 @@ mod tests {
     #[test]
     fn devices_are_read_like_pipes_and_directories_are_refused() {
         assert!(Input::open(Path::new("/dev/null")).unwrap().is_piped);
-        assert_eq!(Input::open(Path::new("/")).unwrap_err().kind, Kind::Usage);
+        assert!(matches!(Input::open(Path::new("/")), Err(ImportError::Usage { .. })));
     }
 }

@@ -2,8 +2,7 @@
 
 use serde_json::value::RawValue;
 
-use crate::commands::import::form::no_field;
-use crate::output::Failure;
+use crate::error::{ImportError, offer_fields};
 
 /// What people write where JSON has no place for it.
 const NOT_JSON: [(&str, &str); 7] = [
@@ -40,21 +39,26 @@ pub fn malformed(text: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// The first record lacks the field of the key. `fields`: those that it has.
-pub fn no_key<'a>(key: &str, fields: impl IntoIterator<Item = (&'a str, &'a RawValue)>) -> Failure {
+pub fn no_key<'a>(key: &str, fields: impl IntoIterator<Item = (&'a str, &'a RawValue)>) -> ImportError {
     let mut fields: Vec<(&str, &str)> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
     fields.sort_unstable();
     let may_be_key = |value: &str| value.starts_with(|c: char| c == '"' || c == '-' || c.is_ascii_digit());
     let names: Vec<String> =
         fields.iter().filter(|(_, value)| may_be_key(value)).map(|(name, _)| (*name).to_owned()).collect();
-    let failure = no_field(key, &names);
     if !names.is_empty() || fields.is_empty() {
-        return failure;
+        return ImportError::no_key_field(key, offer_fields(&names));
     }
     match fields.iter().find(|(_, value)| value.starts_with('[')) {
-        Some((list, _)) => failure.hint(format!(
-            "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`"
-        )),
-        None => failure.hint("no field is text or a number, as keys are: if the records are in a field, import that"),
+        Some((list, _)) => ImportError::no_key_field(
+            key,
+            format!(
+                "if the records are in `{list}`, import that: `jq -c '.\"{list}\"[]' FILE | starling import BUCKET - --key {key}`"
+            ),
+        ),
+        None => ImportError::no_key_field(
+            key,
+            "no field is text or a number, as keys are: if the records are in a field, import that",
+        ),
     }
 }
 
@@ -87,7 +91,7 @@ mod tests {
     fn only_fields_that_can_be_keys_are_offered() {
         let hint = |text: &str| {
             let fields: BTreeMap<&str, &RawValue> = serde_json::from_str(text).unwrap();
-            no_key("id", fields).hint.unwrap()
+            no_key("id", fields).hint().unwrap().to_owned()
         };
         assert!(hint(r#"{"b":"x","a":-1,"c":[],"d":null}"#).ends_with("there are a, b"));
         assert!(hint(r#"{"n":{},"data":[{"id":1}]}"#).contains(r#"jq -c '."data"[]' FILE"#));

@@ -4,8 +4,8 @@
 
 use std::io::{self, BufRead};
 
-use crate::commands::import::lines::LineCounter;
-use crate::commands::import::source::{Line, MAX_LINE_BYTES, too_long};
+use crate::json::{Line, MAX_LINE_BYTES, too_long};
+use crate::lines::LineCounter;
 
 pub struct Objects<R> {
     pub text: R,

@@ -5,18 +5,18 @@ use std::io::{self, BufRead, Read};
 use encoding_rs::Encoding;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::commands::import::foreign;
-use crate::commands::import::input::Input;
-use crate::commands::import::lines::LineCounter;
-use crate::commands::import::text::{NotText, Text, encoding_of};
-use crate::export_file;
-use crate::output::Failure;
+use crate::error::ImportError;
+use crate::export;
+use crate::input::Input;
+use crate::lines::LineCounter;
+use crate::text::{NotText, Text, encoding_of};
+use crate::wrong_encoding;
 
 /// Enough for the header of a csv file with the lines above it.
 const START_BYTES: usize = 1 << 20;
 /// Enough to recognise what is not text.
 const SAMPLE_BYTES: u64 = 4096;
-const END_BYTES: usize = 4 * export_file::TAIL_BYTES;
+const END_BYTES: usize = 4 * export::TAIL_BYTES;
 
 #[derive(Debug)]
 pub struct Scan {
@@ -40,12 +40,12 @@ pub struct Excerpt {
 impl Scan {
     /// # Errors
     /// The input cannot be read, or is not text in one encoding.
-    pub fn of(input: &Input, named: Option<&'static Encoding>) -> Result<Scan, Failure> {
+    pub fn of(input: &Input, named: Option<&'static Encoding>) -> Result<Scan, ImportError> {
         let mut first = Vec::new();
-        input.read().take(SAMPLE_BYTES).read_to_end(&mut first).map_err(|error| input.failure(&error))?;
+        input.read().take(SAMPLE_BYTES).read_to_end(&mut first).map_err(|error| input.read_error(error))?;
         let encoding = encoding_of(&first, named).map_err(|reason| not_text(input, reason))?;
-        if encoding.is_single_byte() && foreign::is_utf8(input).map_err(|error| input.failure(&error))? {
-            return Err(foreign::misnamed(input, encoding));
+        if encoding.is_single_byte() && wrong_encoding::is_utf8(input).map_err(|error| input.read_error(error))? {
+            return Err(wrong_encoding::misnamed(input, encoding));
         }
         let mut text = Text::new(Hashed { from: input.read(), hash: Xxh3::new() }, encoding);
         let (mut start, mut end, mut lines, mut length) = (Vec::new(), Vec::new(), Lines::default(), 0);
@@ -54,13 +54,13 @@ impl Scan {
                 Ok([]) => break,
                 Ok(part) => part,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    return Err(foreign::malformed(input, encoding, lines.counter.line));
+                    return Err(wrong_encoding::malformed(input, encoding, lines.counter.line));
                 }
-                Err(error) => return Err(input.failure(&error)),
+                Err(error) => return Err(input.read_error(error)),
             };
-            if let Some(at) = foreign::unassigned(part, encoding) {
+            if let Some(at) = wrong_encoding::unassigned(part, encoding) {
                 lines.read(&part[..at]);
-                return Err(foreign::malformed(input, encoding, lines.counter.line));
+                return Err(wrong_encoding::malformed(input, encoding, lines.counter.line));
             }
             if start.len() < START_BYTES {
                 start.extend_from_slice(part);
@@ -101,14 +101,19 @@ impl Lines {
     }
 }
 
-fn not_text(input: &Input, reason: NotText) -> Failure {
+fn not_text(input: &Input, reason: NotText) -> ImportError {
     let path = input.path.display();
-    Failure::failed(format!("{path} is {reason}, not text")).hint(match reason {
-        NotText::Workbook | NotText::Zip => "save the sheet as CSV, or unpack the archive, and import that".to_owned(),
-        NotText::Gzip => format!("`gunzip -c {path} | starling import BUCKET -` imports it"),
-        NotText::Binary => "have its program write csv or JSON, and import that".to_owned(),
-        NotText::Utf32 => format!("`iconv -f UTF-32 -t UTF-8 {path} | starling import BUCKET -` imports it"),
-    })
+    ImportError::content(
+        format!("{path} is {reason}, not text"),
+        match reason {
+            NotText::Workbook | NotText::Zip => {
+                "save the sheet as CSV, or unpack the archive, and import that".to_owned()
+            }
+            NotText::Gzip => format!("`gunzip -c {path} | starling import BUCKET -` imports it"),
+            NotText::Binary => "have its program write csv or JSON, and import that".to_owned(),
+            NotText::Utf32 => format!("`iconv -f UTF-32 -t UTF-8 {path} | starling import BUCKET -` imports it"),
+        },
+    )
 }
 
 /// Hashes what is read.
@@ -127,9 +132,11 @@ impl<R: Read> Read for Hashed<R> {
 
 #[cfg(test)]
 mod tests {
+    use encoding_rs::WINDOWS_1252;
+
     use super::*;
 
-    fn scan(bytes: &[u8], named: Option<&'static Encoding>) -> Result<Scan, Failure> {
+    fn scan(bytes: &[u8], named: Option<&'static Encoding>) -> Result<Scan, ImportError> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("records");
         std::fs::write(&path, bytes).unwrap();
@@ -140,9 +147,9 @@ mod tests {
     fn a_file_of_an_unnamed_encoding_is_refused_whole() {
         let text = [&b"id,name\n".repeat(1 << 18)[..], b"1,Zo\xeb\n"].concat();
         let refused = scan(&text, None).unwrap_err();
-        assert!(refused.message.starts_with("line 262145 of ") && refused.message.ends_with(" is not UTF-8"));
-        assert!(refused.hint.unwrap().contains("--encoding windows-1252"));
-        assert!(scan(&text, Some(encoding_rs::WINDOWS_1252)).unwrap().excerpt.end.ends_with("Zoë\n".as_bytes()));
+        assert!(refused.to_string().starts_with("line 262145 of ") && refused.to_string().ends_with(" is not UTF-8"));
+        assert!(refused.hint().unwrap().contains("--encoding windows-1252"));
+        assert!(scan(&text, Some(WINDOWS_1252)).unwrap().excerpt.end.ends_with("Zoë\n".as_bytes()));
     }
 
     #[test]
@@ -157,5 +164,27 @@ mod tests {
         assert_eq!(whole, Excerpt { start: "id\n1\n".to_owned(), is_whole: true, end: b"id\n1\n".to_vec() });
         let long = scan(&b"ab\n".repeat(START_BYTES), None).unwrap().excerpt;
         assert!(!long.is_whole && long.start.len() < 2 * START_BYTES && long.end.len() == END_BYTES);
+    }
+
+    /// The message and the hint.
+    fn refusal(bytes: &[u8], named: Option<&'static Encoding>) -> (String, String) {
+        let failure = scan(bytes, named).unwrap_err();
+        (failure.to_string(), failure.hint().unwrap().to_owned())
+    }
+
+    #[test]
+    fn text_in_utf_8_is_never_read_as_another_encoding() {
+        let (message, hint) = refusal("Zoë\r".as_bytes(), Some(WINDOWS_1252));
+        assert!(message.ends_with("is UTF-8, and not windows-1252") && hint.contains("leave out --encoding"));
+        let (message, hint) = refusal(&[&b"id\r"[..], "Zoë\rŁ\r".as_bytes(), b"Zo\xeb"].concat(), None);
+        assert!(message.starts_with("line 4 of ") && hint.contains("correct the letters"), "{message} {hint}");
+        assert!(refusal(b"id\nZo\xeb\n", None).1.contains("windows-1250"));
+    }
+
+    #[test]
+    fn a_byte_without_a_letter_shows_that_the_encoding_is_wrong() {
+        // `ü` in the encodings of DOS.
+        let (message, hint) = refusal(b"id\nM\x81ller\n", Some(WINDOWS_1252));
+        assert!(message.starts_with("line 2 of ") && hint.contains("CP850"), "{message} {hint}");
     }
 }

@@ -1,0 +1,66 @@
+//! Reads the entries of an export as the records of an import.
+
+use std::time::UNIX_EPOCH;
+
+use starling_core::metadata::Metadata;
+use starling_core::wall::WallTime;
+
+use crate::error::{ImportError, plural};
+use crate::export::{Entry, ExportError, Line, Lines, totals};
+use crate::input::{FromStart, Input};
+use crate::record::{Content, Expiry, Found, checked_key};
+use crate::scan::Scan;
+use crate::text::Text;
+
+/// Reads the header, and checks that the export is complete.
+pub fn open_export(text: Text<FromStart>, scan: &Scan, input: &Input) -> Result<Lines<Text<FromStart>>, ImportError> {
+    let mut lines = Lines::new(text);
+    lines.header().map_err(|source| ImportError::Export { path: input.path.clone(), source })?;
+    let Some(totals) = totals(&scan.excerpt.end) else {
+        return Err(ImportError::content(
+            format!("the export in {} is not whole", input.path.display()),
+            "run the same `starling export` again to complete it",
+        ));
+    };
+    // Besides the values there are the first and the last line.
+    let values = scan.filled_lines.saturating_sub(2);
+    if values != totals.values {
+        return Err(ImportError::content(
+            format!(
+                "the export in {} has {}, where its last line counts {}",
+                input.path.display(),
+                plural(values, "value"),
+                totals.values
+            ),
+            "lines are missing, or belong to another export: import the files that `starling export` wrote, one by one",
+        ));
+    }
+    Ok(lines)
+}
+
+pub fn next_entry(lines: &mut Lines<Text<FromStart>>, input: &Input) -> Result<Option<Found>, ImportError> {
+    let content = match lines.next_line() {
+        Ok(Some(Line::Entry(entry))) => entry_record(entry),
+        Ok(Some(Line::End(_) | Line::Export(_)) | None) => return Ok(None),
+        Err(ExportError::Malformed(_)) => Err("not a line of an export".to_owned()),
+        Err(source) => return Err(ImportError::Export { path: input.path.clone(), source }),
+    };
+    Ok(Some((lines.number, lines.source().position, content)))
+}
+
+fn entry_record(Entry { key, value, expires_at, metadata }: Entry) -> Result<Content, String> {
+    let expiry = match expires_at {
+        None => Expiry::Never,
+        Some(at) => Expiry::At(parse_time(&at).ok_or_else(|| format!("`{at}` is no time"))?),
+    };
+    Ok(Content {
+        key: checked_key(key)?,
+        value,
+        expiry,
+        metadata: Metadata::new(metadata).map_err(|error| error.to_string())?,
+    })
+}
+
+fn parse_time(text: &str) -> Option<WallTime> {
+    Some(WallTime(0).after(humantime::parse_rfc3339(text).ok()?.duration_since(UNIX_EPOCH).ok()?))
+}

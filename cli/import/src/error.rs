@@ -1,0 +1,85 @@
+//! Why a file cannot be imported, and what to do about it.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::export::ExportError;
+
+/// The number of field names that a hint lists.
+const SUGGESTED: usize = 12;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// An option is missing, or does not fit the file.
+    #[error("{message}")]
+    Usage { message: String, hint: String },
+    /// The file is not text, is ambiguous, or is malformed as a whole.
+    #[error("{message}")]
+    Content { message: String, hint: String },
+    #[error("the first record has no field `{field}` for the key")]
+    NoKeyField { field: String, hint: String },
+    #[error("the header of {file} is malformed: {reason}")]
+    Header { file: String, reason: &'static str },
+    #[error("cannot read {} from line {line} on: {source}", path.display())]
+    Csv { path: PathBuf, line: u64, source: csv::Error },
+    #[error("cannot read {} as an export: {source}", path.display())]
+    Export { path: PathBuf, source: ExportError },
+    #[error("cannot read {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("cannot copy {} to a temporary file in {}: {source}", path.display(), directory.display())]
+    Spool { path: PathBuf, directory: PathBuf, source: io::Error },
+    #[error("{} was changed during the import", path.display())]
+    Changed { path: PathBuf },
+}
+
+impl ImportError {
+    /// What the user can do next.
+    pub fn hint(&self) -> Option<&str> {
+        match self {
+            Self::Usage { hint, .. } | Self::Content { hint, .. } | Self::NoKeyField { hint, .. } => Some(hint),
+            Self::Spool { .. } => {
+                Some("set TMPDIR to a writable directory with room for the input; in a container, a volume or /dev/shm")
+            }
+            Self::Changed { .. } => Some("old and new records may be mixed: run the same command again with --restart"),
+            Self::Header { .. } | Self::Csv { .. } | Self::Export { .. } | Self::Read { .. } => None,
+        }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> ImportError {
+        ImportError::Usage { message: message.into(), hint: hint.into() }
+    }
+
+    pub(crate) fn content(message: impl Into<String>, hint: impl Into<String>) -> ImportError {
+        ImportError::Content { message: message.into(), hint: hint.into() }
+    }
+
+    pub(crate) fn no_key_field(field: &str, hint: impl Into<String>) -> ImportError {
+        ImportError::NoKeyField { field: field.to_owned(), hint: hint.into() }
+    }
+}
+
+/// A hint that lists the fields that `--key` can name.
+pub fn offer_fields(names: &[String]) -> String {
+    let named: Vec<&str> = names.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
+    let Some(listed) = named.chunks(SUGGESTED).next() else { return "it has no fields".to_owned() };
+    let more = if named.len() > SUGGESTED { ", …" } else { "" };
+    format!("name the field with --key: there are {}{more}", listed.join(", "))
+}
+
+/// `1 column`, `2,000 columns`.
+pub fn plural(number: impl TryInto<u64>, noun: &str) -> String {
+    let mut digits = number.try_into().unwrap_or(u64::MAX).to_string();
+    (1..digits.len()).rev().skip(2).step_by(3).for_each(|at| digits.insert(at, ','));
+    format!("{digits} {noun}{}", if digits == "1" { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_have_separators_and_a_plural() {
+        let expected = ["1 row", "999 rows", "1,000 rows", "1,234,567 rows"];
+        assert_eq!([1, 999, 1_000, 1_234_567].map(|number| plural(number, "row")), expected);
+    }
+}

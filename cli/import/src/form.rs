@@ -1,0 +1,150 @@
+//! Detects how the records of a file are written, from its text and its name.
+
+use serde::de::IgnoredAny;
+
+use crate::error::ImportError;
+use crate::export::Line;
+use crate::options::{ReadOptions, RecordFormat};
+use crate::scan::Excerpt;
+use crate::table::preview::{has_columns, rows};
+use crate::table::{Table, cells, header};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Form {
+    /// A JSON object on each line.
+    Lines,
+    /// JSON objects in an array, or of several lines each.
+    Objects,
+    Rows(Table),
+    Export,
+}
+
+impl Form {
+    pub fn format(&self) -> RecordFormat {
+        match self {
+            Form::Lines | Form::Objects => RecordFormat::Jsonl,
+            Form::Rows(_) => RecordFormat::Csv,
+            Form::Export => RecordFormat::Export,
+        }
+    }
+}
+
+/// # Errors
+/// The file can be read in several ways or in none. The hint names the option that decides.
+pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
+    if is_markup(&excerpt.start) {
+        return Err(ImportError::content(
+            format!("{} is HTML or XML", options.file),
+            "if it is a table, open it in a spreadsheet and save it as csv",
+        ));
+    }
+    let extension = options.file.rsplit_once('.').map(|(_, extension)| extension.to_ascii_lowercase());
+    let form = match (options.format, extension.as_deref().unwrap_or_default()) {
+        (Some(RecordFormat::Export), _) => Form::Export,
+        (Some(RecordFormat::Jsonl), _) => json(excerpt, options)?,
+        (Some(RecordFormat::Csv), _) => Form::Rows(header::find(&excerpt.start, options)?),
+        (None, _) if is_export(&excerpt.start) => Form::Export,
+        (None, _) if is_altered_export(&excerpt.start) => {
+            return Err(ImportError::content(
+                format!("{} is an export, but not as it was written", options.file),
+                "its first line is missing, or its lines were changed: import the file that `starling export` wrote",
+            ));
+        }
+        (None, _) if is_json(&excerpt.start) => json(excerpt, options)?,
+        (None, "jsonl" | "ndjson" | "json") => json(excerpt, options)?,
+        (None, "csv" | "tsv") => Form::Rows(header::find(&excerpt.start, options)?),
+        (None, _) if excerpt.start.trim().is_empty() || has_columns(&excerpt.start) => {
+            Form::Rows(header::find(&excerpt.start, options)?)
+        }
+        (None, _) => {
+            let message = "the format follows neither from the name of the file nor from its first lines";
+            return Err(ImportError::usage(message, "use --format jsonl, csv or export"));
+        }
+    };
+    let is_for_csv = options.separator.is_some() || options.header.is_some() || options.columns.is_some();
+    if is_for_csv && form.format() != RecordFormat::Csv {
+        let message = format!("--separator, --header and --columns are for csv files, and {} is none", options.file);
+        return Err(ImportError::usage(message, "use --format csv if it is one"));
+    }
+    Ok(form)
+}
+
+/// Many programs save this as a workbook. Names of columns may also begin with `<`, so only known tags count.
+fn is_markup(start: &str) -> bool {
+    let first: String = start.trim_start().chars().take(9).collect();
+    ["<?xml", "<!doctype", "<!--", "<html", "<table"].iter().any(|tag| first.to_ascii_lowercase().starts_with(tag))
+}
+
+fn is_export(start: &str) -> bool {
+    let first = start.trim_start().lines().next().unwrap_or_default();
+    matches!(serde_json::from_str(first), Ok(Line::Export(_)))
+}
+
+/// Sorted, cut, or written again by another program.
+fn is_altered_export(start: &str) -> bool {
+    let first = start.trim_start().trim_start_matches('[');
+    let mut values = serde_json::Deserializer::from_str(first).into_iter::<Line>();
+    matches!(values.next(), Some(Ok(Line::Export(_) | Line::Entry(_) | Line::End(_))))
+}
+
+/// A csv file may begin with a bracket too.
+fn is_json(start: &str) -> bool {
+    let mut characters = start.chars().filter(|c| !c.is_whitespace());
+    matches!((characters.next(), characters.next()), (Some('{'), Some('"' | '}')) | (Some('['), Some('{' | ']')))
+}
+
+fn json(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
+    let text = excerpt.start.trim_start();
+    if !text.lines().any(|line| line.trim_start().starts_with(['{', '['])) && has_columns(text) {
+        return Err(ImportError::content(
+            format!("{} looks like csv, not like JSON", options.file),
+            "nothing was imported. Use --format csv if it is a csv file",
+        ));
+    }
+    let is_array = text.starts_with('[');
+    if !is_array && !has_long_object(text, excerpt.is_whole) && !has_more_behind_object(text) {
+        return Ok(Form::Lines);
+    }
+    let last = excerpt.end.trim_ascii_end().last();
+    if is_array && last != Some(&b']') {
+        return Err(ImportError::content(
+            format!("{} is not whole: its JSON array has no end", options.file),
+            "nothing was imported. Get the whole file, or add the missing `]`",
+        ));
+    }
+    Ok(Form::Objects)
+}
+
+/// Whether the first object continues on further lines.
+fn has_long_object(text: &str, is_whole: bool) -> bool {
+    let Some((first, _)) = text.split_once('\n') else { return false };
+    let is_cut = |text: &str| {
+        let first = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().next();
+        first.map(|value| value.map_err(|error| error.is_eof()))
+    };
+    matches!(is_cut(first), Some(Err(true)))
+        && match is_cut(text) {
+            Some(Ok(_)) => true,
+            Some(Err(is_cut)) => is_cut && !is_whole,
+            None => false,
+        }
+}
+
+/// Whether a comma or another object follows the first one on its line.
+fn has_more_behind_object(text: &str) -> bool {
+    let first = text.lines().next().unwrap_or_default();
+    let mut values = serde_json::Deserializer::from_str(first).into_iter::<IgnoredAny>();
+    matches!(values.next(), Some(Ok(_))) && first[values.byte_offset()..].trim_start().starts_with([',', '{'])
+}
+
+/// The key in the last row of a csv file if that row is a total, which spreadsheets have below their records.
+pub fn total(excerpt: &Excerpt, form: &Form) -> Option<String> {
+    let Form::Rows(table) = form else { return None };
+    let end = String::from_utf8_lossy(&excerpt.end);
+    let last = end
+        .split(['\r', '\n'])
+        .rfind(|line| line.chars().any(|c| c != char::from(table.separator) && !cells::is_blank(c)))?;
+    let row = rows(last, table.separator).pop()?;
+    let key = cells::trim(row.fields.get(table.key_column)?);
+    (table.header.len() > 1 && cells::is_total(key)).then(|| key.to_owned())
+}

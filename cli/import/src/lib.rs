@@ -1,0 +1,40 @@
+//! Reads records from CSV, JSON and export files, and defines the format of exports.
+//!
+//! [`ImportFile::open`] reads the whole input once, to check that it is text (`scan.rs`), and detects how the records are written
+//! (`form.rs`). [`ImportFile::records`] then reads one record after another, with the reader for that format: `table/` for CSV,
+//! `json/`, or `entries.rs` for exports.
+//!
+//! A file that can be read in several ways is refused with an [`ImportError`], whose hint names the option of `starling import`
+//! that decides. A malformed record does not end the reading: its [`Record`] has the reason, which never quotes the data.
+//!
+//! Left out on purpose: the cluster, checkpoints, argument parsing and the terminal. They are in the CLI.
+
+mod entries;
+mod error;
+pub mod export;
+mod file;
+mod fingerprint;
+mod form;
+mod input;
+mod json;
+mod lines;
+mod options;
+mod record;
+mod scan;
+mod source;
+mod table;
+#[cfg(test)]
+mod tests;
+mod text;
+mod wrong_encoding;
+
+pub use encoding_rs::Encoding;
+
+pub use self::error::ImportError;
+pub use self::file::ImportFile;
+pub use self::fingerprint::Fingerprint;
+pub use self::options::{ReadOptions, RecordFormat};
+pub use self::record::{Content, Expiry, Record};
+pub use self::source::Source;
+pub use self::table::rows::RepeatedHeader;
+pub use self::text::parse_encoding;

@@ -1,0 +1,37 @@
+//! What the user says about a file. Everything that is not given is detected.
+
+use encoding_rs::Encoding;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ReadOptions<'a> {
+    /// The name of the file, for messages and for its extension.
+    pub file: &'a str,
+    pub format: Option<RecordFormat>,
+    pub encoding: Option<&'static Encoding>,
+    /// The field that has the key.
+    pub key: &'a str,
+    pub separator: Option<u8>,
+    /// The line of the header, counted from 1.
+    pub header: Option<u64>,
+    /// The names of the columns, if there is no header.
+    pub columns: Option<&'a [String]>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecordFormat {
+    /// A JSON object on each line, or an array of objects.
+    Jsonl,
+    Csv,
+    /// What `starling export` writes.
+    Export,
+}
+
+impl RecordFormat {
+    pub fn name(self) -> &'static str {
+        match self {
+            RecordFormat::Jsonl => "jsonl",
+            RecordFormat::Csv => "csv",
+            RecordFormat::Export => "export",
+        }
+    }
+}

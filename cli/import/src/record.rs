@@ -1,0 +1,53 @@
+//! A record of an import, in any format.
+
+use bytes::Bytes;
+use starling_core::metadata::Metadata;
+use starling_core::name::{InvalidName, MAX_KEY_BYTES};
+use starling_core::wall::WallTime;
+
+pub struct Record {
+    /// Counted from 1, with malformed records.
+    pub number: u64,
+    /// Its first line, counted from 1.
+    pub line: u64,
+    /// Its end, in bytes.
+    pub end: u64,
+    /// Or why the record is malformed.
+    pub content: Result<Content, String>,
+}
+
+pub struct Content {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub expiry: Expiry,
+    /// Only exports have any.
+    pub metadata: Metadata,
+}
+
+impl Content {
+    pub(crate) fn plain(key: Bytes, value: Bytes) -> Content {
+        Content { key, value, expiry: Expiry::BucketDefault, metadata: Metadata::default() }
+    }
+
+    pub fn is_exported(&self) -> bool {
+        self.expiry != Expiry::BucketDefault
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expiry {
+    BucketDefault,
+    Never,
+    At(WallTime),
+}
+
+/// What the reader of a format returns: the first line of a record, its end in bytes, and its content.
+pub type Found = (u64, u64, Result<Content, String>);
+
+pub fn checked_key(key: impl Into<Bytes>) -> Result<Bytes, String> {
+    let key = key.into();
+    match key.len() {
+        1..=MAX_KEY_BYTES => Ok(key),
+        length => Err(InvalidName::KeyLength(length).to_string()),
+    }
+}

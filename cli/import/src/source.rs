@@ -1,0 +1,90 @@
+//! Reads and numbers the records of a file, with the reader for its format.
+
+use std::io;
+
+use encoding_rs::Encoding;
+
+use crate::entries::{next_entry, open_export};
+use crate::error::ImportError;
+use crate::export::Lines;
+use crate::form::Form;
+use crate::input::{FromStart, Input};
+use crate::json::objects::Objects;
+use crate::json::{check_key_field, element_record, next_line, object_record};
+use crate::record::Record;
+use crate::scan::Scan;
+use crate::table::rows::{RepeatedHeader, Rows, check_quotes, next_row, open_rows};
+use crate::text::Text;
+
+pub struct Source {
+    input: Input,
+    encoding: &'static Encoding,
+    field: String,
+    records: u64,
+    reader: Reader,
+}
+
+enum Reader {
+    Lines { text: Text<FromStart>, line: u64 },
+    Objects(Objects<Text<FromStart>>),
+    Rows(Box<Rows>),
+    Export(Lines<Text<FromStart>>),
+}
+
+impl Source {
+    /// # Errors
+    /// An export is not whole.
+    pub(crate) fn open(input: &Input, scan: &Scan, form: Form, field: &str) -> Result<Source, ImportError> {
+        let text = Text::new(input.read(), scan.encoding);
+        let reader = match form {
+            Form::Lines => Reader::Lines { text, line: 0 },
+            Form::Objects => Reader::Objects(Objects::new(text)),
+            Form::Rows(table) => Reader::Rows(Box::new(open_rows(text, table, input)?)),
+            Form::Export => Reader::Export(open_export(text, scan, input)?),
+        };
+        let (input, field) = (input.clone(), field.to_owned());
+        Ok(Source { input, encoding: scan.encoding, field, records: 0, reader })
+    }
+
+    /// If the first record has no key, --key is probably wrong. If it has spaces around its quotes, all records have them.
+    pub(crate) fn check_first(&self) -> Result<(), ImportError> {
+        let mut text = Text::new(self.input.read(), self.encoding);
+        let first = match &self.reader {
+            Reader::Lines { .. } => next_line(&mut text, &mut 0),
+            Reader::Objects(_) => Objects::new(text).next(),
+            Reader::Rows(rows) => return check_quotes(open_rows(text, rows.table.clone(), &self.input)?, &self.input),
+            Reader::Export(_) => return Ok(()),
+        };
+        let first = first.map_err(|error| self.input.read_error(error))?;
+        let Some((_, Ok(text))) = first else { return Ok(()) };
+        check_key_field(&text, &self.field)
+    }
+
+    /// # Errors
+    /// The input cannot be read.
+    pub fn next_record(&mut self) -> Result<Option<Record>, ImportError> {
+        let (input, field) = (&self.input, self.field.as_str());
+        let reading = |error: io::Error| input.read_error(error);
+        let read = match &mut self.reader {
+            Reader::Lines { text, line } => next_line(text, line)
+                .map_err(reading)?
+                .map(|(line, record)| (line, text.position, record.and_then(|record| object_record(record, field)))),
+            Reader::Objects(objects) => objects.next().map_err(reading)?.map(|(line, record)| {
+                (line, objects.text.position, record.and_then(|text| element_record(&text, field)))
+            }),
+            Reader::Rows(rows) => next_row(rows, input)?,
+            Reader::Export(lines) => next_entry(lines, input)?,
+        };
+        let Some((line, end, content)) = read else { return Ok(None) };
+        self.records += 1;
+        Ok(Some(Record { number: self.records, line, end, content }))
+    }
+
+    /// Among the rows so far.
+    pub fn repeated_header(&self) -> RepeatedHeader {
+        match &self.reader {
+            Reader::Rows(rows) => rows.repeated,
+            Reader::Lines { .. } | Reader::Objects(_) | Reader::Export(_) => RepeatedHeader::default(),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! CSV files.
+//!
+//! `preview.rs` parses the first rows with each possible separator. From those rows, `header.rs` or `headerless.rs` determines the
+//! [`Table`], and `no_key_column.rs` explains why there is none. `rows.rs` then reads the records.
+
+pub mod cells;
+pub mod header;
+mod headerless;
+mod no_key_column;
+pub mod preview;
+pub mod quotes;
+pub mod rows;
+
+/// The reader appends this row to the file. If a quote is never closed, this text ends up inside the last row instead.
+const END_ROW: &str = "\n\u{0}\u{1}\u{2}\u{1}\u{0}\n";
+pub const UNCLOSED: &str = "a quote is never closed, so the rest of the file belongs to this row";
+
+/// The structure of a CSV file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Table {
+    pub separator: u8,
+    /// Rows above the first record, with the header. Blank lines are no rows.
+    pub skipped: usize,
+    pub header: Vec<String>,
+    pub key_column: usize,
+    /// Fields that a row may have. Those beyond the header are empty.
+    pub width: usize,
+    /// A space follows each separator, and belongs to it.
+    pub is_spaced: bool,
+}
+
+fn reader(separator: u8) -> csv::ReaderBuilder {
+    let mut reader = csv::ReaderBuilder::new();
+    reader.has_headers(false).flexible(true).delimiter(separator);
+    reader
+}
+
+fn is_end_row(row: &csv::StringRecord) -> bool {
+    row.len() == 1 && row.get(0) == Some(END_ROW.trim_matches('\n'))
+}
+
+/// Whether a row, which is the last one then, has a quote that is never closed.
+fn is_unclosed(last_field: Option<&str>) -> bool {
+    last_field.is_some_and(|field| field.ends_with(END_ROW))
+}

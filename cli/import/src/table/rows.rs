@@ -1,0 +1,176 @@
+//! Reads the rows of a CSV file. Each row becomes a JSON object.
+
+use std::io::{self, Read};
+
+use bytesize::ByteSize;
+use serde::Serialize;
+use starling_core::coordinate::MAX_OBJECT_BYTES;
+
+use crate::error::{ImportError, plural};
+use crate::input::{FromStart, Input};
+use crate::record::{Content, Found, checked_key};
+use crate::table::quotes::{FoundRow, Quotes, SPACED_QUOTE};
+use crate::table::{END_ROW, Table, UNCLOSED, cells, is_end_row, is_unclosed, reader};
+use crate::text::Text;
+
+/// Nodes store no larger values.
+const MAX_ROW_BYTES: usize = MAX_OBJECT_BYTES;
+pub const SHORT_ROW: &str = "a value that contains a line break needs quotes, and an empty column its separator";
+
+/// The rows of a csv file.
+pub struct Rows {
+    /// With a last row of our own, which shows whether each quote is closed.
+    file: csv::Reader<io::Chain<CheckedRows<Text<FromStart>>, &'static [u8]>>,
+    pub table: Table,
+    pub repeated: RepeatedHeader,
+}
+
+/// Rows with the same text as the header. They are skipped, but may have been meant as records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RepeatedHeader {
+    pub rows: u64,
+    /// The first line of the first one.
+    pub line: u64,
+}
+
+impl RepeatedHeader {
+    fn add(&mut self, line: u64) {
+        if self.rows == 0 {
+            self.line = line;
+        }
+        self.rows += 1;
+    }
+}
+
+/// The text of a csv file, with checks that the csv reader does not make. Reading fails in a row that is too long: otherwise a
+/// quote that is never closed would load the rest of the file into memory.
+struct CheckedRows<R> {
+    from: R,
+    quotes: Quotes,
+    /// Bytes that the current row may still have.
+    left: usize,
+}
+
+impl<R: Read> Read for CheckedRows<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.left == 0 {
+            let limit = ByteSize(MAX_ROW_BYTES as u64);
+            return Err(io::Error::other(format!("the row is longer than {limit}; perhaps a quote is never closed")));
+        }
+        let most = buffer.len().min(self.left);
+        let read = self.from.read(&mut buffer[..most])?;
+        self.left -= read;
+        self.quotes.read(&buffer[..read]);
+        Ok(read)
+    }
+}
+
+/// Skips the rows up to the header.
+pub fn open_rows(text: Text<FromStart>, table: Table, input: &Input) -> Result<Rows, ImportError> {
+    let checked = CheckedRows { from: text, quotes: Quotes::new(table.separator), left: MAX_ROW_BYTES };
+    let mut file = reader(table.separator).from_reader(checked.chain(END_ROW.as_bytes()));
+    let mut row = csv::StringRecord::new();
+    for _ in 0..table.skipped {
+        file.read_record(&mut row).map_err(|source| ImportError::Csv { path: input.path.clone(), line: 1, source })?;
+    }
+    let end = file.position().byte();
+    file.get_mut().get_mut().0.quotes.take_until(end);
+    Ok(Rows { file, table, repeated: RepeatedHeader::default() })
+}
+
+pub fn check_quotes(mut rows: Rows, input: &Input) -> Result<(), ImportError> {
+    match next_row(&mut rows, input)? {
+        Some((line, _, Err(reason))) if reason == SPACED_QUOTE => Err(ImportError::content(
+            format!("line {line} of {} is malformed: {reason}", input.path.display()),
+            "remove the spaces around the quotes",
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The next row that is not empty.
+pub fn next_row(rows: &mut Rows, input: &Input) -> Result<Option<Found>, ImportError> {
+    let Rows { file, table, repeated } = rows;
+    let mut row = csv::StringRecord::new();
+    loop {
+        file.get_mut().get_mut().0.left = MAX_ROW_BYTES;
+        let read = file.read_record(&mut row);
+        let position = file.position().byte();
+        let (CheckedRows { from, quotes, .. }, _) = file.get_mut().get_mut();
+        let is_read =
+            read.map_err(|source| ImportError::Csv { path: input.path.clone(), line: quotes.next_line(), source })?;
+        if !is_read || is_end_row(&row) {
+            return Ok(None);
+        }
+        let Some(FoundRow { line, misplaced, .. }) = quotes.take_until(position) else { continue };
+        if row.iter().all(|field| cells::trim(field).is_empty()) {
+            continue;
+        }
+        if is_header(&row, table) {
+            repeated.add(line);
+            continue;
+        }
+        let is_unclosed = is_unclosed(row.iter().next_back());
+        let content = match misplaced.or(is_unclosed.then_some(UNCLOSED)) {
+            Some(reason) => Err(reason.to_owned()),
+            None => row_record(&row, table),
+        };
+        return Ok(Some((line, from.position, content)));
+    }
+}
+
+/// Whether a row repeats the header, as in joined files. Extra separators at its end are ignored. A header with only one name
+/// is not recognised, because a record may have the same text.
+fn is_header(row: &csv::StringRecord, Table { header, .. }: &Table) -> bool {
+    let mut names = row.iter().map(|name| cells::trim(name).trim_matches('"'));
+    header.len() > 1 && header.iter().all(|name| names.next() == Some(name.as_str())) && names.all(str::is_empty)
+}
+
+/// A row may have more fields than the header, up to `width`, if these are empty.
+///
+/// Excel leaves out empty columns at the end of some groups of rows. These rows are refused: unquoted values with a separator
+/// or a line break look the same, even in several rows side by side.
+fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String> {
+    let Table { header, width, key_column, is_spaced, .. } = table;
+    let fields = || format!("{}, where the header has {}", plural(row.len(), "field"), header.len());
+    if row.len() < header.len() {
+        if row.get(0).is_some_and(|field| field.starts_with("```")) {
+            return Err(format!("{}: it is a fence from Markdown", fields()));
+        }
+        return Err(format!("{}: {SHORT_ROW}", fields()));
+    }
+    if row.len() > *width || row.iter().skip(header.len()).any(|field| !cells::trim(field).is_empty()) {
+        return Err(format!("{}: a value that contains the separator needs quotes", fields()));
+    }
+    let unspaced = |field| if *is_spaced { str::trim_start_matches(field, ' ') } else { field };
+    let fields: Vec<&str> = row.iter().take(header.len()).map(unspaced).map(cells::shown).collect();
+    let key = checked_key(cells::key(fields[*key_column], &header[*key_column])?)?;
+    let value = serde_json::to_vec(&RowObject { header, fields: &fields })
+        .map_err(|_| "it cannot be written as JSON".to_owned())?;
+    Ok(Content::plain(key, value.into()))
+}
+
+/// A row as a JSON object, its fields in the order of the header.
+struct RowObject<'a> {
+    header: &'a [String],
+    fields: &'a [&'a str],
+}
+
+impl Serialize for RowObject<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.header.iter().zip(self.fields))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_that_is_too_long_is_not_loaded() {
+        let mut limited = CheckedRows { from: &b"1,\"open"[..], quotes: Quotes::new(b','), left: 5 };
+        let mut row = Vec::new();
+        let error = limited.read_to_end(&mut row).unwrap_err();
+        assert!(error.to_string().contains("a quote is never closed") && row == b"1,\"op", "{error}");
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests that pass the text of a file through several modules.
+
+mod detection;
+mod headerless;
+mod records;

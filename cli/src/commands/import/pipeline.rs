@@ -1,0 +1,361 @@
+//! A running import: reads the records, runs their jobs, saves the checkpoint, and makes the report.
+
+use std::pin::pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::stream::{self, Stream, StreamExt as _};
+use starling_admin::units::{millis, plural};
+use starling_client::Many;
+use starling_import::{Fingerprint, Record, RecordFormat, RepeatedHeader, Source};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
+use crate::commands::import::clock::ClusterClock;
+use crate::commands::import::counts::Counts;
+use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
+use crate::commands::import::progress::{Position, Progress};
+use crate::commands::import::state::{Options, StateFile};
+use crate::commands::import::{ImportArgs, reading_options};
+use crate::connect::session::Session;
+use crate::output::{Failure, Kind, Out};
+use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
+
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// A run ends after this many records in a row without an answer, or after `--concurrency` records if that is more: then no
+/// record in progress has succeeded either.
+const FEWEST_UNANSWERED: u64 = 5;
+/// Records that are read in advance.
+const READ_AHEAD: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum End {
+    Early,
+    /// The whole file was read, and each record is finished.
+    Complete,
+    /// The file has changed meanwhile, so the checkpoint is useless.
+    Outdated,
+}
+
+/// A running import or verification.
+pub struct Import {
+    input: Fingerprint,
+    format: RecordFormat,
+    /// None for a verification.
+    state: Option<StateFile>,
+    checkpoint: Checkpoint,
+    /// Records that earlier runs have imported.
+    skipped: u64,
+    counts: Counts,
+    repeated_header: RepeatedHeader,
+    end: End,
+    interrupted: bool,
+    /// The run ends after this many records in a row without an answer.
+    most_unanswered: u64,
+    progress: Progress,
+    started: Instant,
+}
+
+impl Import {
+    pub fn begin(
+        args: &ImportArgs,
+        input: Fingerprint,
+        format: RecordFormat,
+        session: &Session,
+        out: &Out,
+    ) -> Result<Import, Failure> {
+        let (state, checkpoint) = match args.verify {
+            true => (None, Checkpoint::default()),
+            false => {
+                let options = Options {
+                    cluster: session.layout().cluster().to_string(),
+                    bucket: args.bucket.to_string(),
+                    format: format.name().to_owned(),
+                    key: args.key.clone(),
+                    replace: args.replace,
+                    reading: reading_options(args),
+                };
+                let (state, mut checkpoint) = StateFile::open(input.clone(), options, args.restart)?;
+                if args.replace {
+                    checkpoint.rewind();
+                }
+                (Some(state), checkpoint)
+            }
+        };
+        if checkpoint.done > 0 {
+            out.note(format!("continuing after record {} of an earlier import", checkpoint.done));
+        }
+        let progress = Progress::new(input.size, out.shows_progress());
+        let (skipped, counts, started) = (checkpoint.succeeded(), Counts::default(), Instant::now());
+        let most_unanswered = u64::from(args.concurrency).max(FEWEST_UNANSWERED);
+        Ok(Import {
+            input,
+            format,
+            state,
+            checkpoint,
+            skipped,
+            counts,
+            repeated_header: RepeatedHeader::default(),
+            end: End::Early,
+            interrupted: false,
+            most_unanswered,
+            progress,
+            started,
+        })
+    }
+
+    pub async fn run(
+        mut self,
+        args: &ImportArgs,
+        source: Source,
+        session: &Session,
+        clock: ClusterClock,
+        out: &Out,
+    ) -> Result<ExitCode, Failure> {
+        let file = args.file.display();
+        let halted = self.work(args, source, &session, clock).await?;
+        if let RepeatedHeader { rows: rows @ 1.., line } = self.repeated_header {
+            self.progress.clear();
+            let rows = plural(rows, "row");
+            out.warn(format!("left out {rows} of {file} with the same text as its header, the first on line {line}"));
+        }
+        if self.is_empty() {
+            out.warn(format!("{file} has no records"));
+        }
+        if args.verify {
+            let report = self.verification(args);
+            out.print(&report)?;
+            return self.counts.verdict(halted, report.complete, report.failed);
+        }
+        let report = self.finish(args)?;
+        out.print(&report)?;
+        self.counts.verdict(halted, report.complete, report.failed)
+    }
+
+    /// Whether the whole file was read, and had no records.
+    fn is_empty(&self) -> bool {
+        self.end == End::Complete && self.checkpoint.done == 0
+    }
+
+    /// Imports all records, unless it is interrupted or has to end early. Returns the reason for that.
+    async fn work(
+        &mut self,
+        args: &ImportArgs,
+        mut source: Source,
+        session: &Session,
+        clock: ClusterClock,
+    ) -> Result<Option<Failure>, Failure> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop))?);
+        let (sender, records) = mpsc::channel(READ_AHEAD);
+        let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
+        let reader = tokio::task::spawn_blocking(move || {
+            let read = read(&mut source, &checkpoint, &sender, &reader_stop);
+            (read, source.repeated_header())
+        });
+        let records = stream::unfold(records, async |mut records| Some((records.recv().await?, records)));
+        let jobs = Many::of(records.map(move |record| Job { record, worker: Arc::clone(&worker) }));
+        let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
+        let (read, repeated_header) =
+            reader.await.map_err(|_| Failure::failed("the thread that reads the file has panicked"))?;
+        self.repeated_header = repeated_header;
+        let unchanged = self.input.check_unchanged().map_err(Failure::from);
+        self.end = match (&unchanged, &read) {
+            (Err(_), _) => End::Outdated,
+            // Unless every record was finished, the import is not complete.
+            (Ok(()), Ok(Some(records))) if *records == self.checkpoint.done => End::Complete,
+            (Ok(()), _) => End::Early,
+        };
+        // An interrupt after the last record changes nothing.
+        let interrupted = (self.interrupted && self.end == End::Early).then(|| self.interruption(self.state.is_some()));
+        Ok(halted.or(read.err()).or(unchanged.err()).or(interrupted))
+    }
+
+    /// Counts the results of all records.
+    async fn collect(
+        &mut self,
+        outcomes: impl Stream<Item = Option<RecordResult>>,
+        stop: &AtomicBool,
+    ) -> Result<Option<Failure>, Failure> {
+        let mut outcomes = pin!(outcomes);
+        let mut halted = None;
+        let mut saving = tokio::time::interval(SAVE_EVERY);
+        let mut interrupts =
+            signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))?;
+        loop {
+            tokio::select! {
+                result = outcomes.next() => match result {
+                    None => return Ok(halted),
+                    Some(None) => {}
+                    Some(Some(result)) => halted = halted.or(self.count(result, stop)),
+                },
+                _ = saving.tick() => self.save()?,
+                _ = interrupts.recv() => {
+                    // After the first interrupt, the records in progress are finished. The second one ends the command.
+                    self.interrupted = true;
+                    if stop.swap(true, Ordering::Relaxed) {
+                        self.save()?;
+                        return Err(self.interruption(false));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns a failure if the import has to end: no node can be reached, a right is missing, too many records in a row had no answer, or too many
+    /// failed.
+    fn count(&mut self, RecordResult { number, end, outcome }: RecordResult, stop: &AtomicBool) -> Option<Failure> {
+        self.counts.add(&outcome);
+        let (failure, cause) = match outcome {
+            Outcome::Failed(failure, cause) => (Some(failure), cause),
+            _ => (None, None),
+        };
+        let is_new = failure.is_some() && !self.checkpoint.failures.contains_key(&number);
+        self.checkpoint.finish(number, failure.filter(|_| !is_new || self.keeps_more()));
+        self.progress.show(
+            Position { record: number, end },
+            self.counts.records,
+            self.failed(),
+            self.started.elapsed(),
+        );
+        let halted = cause
+            .and_then(|cause| self.fatal(cause))
+            .or_else(|| (is_new && self.failed() > MOST_FAILED as u64).then(too_many));
+        if halted.is_some() {
+            stop.store(true, Ordering::Relaxed);
+        }
+        halted
+    }
+
+    fn fatal(&self, cause: Failure) -> Option<Failure> {
+        let next = self.next();
+        let unanswered = self.counts.unanswered;
+        match cause.kind {
+            Kind::Unreachable => Some(cause.hint(format!("start the nodes; then {next}"))),
+            Kind::Denied => Some(cause.hint(format!("`starling whoami` shows your rights; with the right, {next}"))),
+            _ if unanswered < self.most_unanswered => None,
+            kind => {
+                let message = format!("{unanswered} records in a row failed, the last of them: {}", cause.message);
+                let look = "`starling cluster status` shows which nodes are down";
+                Some(Failure::new(kind, message).hint(format!("{look}; once they are up, {next}")))
+            }
+        }
+    }
+
+    /// A verification never ends because of failures, and keeps only the first ones. An import needs all of them for the checkpoint,
+    /// and ends instead.
+    fn keeps_more(&self) -> bool {
+        self.state.is_some() || self.checkpoint.failures.len() < MOST_FAILED
+    }
+
+    /// The report of an import already says what to do next.
+    fn interruption(&self, is_reported: bool) -> Failure {
+        let failure = Failure::failed("interrupted");
+        if is_reported { failure } else { failure.hint(self.next()) }
+    }
+
+    fn next(&self) -> &'static str {
+        match self.state {
+            Some(_) => "the same command continues from here",
+            None => "the same command starts again",
+        }
+    }
+
+    fn failed(&self) -> u64 {
+        match self.state {
+            Some(_) => self.checkpoint.failures.len() as u64,
+            None => self.counts.failed,
+        }
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        self.state.as_ref().map_or(Ok(()), |state| state.save(&self.checkpoint, self.end == End::Outdated))
+    }
+
+    fn failures(&self) -> Vec<RecordFailure> {
+        self.checkpoint.failures.values().cloned().collect()
+    }
+
+    /// The milliseconds so far, and the records per second.
+    fn pace(&self) -> (u64, u64) {
+        let elapsed = self.started.elapsed();
+        let per_second = (self.counts.records as f64 / elapsed.as_secs_f64().max(1e-3)) as u64;
+        (millis(elapsed), per_second)
+    }
+
+    fn finish(&self, args: &ImportArgs) -> Result<ImportReport, Failure> {
+        self.progress.clear();
+        let (elapsed_ms, per_second) = self.pace();
+        let report = ImportReport {
+            bucket: args.bucket.to_string(),
+            file: args.file.display().to_string(),
+            complete: self.end == End::Complete,
+            records: self.counts.records,
+            skipped: self.skipped,
+            stored: self.counts.stored,
+            repeated: self.counts.repeated,
+            unchanged: self.counts.unchanged,
+            expired: self.counts.expired,
+            with_siblings: self.counts.with_siblings,
+            failed: self.failed(),
+            carried: self.failed().saturating_sub(self.counts.failed),
+            failures: self.failures(),
+            bytes: self.counts.bytes,
+            elapsed_ms,
+            per_second,
+            outdated: self.end == End::Outdated,
+            is_export: self.format == RecordFormat::Export,
+        };
+        match &self.state {
+            Some(state) if report.complete && !report.again() => state.remove()?,
+            Some(_) | None => self.save()?,
+        }
+        Ok(report)
+    }
+
+    fn verification(&self, args: &ImportArgs) -> VerifyReport {
+        self.progress.clear();
+        let (elapsed_ms, per_second) = self.pace();
+        VerifyReport {
+            bucket: args.bucket.to_string(),
+            file: args.file.display().to_string(),
+            complete: self.end == End::Complete,
+            records: self.counts.records,
+            matching: self.counts.matching,
+            expired: self.counts.expired,
+            different: self.counts.different,
+            missing: self.counts.missing,
+            failed: self.counts.failed,
+            failures: self.failures(),
+            elapsed_ms,
+            per_second,
+        }
+    }
+}
+
+/// Reads the records that are not imported yet, on its own thread. Returns the number of all records, or none if it was stopped
+/// before the end.
+fn read(
+    source: &mut Source,
+    checkpoint: &Checkpoint,
+    records: &mpsc::Sender<Record>,
+    stop: &AtomicBool,
+) -> Result<Option<u64>, Failure> {
+    let mut number = 0;
+    while !stop.load(Ordering::Relaxed) {
+        let Some(record) = source.next_record()? else { return Ok(Some(number)) };
+        number = record.number;
+        if checkpoint.wants(number) && records.blocking_send(record).is_err() {
+            break;
+        }
+    }
+    Ok(None)
+}
+
+fn too_many() -> Failure {
+    Failure::failed(format!("the import has ended because more than {MOST_FAILED} records failed"))
+        .hint("they are listed above; import a corrected file with --restart")
+}
