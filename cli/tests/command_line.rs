@@ -1,4 +1,4 @@
-//! Tests of the built program without a cluster.
+//! Tests of the binary without a cluster.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 use std::io::Write;
@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Without the local cluster and the configuration of this machine.
+/// A command that ignores the local cluster and the configuration of this machine.
 fn starling(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_starling"));
     for (name, _) in std::env::vars_os() {

@@ -22,7 +22,7 @@ pub fn open_export(text: Text<FromStart>, scan: &Scan, input: &Input) -> Result<
             "run the same `starling export` again to complete it",
         ));
     };
-    // Besides the values there are the first and the last line.
+    // The header and the totals are the only lines without a value.
     let values = scan.filled_lines.saturating_sub(2);
     if values != totals.values {
         return Err(ImportError::content(

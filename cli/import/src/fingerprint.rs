@@ -1,7 +1,8 @@
 //! Recognises the input of an earlier run by its size and a hash of its content.
 //!
-//! During a run, only the time of the last change, the size, and a hash of the first and last megabyte are compared: reading a
-//! large file once more can take minutes. Between two runs the time may differ: the file may be a copy.
+//! During a run, only the modification time, the size, and a hash of the first and last megabyte are compared, because
+//! reading a large file again can take minutes. Between two runs the modification time may differ, because the file may
+//! be a copy.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -19,16 +20,16 @@ const END_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
-    /// For a pipe, a name that follows from its content: the same data continues the same import.
+    /// A pipe gets a name that is derived from its content, so the same data resumes the same import.
     pub path: PathBuf,
     pub size: u64,
-    /// Of all bytes.
+    /// The hash of the whole input.
     hash: String,
-    /// None for a pipe: nobody else can change its copy.
+    /// None for a pipe, because no other process can change its temporary copy.
     stamp: Option<Stamp>,
 }
 
-/// What a change during a run alters.
+/// Detects a change of the file during a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Stamp {
     modified_ns: u64,
@@ -37,7 +38,8 @@ struct Stamp {
 }
 
 impl Fingerprint {
-    /// `hash`: of the whole input. `snapshot`: from before the input was read for that hash, so that later changes are noticed.
+    /// `hash` covers the whole input. `snapshot` has to be taken before the input was hashed, so that later changes are
+    /// noticed.
     ///
     /// # Errors
     /// The input cannot be read.

@@ -13,7 +13,7 @@ use crate::table::{Table, cells, header};
 pub enum Form {
     /// A JSON object on each line.
     Lines,
-    /// JSON objects in an array, or of several lines each.
+    /// JSON objects in an array, or objects that span several lines.
     Objects,
     Rows(Table),
     Export,
@@ -30,7 +30,7 @@ impl Form {
 }
 
 /// # Errors
-/// The file can be read in several ways or in none. The hint names the option that decides.
+/// The file can be read in several ways, or not at all. The hint names the option that decides.
 pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError> {
     if is_markup(&excerpt.start) {
         return Err(ImportError::content(
@@ -69,7 +69,8 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
     Ok(form)
 }
 
-/// Many programs save this as a workbook. Names of columns may also begin with `<`, so only known tags count.
+/// Many programs save HTML or XML under the name of a workbook. Column names may also begin with `<`, so only known
+/// tags count.
 fn is_markup(start: &str) -> bool {
     let first: String = start.trim_start().chars().take(9).collect();
     ["<?xml", "<!doctype", "<!--", "<html", "<table"].iter().any(|tag| first.to_ascii_lowercase().starts_with(tag))
@@ -80,14 +81,14 @@ fn is_export(start: &str) -> bool {
     matches!(serde_json::from_str(first), Ok(Line::Export(_)))
 }
 
-/// Sorted, cut, or written again by another program.
+/// Whether this is an export that another program has sorted, cut or reformatted.
 fn is_altered_export(start: &str) -> bool {
     let first = start.trim_start().trim_start_matches('[');
     let mut values = serde_json::Deserializer::from_str(first).into_iter::<Line>();
     matches!(values.next(), Some(Ok(Line::Export(_) | Line::Entry(_) | Line::End(_))))
 }
 
-/// A csv file may begin with a bracket too.
+/// Checks two characters, because a CSV file may also begin with a bracket.
 fn is_json(start: &str) -> bool {
     let mut characters = start.chars().filter(|c| !c.is_whitespace());
     matches!((characters.next(), characters.next()), (Some('{'), Some('"' | '}')) | (Some('['), Some('{' | ']')))
@@ -130,14 +131,14 @@ fn has_long_object(text: &str, is_whole: bool) -> bool {
         }
 }
 
-/// Whether a comma or another object follows the first one on its line.
+/// Whether a comma or another object follows the first object on its line.
 fn has_more_behind_object(text: &str) -> bool {
     let first = text.lines().next().unwrap_or_default();
     let mut values = serde_json::Deserializer::from_str(first).into_iter::<IgnoredAny>();
     matches!(values.next(), Some(Ok(_))) && first[values.byte_offset()..].trim_start().starts_with([',', '{'])
 }
 
-/// The key in the last row of a csv file if that row is a total, which spreadsheets have below their records.
+/// The key in the last row of a CSV file if that row is a total, which spreadsheets have below their records.
 pub fn total(excerpt: &Excerpt, form: &Form) -> Option<String> {
     let Form::Rows(table) = form else { return None };
     let end = String::from_utf8_lossy(&excerpt.end);

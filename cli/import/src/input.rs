@@ -1,4 +1,4 @@
-//! The input of an import, which is read several times. So a pipe is copied to a temporary file first.
+//! The input of an import. It is read several times, so a pipe is first copied to a temporary file.
 
 use std::env;
 use std::fs::File;
@@ -11,7 +11,7 @@ use crate::error::ImportError;
 
 #[derive(Debug, Clone)]
 pub struct Input {
-    /// As it was named.
+    /// The path as the user gave it.
     pub path: PathBuf,
     pub is_piped: bool,
     file: Arc<File>,
@@ -25,7 +25,7 @@ pub struct FromStart {
 
 impl Input {
     /// # Errors
-    /// It cannot be read, or there is no space for the data of a pipe.
+    /// The input cannot be read, or there is no space for the data of a pipe.
     pub fn open(path: &Path) -> Result<Input, ImportError> {
         if path == Path::new("-") {
             return Input::spool(path, io::stdin().lock());

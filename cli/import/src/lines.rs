@@ -1,6 +1,6 @@
 //! Counts lines that end with LF, with CR and LF, or with CR alone.
 
-/// The line of the next byte.
+/// Tracks the line number of the next byte.
 #[derive(Debug, Clone, Copy)]
 pub struct LineCounter {
     /// Counted from 1.

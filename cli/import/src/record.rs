@@ -6,13 +6,13 @@ use starling_core::name::{InvalidName, MAX_KEY_BYTES};
 use starling_core::wall::WallTime;
 
 pub struct Record {
-    /// Counted from 1, with malformed records.
+    /// Counted from 1. Malformed records count too.
     pub number: u64,
     /// Its first line, counted from 1.
     pub line: u64,
-    /// Its end, in bytes.
+    /// The offset of its end in the file, in bytes.
     pub end: u64,
-    /// Or why the record is malformed.
+    /// The key and the value, or why the record is malformed.
     pub content: Result<Content, String>,
 }
 
@@ -20,7 +20,7 @@ pub struct Content {
     pub key: Bytes,
     pub value: Bytes,
     pub expiry: Expiry,
-    /// Only exports have any.
+    /// Only the records of an export have metadata.
     pub metadata: Metadata,
 }
 

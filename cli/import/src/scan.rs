@@ -1,4 +1,4 @@
-//! Reads the whole input once before an import begins: nothing is imported from a file that is not text to its end.
+//! Reads the whole input once before an import begins, so that nothing is imported from a file with invalid text.
 
 use std::io::{self, BufRead, Read};
 
@@ -12,16 +12,16 @@ use crate::lines::LineCounter;
 use crate::text::{NotText, Text, encoding_of};
 use crate::wrong_encoding;
 
-/// Enough for the header of a csv file with the lines above it.
+/// Enough for the header of a CSV file with the lines above it.
 const START_BYTES: usize = 1 << 20;
-/// Enough to recognise what is not text.
+/// Enough to recognise a binary file.
 const SAMPLE_BYTES: u64 = 4096;
 const END_BYTES: usize = 4 * export::TAIL_BYTES;
 
 #[derive(Debug)]
 pub struct Scan {
     pub encoding: &'static Encoding,
-    /// Of the bytes of the input.
+    /// The hash of the input's bytes, before decoding.
     pub hash: String,
     /// Lines that are not blank.
     pub filled_lines: u64,
@@ -32,7 +32,7 @@ pub struct Scan {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Excerpt {
     pub start: String,
-    /// `start` is all of it.
+    /// `start` is the whole input.
     pub is_whole: bool,
     pub end: Vec<u8>,
 }

@@ -33,7 +33,7 @@ enum Reader {
 
 impl Source {
     /// # Errors
-    /// An export is not whole.
+    /// An export is incomplete.
     pub(crate) fn open(input: &Input, scan: &Scan, form: Form, field: &str) -> Result<Source, ImportError> {
         let text = Text::new(input.read(), scan.encoding);
         let reader = match form {
@@ -46,7 +46,7 @@ impl Source {
         Ok(Source { input, encoding: scan.encoding, field, records: 0, reader })
     }
 
-    /// If the first record has no key, --key is probably wrong. If it has spaces around its quotes, all records have them.
+    /// Fails early for mistakes that all records are likely to share: a wrong key field, or spaces around quotes.
     pub(crate) fn check_first(&self) -> Result<(), ImportError> {
         let mut text = Text::new(self.input.read(), self.encoding);
         let first = match &self.reader {
@@ -80,7 +80,7 @@ impl Source {
         Ok(Some(Record { number: self.records, line, end, content }))
     }
 
-    /// Among the rows so far.
+    /// The rows so far that repeat the header.
     pub fn repeated_header(&self) -> RepeatedHeader {
         match &self.reader {
             Reader::Rows(rows) => rows.repeated,

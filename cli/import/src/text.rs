@@ -1,7 +1,7 @@
-//! Decodes the input to UTF-8, so that everything above reads one encoding.
+//! Decodes the input to UTF-8, so that all parsers read one encoding.
 //!
-//! A byte-order mark tells the encoding, and the zeros of UTF-16 do too. Other text is UTF-8 unless `--encoding` names its
-//! encoding: which of the many 8-bit encodings a file has cannot be found out safely.
+//! A byte-order mark identifies the encoding, and UTF-16 is also recognised by its zero bytes. Other text is read as
+//! UTF-8 unless `--encoding` says otherwise, because 8-bit encodings cannot be told apart reliably.
 
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
@@ -10,7 +10,7 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// What is no text in any encoding that we know.
+/// Input that is not text in any supported encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     #[error("a workbook or another zip archive")]
@@ -51,16 +51,17 @@ fn has_only_utf8(start: &[u8]) -> bool {
     str::from_utf8(start).map_or_else(|error| error.error_len().is_none(), |_| true)
 }
 
-/// For `--encoding`.
+/// Parses the name of an encoding, for `--encoding`.
 pub fn parse_encoding(name: &str) -> Result<&'static Encoding, String> {
     let name = name.trim().to_ascii_lowercase();
-    // The standard lacks these two common spellings.
+    // The WHATWG Encoding Standard lacks these two common spellings.
     let name = name.replace("latin-", "latin").replace("utf16", "utf-16");
     Encoding::for_label_no_replacement(name.as_bytes())
         .ok_or_else(|| "known are utf-8, utf-16, windows-1252, iso-8859-15, macintosh, shift_jis and others".to_owned())
 }
 
-/// Text in UTF-8 without a byte-order mark. Malformed input is an error of the kind `InvalidData`, after the text before it.
+/// Yields UTF-8 without a byte-order mark. At malformed input, it yields the preceding text and then an `InvalidData`
+/// error.
 pub struct Text<R> {
     from: R,
     decoder: Decoder,
@@ -71,14 +72,14 @@ pub struct Text<R> {
     /// The part of `decoded` that is not consumed yet.
     ready: Range<usize>,
     state: State,
-    /// In bytes of the input.
+    /// The number of bytes that were read from the input.
     pub position: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Reading,
-    /// Everything is read, but not decoded.
+    /// The input has ended, but is not completely decoded yet.
     Read,
     Malformed,
     Done,

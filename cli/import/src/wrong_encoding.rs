@@ -1,4 +1,5 @@
-//! Text in another encoding than the expected one. A wrong guess stores rubbish, so each message has to lead to the right encoding.
+//! Explains text in an unexpected encoding. A wrong guess would store garbled text, so each message has to lead to the
+//! right encoding.
 
 use std::io::{self, BufRead as _, Read as _};
 
@@ -10,7 +11,7 @@ use crate::text::Text;
 
 const PART_BYTES: usize = 1 << 16;
 
-/// Whether all of the input is UTF-8, and not only ASCII. Text in an 8-bit encoding practically never is.
+/// Whether the whole input is UTF-8, and not only ASCII. Text in an 8-bit encoding is almost never valid UTF-8.
 pub fn is_utf8(input: &Input) -> io::Result<bool> {
     let mut text = Text::new(input.read(), UTF_8);
     let mut is_ascii = true;
@@ -39,13 +40,14 @@ pub fn misnamed(input: &Input, named: &'static Encoding) -> ImportError {
     )
 }
 
-/// The position of a control character that text never contains. In the right encoding, its byte is a letter.
+/// Finds a C1 control character. Real text never contains these characters, so the byte is a letter of another
+/// encoding.
 pub fn unassigned(text: &[u8], encoding: &'static Encoding) -> Option<usize> {
     let is_control = |pair: &[u8]| pair[0] == 0xc2 && (0x80..0xa0).contains(&pair[1]);
     if encoding.is_single_byte() { text.windows(2).position(is_control) } else { None }
 }
 
-/// `line`: the first one that is not in this encoding.
+/// `line` is the first line that is not valid in this encoding.
 pub fn malformed(input: &Input, encoding: &'static Encoding, line: u64) -> ImportError {
     let path = input.path.display();
     let message = format!("line {line} of {path} is not {}", encoding.name());
@@ -72,13 +74,13 @@ pub fn malformed(input: &Input, encoding: &'static Encoding, line: u64) -> Impor
     }
 }
 
-/// Whether most letters outside ASCII are valid UTF-8. Another encoding would make rubbish of them.
+/// Whether most non-ASCII letters are valid UTF-8. Another encoding would garble them.
 fn is_mostly_utf8(input: &Input) -> io::Result<bool> {
     let (mut text, mut part) = (input.read(), Vec::with_capacity(PART_BYTES));
     let (mut letters, mut others) = (0, 0);
     loop {
         part.clear();
-        // A character that is cut between two parts does not matter among the others.
+        // A character that is split between two parts is miscounted, which hardly changes the result.
         if text.by_ref().take(PART_BYTES as u64).read_to_end(&mut part)? == 0 {
             return Ok(letters > others);
         }

@@ -42,7 +42,8 @@ impl ConfigText {
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         let ConfigText { path, origin, text } = self;
         toml::from_str(text).map_err(|error| {
-            // The text of the error quotes the line, which may hold a password by mistake.
+            // The full text of the error quotes the line, which may hold a password by mistake. So only its message is
+            // used.
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
             Failure::usage(format!("{}{origin}{line}: {}", path.display(), error.message())).hint(

@@ -1,4 +1,5 @@
-//! The options of a login: from flags, else from variables, else from the table `[login]` of the configuration file.
+//! The options for authentication: from flags, else from variables, else from the table `[login]` of the configuration
+//! file.
 
 use std::path::{Path, PathBuf};
 
@@ -16,25 +17,25 @@ const HEADING: &str = "Logging in";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoginOptions {
-    /// The folder of `starling certs` [default: that of a secure local cluster]
+    /// The directory of `starling certs` [default: the directory of a secure local cluster]
     #[arg(long, global = true, value_name = "DIR", help_heading = HEADING)]
     pub certs_dir: Option<PathBuf>,
-    /// Who logs in: by a certificate in that folder, else by password [default: root]
+    /// The user, who logs in with a certificate from --certs-dir, or else with a password [default: root]
     #[arg(id = "login", long = "user", global = true, value_name = "NAME", help_heading = HEADING)]
     pub user: Option<UserName>,
-    /// The password of --user, instead of typing it
+    /// Read the password of --user from this file, instead of asking for it
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub password_file: Option<PathBuf>,
     /// Log in with a token of `starling token create`, or of OpenID Connect
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub token_file: Option<PathBuf>,
-    /// The authority that has signed the certificates of the nodes
+    /// The CA that has signed the certificates of the nodes
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub tls_authority_file: Option<PathBuf>,
     /// Log in with this certificate
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub tls_certificate_file: Option<PathBuf>,
-    /// The private key of that certificate
+    /// The private key of --tls-certificate-file
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
     pub tls_key_file: Option<PathBuf>,
 }
@@ -69,7 +70,7 @@ impl LoginOptions {
         })
     }
 
-    /// Relative paths in a configuration file begin in its folder.
+    /// Resolves relative paths against the directory of the configuration file.
     fn beside(self, config: &Path) -> LoginOptions {
         let beside = |path: Option<PathBuf>| Some(config.parent()?.join(path?));
         LoginOptions {
@@ -83,10 +84,10 @@ impl LoginOptions {
         }
     }
 
-    /// Fills the gaps from a source of lower rank. Its credentials are left out if this one names others, or another user:
-    /// `--user alice` must never log in with a configured token of somebody else.
+    /// Fills the gaps from a source of lower precedence. The credentials of `lower` are ignored if `self` names other
+    /// credentials or another user: `--user alice` must never log in with somebody else's configured token.
     pub fn or(self, lower: LoginOptions) -> LoginOptions {
-        // A folder has its own authority.
+        // A certificate directory has its own CA.
         let lower_authority = lower.tls_authority_file.clone().filter(|_| self.certs_dir.is_none());
         let tls_authority_file = self.tls_authority_file.clone().or(lower_authority);
         let certs_dir = self.certs_dir.clone().or(lower.certs_dir.clone());
@@ -109,10 +110,10 @@ impl LoginOptions {
     }
 }
 
-/// The table `[login]` of the configuration file, and the file's path.
+/// Reads the table `[login]` of the configuration file, and returns it with the file's path.
 ///
-/// The rest of the file is checked only when the addresses come from it. `starling-node` reads the same variable, and a command
-/// with --node has to work where that names a node's file.
+/// The rest of the file is checked only when the addresses come from it. `starling-node` also reads `STARLING_CONFIG`,
+/// and a command with --node has to work when that variable names a node's file.
 fn read_login(
     config: Option<&Path>,
     variable: impl Fn(&str) -> Option<String>,
@@ -123,7 +124,7 @@ fn read_login(
         login: LoginOptions,
     }
     let text = match ConfigText::read(config, variable) {
-        // It may be a node's file, or under `sudo` in the home of another user.
+        // The unreadable file may belong to a node, or under `sudo` to another user.
         Err(_) if config.is_none() => None,
         read => read?,
     };

@@ -33,12 +33,12 @@ pub struct Global {
     /// The configuration file, instead of STARLING_CONFIG or ~/.config/starling/config.toml
     #[arg(long, global = true, value_name = "FILE", help_heading = "Everywhere")]
     pub config: Option<PathBuf>,
-    /// Text for people, or one line of JSON, which docs/reference/json.md documents
+    /// Text for people, or one line of JSON (see docs/reference/json.md)
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Everywhere")]
     pub output: Format,
     #[command(flatten)]
     pub login: LoginOptions,
-    /// No password may be asked for.
+    /// Never prompt for a password.
     #[arg(skip)]
     pub is_unattended: bool,
 }
@@ -82,12 +82,12 @@ pub struct WriteArgs {
     /// Print the steps of the request on all nodes, with their times
     #[arg(long)]
     pub trace: bool,
-    /// Repeat a write whose outcome is unknown, with the id from its error: it stays one write
+    /// Retry a write whose outcome is unknown, with the id from its error; the write is applied only once
     #[arg(long, value_name = "ID")]
     pub request: Option<RequestId>,
 }
 
-/// The errors of `humantime` only name positions in the text.
+/// Replaces the errors of `humantime`, which only name positions in the text.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
 }

@@ -12,7 +12,7 @@ use crate::output::Failure;
 
 const NODES: &str = "STARLING_NODES";
 
-/// The first addresses. The client learns the others from these nodes.
+/// The nodes to contact first. The client learns the other addresses from them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seeds {
     pub addresses: Vec<String>,

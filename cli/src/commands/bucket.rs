@@ -48,7 +48,7 @@ pub struct BucketArgs {
 
 #[derive(Debug, Subcommand)]
 enum BucketCommand {
-    /// Show the buckets with their own rules or settings, and the rules of all others
+    /// Show the buckets that have their own rules or settings, and the default rules
     #[command(after_help = "Examples:\n  starling bucket list\n  \
                             starling bucket list -o json | jq '.buckets[] | {bucket, replicas}'")]
     List,
@@ -79,7 +79,7 @@ struct SetArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Rules, applied by the next commit")]
 struct RulesArgs {
-    /// Copies of each object, at most as many as the cluster has; `cluster` for the same number
+    /// Replicas of each object, at most as many as the cluster has; `cluster` for the cluster's number
     #[arg(long, value_name = "N", value_parser = parse_copies)]
     replicas: Option<Copies>,
     /// What happens to concurrent writes
@@ -92,19 +92,19 @@ const RULES: [&str; 2] = ["replicas", "siblings"];
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Settings, applied at once; `default` clears one")]
 struct SettingsArgs {
-    /// Default replicas that have to answer a read: a number, one, quorum or all
+    /// The default read quorum: a number, one, quorum or all
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     r: Option<Level>,
-    /// Default replicas that have to store a write, in the same forms; at most as many as there are
+    /// The default write quorum: a number, one, quorum or all; at most the number of replicas
     #[arg(long, value_name = "LEVEL", conflicts_with_all = RULES)]
     w: Option<Level>,
-    /// Default time to live, e.g. 30m or 7days; `never` for none
+    /// The default TTL, such as 30m or 7days; `never` for none
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl, conflicts_with_all = RULES)]
     ttl: Option<Text>,
-    /// The most siblings of a key: writes that add another one are refused
+    /// The maximum number of siblings of a key: writes that add another one are refused
     #[arg(long, value_name = "COUNT", value_parser = parse_count, conflicts_with_all = RULES)]
     max_siblings: Option<Text>,
-    /// The most bytes in all siblings of a key, e.g. 64KiB: writes that add more are refused
+    /// The maximum size of all siblings of a key, such as 64KiB: writes that add more are refused
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with_all = RULES)]
     max_object_size: Option<Text>,
 }
@@ -152,8 +152,8 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// The settings of the buckets that the user may see. A hidden `wanted` is an error, because it would look like a
-/// bucket without settings.
+/// The settings of the buckets that the user may see. Fails if the user may not see `wanted`, because that bucket would
+/// seem to have no settings.
 async fn current_settings(
     global: &Global,
     wanted: Option<&BucketName>,
@@ -168,7 +168,7 @@ async fn current_settings(
     Ok((layout, settings, names_of(member).await))
 }
 
-/// Fails if the user may not see the bucket. It ignores errors of `whoami`, because earlier builds lack that call.
+/// Fails if the user may not see the bucket. Errors of `whoami` are ignored, because the node still hides the settings.
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
     match control.whoami(STATUS_LIMIT).await {
         Ok(Whoami { user: Some(user), grants, .. }) if !Rights::of_user(grants.clone()).sees(bucket) => {
@@ -195,7 +195,7 @@ async fn set(
     Ok((layout, registers, names_of(member).await))
 }
 
-/// From the layout log if possible: it also names nodes that have left and disks that were lost.
+/// Takes the names from the layout log if possible, because the log also names former members and lost disks.
 async fn names_of(MemberConnection { control, names, .. }: MemberConnection) -> Names {
     if !may_read_metrics(&control).await {
         return names;

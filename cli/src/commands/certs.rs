@@ -1,4 +1,4 @@
-//! `starling certs`: makes and renews the certificates in a folder. No node is asked.
+//! `starling certs`: creates and renews the certificates in a directory. It contacts no node.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -36,10 +36,10 @@ Examples:
   starling certs renew nodes-authority --rotate
   starling certs renew nodes-authority --retire-old
 
-To replace the key of an authority: --rotate, and copy its .crt to all who use it; then renew and copy all certificates that it \
+To replace the key of a CA: --rotate, and copy its .crt to all nodes and clients that use it; then renew and copy all certificates that it \
 has signed; then --retire-old, and copy its .crt again. Nodes load changed files without a restart.";
 
-/// Make, show and renew the certificates of nodes and clients
+/// Create, show and renew the certificates of nodes and clients
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct CertsArgs {
@@ -49,27 +49,28 @@ pub struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertsCommand {
-    /// Make the two authorities: one signs nodes, the other clients
+    /// Create the two CAs: one signs the certificates of nodes, the other those of clients
     #[command(after_help = "Examples:\n  starling certs authority\n  starling certs authority --certs-dir /safe/certs")]
     Authority(Lifetime),
-    /// Make the certificate of a node, or one for all nodes
+    /// Create the certificate of a node, or one certificate for all nodes
     #[command(after_help = "Examples:\n  starling certs node n1 --host db1.example.com --host 10.0.0.1\n  \
                             starling certs node --shared --host '*.starling.default.svc'")]
     Node {
         /// The `name` of the node
         #[arg(required_unless_present = "shared")]
         name: Option<NodeName>,
-        /// Make one certificate for all nodes. Its holder can pose as any of them
+        /// Create one certificate for all nodes. Its holder can pose as any node
         #[arg(long, conflicts_with = "name")]
         shared: bool,
-        /// A host name or IP address at which HTTPS clients reach it; repeat it for several. Its name and localhost are included
+        /// A host name or IP address at which HTTPS clients reach the node; repeat it for several. The node's name and
+        /// localhost are always included
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Make the certificate of a user
-    #[command(after_help = "Examples:\n  starling certs client root               has all rights\n  \
+    /// Create the certificate of a user
+    #[command(after_help = "Examples:\n  starling certs client root               has all permissions\n  \
                             starling certs client alice --lifetime 90d")]
     Client {
         /// root, or a user of `starling user add`
@@ -78,34 +79,34 @@ enum CertsCommand {
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// List the certificates with their end dates
+    /// List the certificates with their expiry dates
     #[command(after_help = "Examples:\n  starling certs show\n  \
                             starling certs show -o json | jq '.certificates[] | {file, expires}'")]
     Show,
-    /// Replace certificates by ones with a later end date
+    /// Replace certificates with new ones that expire later
     #[command(after_help = RENEW)]
     Renew(RenewArgs),
 }
 
 #[derive(Debug, Args)]
 struct Lifetime {
-    /// How long it is valid, such as 90d [default: 10 years for an authority, else 1 year]
+    /// How long the certificate is valid, such as 90d [default: 10 years for a CA, else 1 year]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lifetime: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
 struct RenewArgs {
-    /// Files without their ending, as `certs show` lists them
+    /// File names without their extension, as `certs show` lists them
     #[arg(value_name = "NAME", required_unless_present = "all")]
     names: Vec<String>,
     /// Renew the certificates of all nodes and clients
     #[arg(long, conflicts_with_all = ["names", "rotate", "retire_old"])]
     all: bool,
-    /// Give an authority a new key; its file trusts the old one too
+    /// Give a CA a new key; its file keeps trusting the old key too
     #[arg(long)]
     rotate: bool,
-    /// Remove the old keys from the file of an authority
+    /// Remove the old keys from the file of a CA
     #[arg(long, conflicts_with_all = ["rotate", "lifetime"])]
     retire_old: bool,
     #[command(flatten)]

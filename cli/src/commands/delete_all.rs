@@ -44,10 +44,10 @@ pub struct DeleteAllArgs {
     /// Show the keys, and delete nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long, conflicts_with = "dry_run")]
     yes: bool,
-    /// Keys that are deleted at the same time
+    /// The number of concurrent deletes
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Replicas that have to store each deletion: a number, one, quorum, all or default

@@ -1,9 +1,9 @@
 //! `starling export`: writes a bucket to a file, in the format of `starling_import::export`.
 //!
-//! Keys are listed page by page, read concurrently, and written in order. The export goes to `FILE.partial`, which gets its
-//! final name when it is complete and synced. An interrupted export resumes from the partial file, unless this is old: a nightly
-//! backup must not have keys as they were the night before. The old data stays in `FILE.partial.old` until the new export is
-//! complete: it may be the only copy.
+//! Keys are listed page by page, read concurrently, and written in order. The export goes to `FILE.partial`, which gets
+//! its final name when it is complete and synced. An interrupted export resumes from the partial file, unless that file
+//! is old: a nightly backup must not contain values from the night before. The old data stays in `FILE.partial.old`
+//! until the new export is complete, because it may be the only copy.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write};
@@ -60,7 +60,7 @@ pub struct ExportArgs {
     /// Start again instead of continuing an interrupted export
     #[arg(long, requires = "file")]
     restart: bool,
-    /// Keys that are read at the same time
+    /// The number of concurrent reads
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
     /// Replicas that have to answer each read: a number, one, quorum, all or default
@@ -187,7 +187,7 @@ struct PartialFile {
     after: Option<Bytes>,
     /// The age of the interrupted export that this one replaces.
     discarded: Option<Duration>,
-    /// The file of that export. Another command that has opened it under its former name cannot lock it.
+    /// Holds the lock on the replaced file, so that another command that opened it under its former name cannot use it.
     _replaced: Option<File>,
 }
 
@@ -257,7 +257,7 @@ fn open_locked(path: &Path, named: &Path) -> Result<File, Failure> {
     let failed = |error: &io::Error| Failure::io(format_args!("write {}", path.display()), error);
     let opened = File::options().read(true).write(true).create(true).truncate(false).mode(MODE).open(path);
     let file = opened.map_err(|error| failed(&error))?;
-    // An earlier build may have left the file. Some file systems have no modes, so this may fail.
+    // The file may already exist with another mode. Some file systems have no modes, so this call may fail.
     let _ = file.set_permissions(Permissions::from_mode(MODE));
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -41,7 +41,7 @@ pub struct GetArgs {
     pr: Level,
     #[command(flatten)]
     timeout: Timeout,
-    /// Answer after the quorum holds what is printed: no later read returns anything older
+    /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
     #[arg(long)]
     wait_repair: bool,
     /// Print only the bytes of the value; fails if there are several siblings

@@ -34,7 +34,7 @@ pub struct KeysArgs {
     /// Only keys after this one
     #[arg(long, value_name = "KEY", value_parser = bytes_parser())]
     after: Option<Bytes>,
-    /// The highest number of keys [default: all]
+    /// The maximum number of keys [default: all]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: Option<usize>,
     /// The longest time for each page of up to 1,000 keys, with retries
@@ -52,7 +52,7 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
         found += page.keys.len();
         all.next = page.next.map(Blob);
         all.keys.extend(page.keys.into_iter().map(Blob));
-        // People, and `head`, get each page at once. A JSON value has to be complete.
+        // Text is printed page by page, so that `head` need not wait. JSON is printed at the end, as one value.
         if !out.is_json() {
             out.print(&all)?;
             all.keys.clear();

@@ -1,4 +1,4 @@
-//! A module for each command. `report/` has the output.
+//! A module for each command. The output of the commands is in `report/`.
 
 pub mod access;
 pub mod bench;

@@ -33,7 +33,7 @@ Examples:
   starling node replace-disk n2            its disk is lost: use the new one now";
 
 const POLL: Duration = Duration::from_millis(100);
-/// A page takes about a second, or longer for a large partition.
+/// Verifying a page takes about a second, or longer for a large partition.
 const PAGE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Show, check and drain single nodes
@@ -50,7 +50,7 @@ enum NodeCommand {
     #[command(after_help = "Examples:\n  starling node info\n  starling node info n2\n  \
                             starling node info 127.0.0.1:7402 -o json | jq '.nodes[0].counters'")]
     Info(Which),
-    /// Show the hints: writes that nodes keep for others that are down
+    /// Show the hints: writes that nodes keep for replicas that are down
     #[command(after_help = "Examples:\n  starling node hints\n  starling node hints n2\n  \
                             starling node hints -o json | jq .total")]
     Hints(Which),
@@ -64,7 +64,8 @@ enum NodeCommand {
                             The node still serves as a replica. Hints for nodes that are down stay on its disk. A restart \
                             ends the drain. Exit code 1 if the node is not safe to stop in time.")]
     Drain(DrainArgs),
-    /// Let a node with a new directory replace the member with its name now, or give a member its old directory back
+    /// Register a node's new data directory in place of the member's lost one now, or give a member its old directory
+    /// back
     #[command(name = "replace-disk", after_help = REPLACE_DISK)]
     ReplaceDisk(ReplaceDiskArgs),
     Top(TopArgs),
@@ -79,11 +80,11 @@ A node that starts under the name of a member with an empty directory waits, bec
 (`replace_disk_after`). If the disk is lost, name the member.
 
 If another node was registered in place of a member by mistake, start the member with its old directory, and name its address. \
-It gets its place back with its data, and the other node is excluded. What only that one holds is lost.";
+It gets its place back with its data, and the other node is excluded. Data that only the excluded node holds is lost.";
 
 #[derive(Debug, Args)]
 struct ReplaceDiskArgs {
-    /// The name of a member whose successor waits, or host:port of the node that takes the place
+    /// The name of the member whose replacement waits, or host:port of the replacing node
     node: String,
 }
 
@@ -91,10 +92,10 @@ struct ReplaceDiskArgs {
 struct DrainArgs {
     /// A name, or host:port
     node: String,
-    /// Let it coordinate requests again
+    /// Let the node coordinate requests again
     #[arg(long)]
     undo: bool,
-    /// The longest time to wait; the node continues by itself
+    /// The longest time to wait; the drain continues after that
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
 }

@@ -35,9 +35,9 @@ Examples:
 
 Without --context or --resolve, the value becomes a sibling of the values that are there.
 
-A time to live belongs to the value, not to the key: a value that is put later without --ttl stays, or lives as long as \
-its bucket says. With --keep-ttl it expires when the present value does. Combine --keep-ttl with --resolve: with a context from \
-an earlier command, a value that has expired since then would come back without its time to live.
+A TTL belongs to the value, not to the key: a value that is put later without --ttl gets the bucket's TTL, if there \
+is one. With --keep-ttl it expires when the current value does. Combine --keep-ttl with --resolve: with a context from \
+an earlier command, a value that has expired since then would come back without its TTL.
 
 With --if-absent and --if-context, exit code 6 says that the condition was not met and nothing was written. Of several \
 writers at the same time, only one succeeds, unless a failure hides the first primary of the key from some nodes. Then several \
@@ -47,7 +47,7 @@ may succeed: no value is lost, and the key has siblings.";
 #[derive(Debug, Args)]
 #[command(
     after_help = EXAMPLES,
-    // The generated usage puts the group before the bucket.
+    // clap's generated usage would put the value before the bucket.
     override_usage = "starling put [OPTIONS] <BUCKET> <KEY> <VALUE|-|--file FILE>",
     group = ArgGroup::new("what").required(true),
     group = ArgGroup::new("reads"),
@@ -76,10 +76,10 @@ pub struct PutArgs {
     /// Write only if the key was not written since the read with this context
     #[arg(long, value_name = "CONTEXT", conflicts_with = "context", group = "reads")]
     if_context: Option<Context>,
-    /// Time to live, e.g. 30m or 7days; `never` for a value that stays although its bucket has a time to live
+    /// The TTL, such as 30m or 7days; `never` for no expiry, even if the bucket has a TTL
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
-    /// Let the value expire when the present value of the key does
+    /// Keep the expiry time of the key's current value
     #[arg(long, conflicts_with = "ttl")]
     keep_ttl: bool,
     /// Replicas that have to answer the read of --resolve, --if-absent or --if-context

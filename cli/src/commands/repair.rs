@@ -38,7 +38,7 @@ pub struct RepairArgs {
     /// Only this partition of the ring: `locate` shows the partition of a key
     #[arg(long, value_name = "P")]
     partition: Option<u16>,
-    /// Wait until it is done
+    /// Wait until the repair is done
     #[arg(long)]
     wait: bool,
     /// The longest time for --wait
@@ -46,7 +46,7 @@ pub struct RepairArgs {
     timeout: Duration,
 }
 
-/// A repair on one node, by its number there.
+/// A repair that runs on one node, with the number that this node gave it.
 struct Running {
     control: ControlClient,
     number: u64,

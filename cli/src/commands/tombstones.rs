@@ -14,7 +14,7 @@ Examples:
   starling tombstones -o json | jq '.rounds[] | {partition, waits_for}'
 
 A deletion leaves a tombstone, so that a replica that missed it cannot bring the value back. The tombstone is removed when \
-every member has agreed. A member that is down delays this until it is back, or removed. There is nothing to do for you.";
+every member has agreed. A member that is down delays this until it is back, or removed. No action is needed.";
 
 /// Show the tombstones that cannot be removed yet, and what they wait for
 #[derive(Debug, Args)]

@@ -16,7 +16,7 @@ Examples:
   starling node top n2 --every 10s
   starling node top --looks 1 -o json | jq '.nodes[].reads.a_second'";
 
-/// A shorter interval would mostly measure these questions.
+/// A shorter interval would mostly measure the requests of this command.
 const SHORTEST: Duration = Duration::from_millis(100);
 
 /// Show the rates and latencies of nodes as they change
@@ -25,7 +25,7 @@ const SHORTEST: Duration = Duration::from_millis(100);
 pub struct TopArgs {
     /// A name, or host:port [default: every node of the cluster]
     node: Option<String>,
-    /// Time between two reports, 100ms at least: each covers the time since the last one
+    /// The time between two reports, at least 100ms; each report covers the time since the previous one
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
     every: Duration,
     /// End after this many reports

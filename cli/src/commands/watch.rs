@@ -11,10 +11,10 @@ pub const EVERY: Duration = Duration::from_secs(1);
 /// The watch ends after this many failures in a row.
 const MOST_FAILURES: u32 = 30;
 
-/// Prints reports until one is the last: on a terminal over each other, else one after another.
+/// Prints reports until `is_last` holds. On a terminal each report replaces the previous one.
 ///
 /// # Errors
-/// The last of too many failures in a row.
+/// Returns the last failure if there are too many in a row.
 pub async fn watch<R: Report + Serialize>(
     every: Duration,
     out: &Out,

@@ -1,4 +1,4 @@
-//! A connection for administration, and the nodes of the cluster as that node sees them.
+//! A connection to one node for administration, with that node's view of the cluster.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -18,7 +18,7 @@ use crate::connect::login::log_in;
 use crate::connect::unreachable::{members_seen, unreachable};
 use crate::output::{Failure, Intent, Kind};
 
-/// A [`Survey`] that fails as commands do.
+/// A [`Survey`] whose errors are [`Failure`]s.
 pub struct AdminSession(pub Survey);
 
 impl Deref for AdminSession {
@@ -51,7 +51,8 @@ impl AdminSession {
         Failure::from_client(error, intent, &self.names())
     }
 
-    /// The node with this name or address; all nodes if none is given, except those that have left and do not run.
+    /// Selects the node with this name or address. Without a name, selects all nodes except those that have left and do
+    /// not run.
     ///
     /// # Errors
     /// [`Kind::Usage`] if no node of this cluster has this name, or several have.
@@ -74,7 +75,8 @@ fn select(
 }
 
 /// # Errors
-/// [`Kind::Unreachable`] if the only node that was asked did not answer; [`Kind::Denied`] if none did, and one has refused.
+/// [`Kind::Unreachable`] if only one node was asked, and it did not answer. [`Kind::Denied`] if no node answered, and a
+/// node denied the permission.
 pub fn require_answer<T>(answers: &[T], silent: &[SilentNode]) -> Result<(), Failure> {
     let denial = silent.iter().find(|node| answers.is_empty() && is_denial(&node.reason));
     if let Some(SilentNode { reason, .. }) = denial {
@@ -89,13 +91,13 @@ pub fn require_answer<T>(answers: &[T], silent: &[SilentNode]) -> Result<(), Fai
     }
 }
 
-/// Connects to the first node that answers. Without --node this is a member if possible: the view of a node that has left is
-/// outdated.
+/// Connects to the first node that answers. Without --node it prefers a member, because a node that has left has an
+/// outdated view.
 pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient, ClusterView), Failure> {
     let seeds = log_in(global)?;
     let (control, view) = match network::connect_any(seeds.addresses.clone(), within).await {
         Ok(found) => found,
-        // The login works, and only the right is missing.
+        // Authentication works, so only the permission is missing.
         Err(error) if error.is_denied() && network::connect_first(&seeds.addresses).await.is_ok() => {
             return Err(Failure::denied(error.to_string()));
         }
@@ -113,21 +115,21 @@ pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient
     Ok((control, view))
 }
 
-/// Connects to the first seed that takes the login.
+/// Connects to the first seed that accepts the credentials.
 pub async fn connect_to_seed(global: &Global) -> Result<ControlClient, Failure> {
     let seeds = log_in(global)?;
     network::connect_first(&seeds.addresses).await.map_err(|error| unreachable(&error, &seeds))
 }
 
-/// For calls that a command can do without: each refused one is a line in the audit log. Earlier builds allow everything.
+/// Commands check this before optional calls, because each refused call adds a line to the audit log.
 pub async fn may_read_metrics(control: &ControlClient) -> bool {
     let includes_metrics = |grant: &Grant| matches!(grant, Grant::Metrics | Grant::Operate | Grant::Admin);
     let whoami = control.whoami(STATUS_LIMIT).await.ok();
     whoami.is_none_or(|whoami| whoami.user.is_none() || whoami.grants.iter().any(includes_metrics))
 }
 
-/// The members of the cluster that this view shows. A new node may see several clusters: only the user knows which one is meant,
-/// so none is chosen.
+/// The addresses of the members that this view shows. If a new node sees several clusters, the list is empty, because
+/// only the user knows which cluster is meant.
 fn members_to_ask(view: &ClusterView) -> Vec<String> {
     if let Some(layout) = &view.layout {
         return layout.members().iter().map(|member| member.address.clone()).collect();

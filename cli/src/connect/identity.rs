@@ -1,17 +1,18 @@
-//! Which node is meant by a name.
+//! Resolves the name of a node.
 //!
-//! Names are not unique. Another cluster with the same `cluster_name` can have a node `n2` as well, and a copied configuration
-//! has the name of a node that runs. So a name stands for the member that has it in the layout.
+//! Names are not unique. Another cluster with the same `cluster_name` can also have a node `n2`, and a node with a
+//! copied configuration has the name of a running node. So a name refers to the member that has this name in the
+//! layout.
 
 use starling_core::layout::{Layout, Member};
 use starling_proto::control::PeerView;
 
 use crate::output::Failure;
 
-/// The node with this name. A member comes before other nodes, and a node that runs before those that do not.
+/// Finds the node with this name. A member is preferred to other nodes, and a running node to stopped nodes.
 ///
 /// # Errors
-/// [`Kind::Usage`](crate::output::Kind::Usage) if there is no such node in this cluster, or more than one.
+/// A usage error if there is no such node in this cluster, or more than one.
 pub fn node_named<'a>(
     name: &str,
     peers: &'a [PeerView],

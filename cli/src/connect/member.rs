@@ -1,4 +1,4 @@
-//! A connection for administration to a member, also for users who may not see the state of the nodes.
+//! A connection to a member for administration. It also works for users who may not see the state of the nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl MemberConnection {
         Failure::from_client(error, intent, &self.names)
     }
 
-    /// Every user may read the layout. Seeds that it lists are tried first.
+    /// Every user may read the layout. Seeds that are members of the layout are tried first.
     async fn open_by_layout(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
         let (seeds, session) = (log_in(global)?, Session::open(global, within).await?);
         let (layout, mut addresses) = (session.layout(), seeds.addresses.clone());

@@ -24,7 +24,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// All requests of the session together may take `timeout` from now.
+    /// All requests of the session together have to finish within `timeout` from now.
     pub async fn open(global: &Global, timeout: Duration) -> Result<Session, Failure> {
         let seeds = log_in(global)?;
         let (deadline, options) = (deadline_in(timeout), ClientOptions { timeout, ..ClientOptions::default() });
@@ -48,7 +48,7 @@ impl Session {
         self.client.with_timeout(self.deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// As [`Session::client`].
+    /// A handle to a bucket, with the time that is left.
     pub fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
         self.client().bucket(name.as_str()).map_err(|error| self.failure(error, Intent::Read))
     }

@@ -16,7 +16,7 @@ use crate::output::{Failure, Intent, Kind};
 
 const USE_ANOTHER: &str = "start other members, or name one with --node";
 
-/// Why no seed could serve: no node answers, or the nodes belong to no cluster, or they may not serve.
+/// Finds out why no seed could serve: no node answers, the nodes belong to no cluster, or they may not serve.
 pub async fn explain(error: ClientError, seeds: &Seeds, deadline: Instant) -> Failure {
     let answer = tokio::time::timeout_at(deadline.into(), first_status(seeds)).await;
     let Ok(Some((address, status))) = answer else { return unreachable(&error, seeds) };
@@ -50,14 +50,14 @@ pub async fn explain(error: ClientError, seeds: &Seeds, deadline: Instant) -> Fa
     }
 }
 
-/// The address of a node that belongs to a cluster, as another one sees it.
+/// Asks the node at this address for the address of a node that belongs to a cluster.
 async fn member_seen_from(address: &str) -> Option<String> {
     let control = network::connect(address).await.ok()?;
     let view = control.cluster(STATUS_LIMIT).await.ok()?;
     members_seen(&view).next().map(|member| member.address.clone())
 }
 
-/// Nodes that belong to a cluster, as seen by a node that may not.
+/// The live peers that belong to a cluster. The node with this view may belong to none.
 pub fn members_seen(view: &ClusterView) -> impl Iterator<Item = &PeerView> {
     view.peers.iter().filter(|peer| peer.alive && peer.cluster.is_some())
 }
@@ -71,7 +71,7 @@ async fn first_status(seeds: &Seeds) -> Option<(&str, NodeStatus)> {
     None
 }
 
-/// No seed answers, or the login is refused.
+/// The failure when no seed answers, or the login is refused.
 pub fn unreachable(error: &ClientError, seeds: &Seeds) -> Failure {
     if error.is_denied() {
         return login::refused(error.to_string());

@@ -14,7 +14,7 @@ Examples:
   starling completions zsh > ~/.zfunc/_starling
   starling completions fish > ~/.config/fish/completions/starling.fish";
 
-/// Print the script with which a shell completes commands and options
+/// Print a completion script for a shell
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct CompletionsArgs {
@@ -23,7 +23,7 @@ pub struct CompletionsArgs {
 }
 
 pub fn run(args: CompletionsArgs, out: &Out) -> Result<ExitCode, Failure> {
-    // Not directly to standard output: the generator panics if that is closed.
+    // The script is buffered because the generator panics if standard output is closed.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "starling", &mut script);
     out.raw(&script)?;

@@ -1,4 +1,4 @@
-//! Better errors for mistakes on the command line: clap finds only some of the likely ones.
+//! Better errors for mistakes on the command line. clap suggests corrections for only some of the likely mistakes.
 
 use std::process::ExitCode;
 
@@ -12,11 +12,11 @@ use crate::output::{Failure, Format, Out, shortened};
 /// Commands that begin with a bucket and a key.
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
-/// Prints why a command line cannot be parsed. Help and version are no failures.
+/// Prints why a command line cannot be parsed. clap also returns help and version as errors; they exit with 0.
 pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
     let error = explain(error, words);
     if !error.use_stderr() {
-        // It does not matter if nobody reads it.
+        // A closed standard output is not an error here.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
@@ -28,7 +28,8 @@ pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode 
     failure.exit()
 }
 
-/// Adds a suggestion if there is one, and shortens long arguments, which would hide the error. `words`: without the program's name.
+/// Adds a suggestion if there is one, and shortens long arguments, which would hide the error. `words` excludes the
+/// name of the binary.
 fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {
     if let Some(name) = similar_command(&error, words) {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![name]));
@@ -48,7 +49,7 @@ fn explain(mut error: clap::Error, words: &[String]) -> clap::Error {
     error
 }
 
-/// For short names such as `gte`, to which clap finds nothing similar.
+/// Suggests a command for short typos such as `gte`, for which clap finds nothing similar.
 fn similar_command(error: &clap::Error, words: &[String]) -> Option<String> {
     let ContextValue::String(typed) = error.get(ContextKind::InvalidSubcommand)? else { return None };
     if error.get(ContextKind::SuggestedSubcommand).is_some() {
@@ -73,7 +74,7 @@ fn has_one_typo(typed: &str, name: &str) -> bool {
     }
 }
 
-/// `get carts bob` for `get carts/bob`. Without the value of a put, which no error may contain.
+/// Suggests `get carts bob` for `get carts/bob`. The value of a put is left out, because errors never contain values.
 fn separate_bucket_and_key(words: &[String]) -> Option<String> {
     let at = words.iter().position(|word| WITH_KEYS.contains(&word.as_str()))?;
     let (bucket, key) =

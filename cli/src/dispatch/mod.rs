@@ -29,7 +29,7 @@ The addresses come from --node, else from STARLING_NODES (separated by commas), 
 for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a table [login] in that file (certs_dir = \"…\").
 
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
-overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 login or permission denied.";
+overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 authentication failed or permission denied.";
 
 const SHELL_EXAMPLES: &str = "\
 Examples:
@@ -90,7 +90,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// For commands that change something in the background: what continues after an interrupt.
+    /// Says what continues after an interrupt, for commands that start something in the background.
     pub fn interrupt_hint(&self) -> Option<String> {
         match self {
             Command::Local(args) => args.interrupt_hint(),

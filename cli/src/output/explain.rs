@@ -37,7 +37,7 @@ impl ReplicaResult {
         ReplicaResult { node: names.node(report.node), stands_in_for, report: *report }
     }
 
-    /// The primary for which it keeps a hint.
+    /// The primary for which this fallback keeps a hint.
     fn hint_for(&self) -> Option<&String> {
         self.stands_in_for.as_ref().filter(|_| self.report.outcome == Outcome::Stored)
     }

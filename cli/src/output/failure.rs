@@ -21,7 +21,7 @@ pub const FAILED: u8 = 1;
 pub const NOT_FOUND: u8 = 3;
 pub const UNDECIDED: u8 = 4;
 
-/// In JSON the name in snake case.
+/// The kind of a failure. JSON has its name in snake case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -31,9 +31,9 @@ pub enum Kind {
     Refused,
     /// A conditional write did not find what it expected; nothing was written.
     ConditionNotMet,
-    /// The login was refused, or the user lacks the right; nothing was done.
+    /// Authentication failed, or the user lacks the permission; nothing was done.
     Denied,
-    /// Something on this machine: a file, a process, a port.
+    /// Something on this machine has failed: a file, a process, a port.
     Failed,
     /// A node reports an internal error.
     Internal,
@@ -47,9 +47,9 @@ pub enum Kind {
     NoCluster,
     /// No node accepted the request, and nothing was done.
     Unreachable,
-    /// A question was not answered with yes.
+    /// The user has not confirmed the command.
     Declined,
-    /// The reader of standard output, such as `head`, has ended. This is no error.
+    /// The reader of standard output, such as `head`, has ended. This is not an error.
     ReaderGone,
 }
 
@@ -72,7 +72,7 @@ impl Kind {
     }
 }
 
-/// As in JSON.
+/// Writes the same name as in JSON.
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
@@ -118,7 +118,7 @@ impl Failure {
             .hint("`starling cluster status` shows whether to join its peers or to create one")
     }
 
-    /// A right is missing.
+    /// A permission is missing.
     pub fn denied(message: impl Into<String>) -> Failure {
         Failure::new(Kind::Denied, message).hint(
             "`starling whoami` shows your rights; an administrator adds a role with `starling user grant`, or at the \
@@ -135,7 +135,7 @@ impl Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
 
-    /// "cannot {doing}: …".
+    /// An I/O error, with the message "cannot {doing}: …".
     pub fn io(doing: impl fmt::Display, error: &io::Error) -> Failure {
         let failure = Failure::failed(format!("cannot {doing}: {error}"));
         match error.kind() {
@@ -284,12 +284,13 @@ impl From<LocalError> for Failure {
             | LocalError::UnknownNode { .. } => Kind::Usage,
             _ => Kind::Failed,
         };
-        // These messages contain their own advice, behind the first colon.
+        // These messages contain their own advice, after the first colon.
         Failure::new(kind, format!("{error}{source}"))
     }
 }
 
-/// A node on the port may belong to another local cluster, or was started by hand: then no `starling local` stops it.
+/// A node on the port may belong to another local cluster. Or it was started by hand, and then `starling local` cannot
+/// stop it.
 fn port_busy(PortBusy { address, protocol, holder }: &PortBusy) -> Failure {
     let (holder, stop) = match holder {
         Some(PortHolder { pid, program }) if program == "starling-node" => (

@@ -20,14 +20,14 @@ pub use self::terminal::{Terminal, Tone};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
-    // Help on single values would turn all help into its long form.
+    // The variants have no doc comments, because clap would then print all help in its long form.
     #[default]
     Human,
     Json,
 }
 
 impl Format {
-    /// Whether arguments ask for JSON, also if they cannot be parsed otherwise.
+    /// Whether the arguments ask for JSON. This also works if clap cannot parse them.
     pub fn is_json_among(words: impl Iterator<Item = OsString>) -> bool {
         let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
         let joined = |word: &String| matches!(word.as_str(), "-ojson" | "-o=json" | "--output=json");
@@ -55,7 +55,7 @@ impl Out {
         self.format == Format::Json
     }
 
-    /// Whether a moving line can be drawn on standard error.
+    /// Whether a spinner or a progress bar can be drawn on standard error.
     pub fn shows_progress(&self) -> bool {
         !self.is_json() && io::stderr().is_terminal()
     }
@@ -84,12 +84,12 @@ impl Out {
         stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| Failure::output(&error))
     }
 
-    /// A remark for people. JSON has none.
+    /// Prints a remark to standard error, unless the output is JSON.
     pub fn note(&self, text: impl AsRef<str>) {
         self.tell(|page| page.prose(text));
     }
 
-    /// A report for people beside the result.
+    /// Prints a report to standard error, unless the output is JSON.
     pub fn note_report(&self, report: &impl Report) {
         self.tell(|page| report.show(page));
     }
@@ -115,12 +115,12 @@ impl Out {
         failure.exit()
     }
 
-    /// A line that moves during a wait, if standard error is a terminal.
+    /// A spinner, which is hidden unless standard error is a terminal.
     pub fn spinner(&self) -> ProgressBar {
         if self.shows_progress() { ProgressBar::new_spinner() } else { ProgressBar::hidden() }
     }
 
-    /// Asks on a terminal, where only yes is yes.
+    /// Asks for confirmation on a terminal. Any answer other than yes fails with the message `otherwise`.
     pub fn confirm(&self, question: &str, otherwise: &str) -> Result<(), Failure> {
         match self.ask(&format!("{question} [y/N]"))?.as_str() {
             "y" | "Y" | "yes" => Ok(()),

@@ -62,7 +62,7 @@ impl Page {
         self.line(self.terminal.wrap(text.as_ref()));
     }
 
-    /// Prose behind a coloured label such as `next:`.
+    /// Prose after a coloured label such as `next:`.
     pub fn labelled(&mut self, label: &str, tone: Tone, text: impl AsRef<str>) {
         let wrapped = self.terminal.wrap(&format!("{label} {}", text.as_ref()));
         let rest = wrapped.strip_prefix(label).unwrap_or(&wrapped);
@@ -84,7 +84,7 @@ impl Page {
     }
 }
 
-/// A row for each item, and a list of columns that say how an item is shown. A column without any text is left out.
+/// A table with a row for each item. Each column says how it shows an item. A column without any text is left out.
 pub struct Table<'a, R> {
     rows: &'a [R],
     columns: Vec<Column>,
@@ -148,7 +148,7 @@ impl<'a, R> Table<'a, R> {
         self
     }
 
-    /// Without lines, the columns two spaces apart.
+    /// Draws the table without borders, with two spaces between the columns.
     pub fn show(self, page: &mut Page) {
         let mut table = comfy_table::Table::new();
         table

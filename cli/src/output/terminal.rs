@@ -14,7 +14,7 @@ pub struct Terminal {
     pub(super) width: Option<u16>,
 }
 
-/// What a colour means. The text says the same without it.
+/// The meaning of a colour. The text has to be clear without the colour too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -34,7 +34,7 @@ impl Tone {
     }
 }
 
-/// Neighbours are easy to tell apart, on a dark and on a light background.
+/// Adjacent colours are easy to tell apart, on a dark and on a light background.
 pub(super) const NODE_COLOURS: [(AnsiColors, Color); 6] = [
     (AnsiColors::Cyan, Color::DarkCyan),
     (AnsiColors::Yellow, Color::DarkYellow),
@@ -72,7 +72,7 @@ impl Terminal {
         if self.colour { text.style(style(tone)).to_string() } else { text.to_owned() }
     }
 
-    /// Breaks lines between words where the terminal ends. For text without colour.
+    /// Wraps lines between words at the width of the terminal. The text must not contain colour codes.
     pub fn wrap(self, text: &str) -> String {
         let Some(width) = self.width.map(usize::from) else { return text.to_owned() };
         let lines: Vec<String> = text.split('\n').map(|line| wrapped(line, width)).collect();

@@ -43,7 +43,7 @@ pub async fn run(global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     }
     let status = match Session::open(global, STATUS_LIMIT).await {
         Ok(session) => format!("a cluster of {}", plural(session.layout().members().len(), "member")),
-        // `local up` can start the cluster.
+        // The shell starts anyway, because `local up` can start the cluster.
         Err(failure) if matches!(failure.kind, Kind::Unreachable | Kind::NoCluster) => failure.message,
         Err(failure) => return Err(failure),
     };
@@ -87,7 +87,7 @@ impl Shell {
         editor.set_helper(Some(completer));
         let mut history = xdg_dir("XDG_STATE_HOME", ".local/state").map(|state| state.join("starling/history"));
         if let Some(path) = &history {
-            // At first there is no file.
+            // The file does not exist before the first session.
             editor.load_history(path).unwrap_or_default();
         }
         loop {

@@ -22,7 +22,7 @@ const OPTIONS: [(&str, &[&str]); 5] = [
 #[derive(Debug, Default)]
 pub struct Settings(BTreeMap<&'static str, String>);
 
-/// In the form that `set` reads.
+/// Writes the defaults in the form that `set` reads.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
@@ -65,7 +65,7 @@ impl Settings {
     /// Parses a line with the default options that apply to it.
     ///
     /// # Errors
-    /// The line is invalid without them too.
+    /// The line is invalid even without the defaults.
     pub fn parse(&self, words: Vec<String>) -> Result<Cli, clap::Error> {
         let mut line: Vec<String> = std::iter::once("starling".to_owned()).chain(words).collect();
         let mut cli = Cli::try_parse_from(&line)?;
@@ -82,7 +82,7 @@ impl Settings {
             }
             let mut more = line.clone();
             more.insert(end, format!("{flag}={value}"));
-            // For example, --r needs a put that reads.
+            // A default that does not fit is skipped. For example, --r applies only to a put that reads.
             if let Ok(fitting) = Cli::try_parse_from(&more) {
                 (line, cli) = (more, fitting);
             }

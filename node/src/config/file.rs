@@ -21,10 +21,10 @@ pub(super) struct Unreadable {
     pub what: String,
 }
 
-/// The settings in the order of their lines.
+/// Returns the settings in the order of their lines.
 ///
 /// # Errors
-/// The lines that cannot be read. The others are of no use without them: a setting may be missing.
+/// After any syntax error, returns only the errors, because a setting may be missing.
 pub(super) fn read(text: &str) -> Result<Vec<Entry>, Vec<Unreadable>> {
     let (table, errors) = DeTable::parse_recoverable(text);
     let table = table.get_ref();
@@ -62,7 +62,7 @@ fn explain(text: &str, table: &DeTable<'_>, error: &toml::de::Error) -> Unreadab
     Unreadable { line, what }
 }
 
-/// How to write a line.
+/// A hint that shows the correct form of a line.
 fn form_of(source: &str) -> String {
     let (key, value) = source.split_once('=').unwrap_or((source, ""));
     let (key, value) = (key.trim(), value.split('#').next().unwrap_or_default().trim());

@@ -16,7 +16,7 @@ pub struct Http {
     /// The host names under which browsers may use the node, in lower case. `*` stands for all.
     pub hosts: Vec<String>,
     pub max_connections: usize,
-    /// Their `X-Forwarded-For` is believed.
+    /// The node trusts the `X-Forwarded-For` header of these proxies.
     pub trusted_proxies: Vec<IpNet>,
 }
 

@@ -46,7 +46,7 @@ pub const MIN_RESERVE: u64 = 256 << 20;
 const MAX_RESERVED: usize = 1_000_000;
 const MAX_THREADS: usize = 1024;
 
-/// A checked configuration. Nothing else of the node sees [`Settings`].
+/// A validated configuration. The rest of the node never sees [`Settings`].
 #[derive(Debug, Clone)]
 pub struct Config {
     pub name: NodeName,
@@ -60,7 +60,7 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// Nodes with another cluster name ignore this node's gossip.
     pub cluster_name: String,
-    /// None if it is turned off.
+    /// None if HTTP is turned off.
     pub http: Option<Http>,
     pub security: SecurityConfig,
     pub log: Log,
@@ -70,22 +70,23 @@ pub struct Config {
     pub request_timeout: Duration,
     pub replica_timeout: Duration,
     pub max_clock_drift: Duration,
-    /// Bytes a second for background transfers.
+    /// The rate limit of background transfers, in bytes per second.
     pub handoff_rate: u64,
     pub anti_entropy_interval: Duration,
     pub scrub_interval: Duration,
-    /// How long a member has to be away before a new directory under its name replaces its own. With zero, this happens
+    /// How long a member has to be down before a node with its name and a new directory replaces it. Zero replaces it
     /// at once.
     pub replace_disk_after: Duration,
-    /// Least age of a tombstone before a round of GC begins with it (R11).
+    /// The minimum age of a tombstone before tombstone GC starts a round for it (R11).
     pub reap_after: Duration,
-    /// How long a value has to be expired by this node's clock before it agrees to the removal (R12).
+    /// How long a value has to be expired, by this node's clock, before the node agrees to remove it (R12).
     pub expiry_margin: Duration,
-    /// Where a budget has a setting of its own, the field of that setting applies.
+    /// The budgets that follow from `memory_limit`. If a budget has its own setting, the field of that setting
+    /// overrides it.
     pub memory: MemoryBudgets,
-    /// Requests coordinated at once. Further ones are refused as overloaded.
+    /// The number of requests that are coordinated at once. Further requests are refused as overload.
     pub max_requests: usize,
-    /// Bytes of their values.
+    /// The total size of the values in these requests.
     pub max_request_bytes: u64,
     pub max_connections: usize,
     /// At most `max_connections`; fewer if the process may not open enough files.
@@ -96,7 +97,7 @@ pub struct Config {
     pub has_automatic_reserve: bool,
     /// Whether faults can be injected.
     pub chaos: bool,
-    /// Threads that serve requests; none if the node chooses by the number of processors.
+    /// The number of threads that serve requests. None if the node derives it from the number of CPUs.
     pub threads: Option<usize>,
     #[cfg(feature = "rocksdb")]
     pub rocks: RocksOptions,
@@ -151,7 +152,7 @@ impl Config {
     /// All mistakes at once.
     pub fn from_settings(settings: &Settings) -> Result<Config, Mistakes> {
         if settings.is_incomplete {
-            // What is missing may be in the file.
+            // A setting that seems to be missing may be in the unreadable file.
             return Err(Mistakes(settings.mistakes.clone()));
         }
         let mut read = Reader { settings, mistakes: settings.mistakes.clone() };
@@ -237,13 +238,13 @@ impl Config {
     }
 }
 
-/// The part of the disk reserve that is kept for full write buffers, which RocksDB still has to write to tables.
+/// The part of the disk reserve that is kept for full memtables, which RocksDB still has to flush to SST files.
 #[cfg(feature = "rocksdb")]
 pub fn room_for_tables(disk_reserve: u64, write_buffer: u64) -> u64 {
     (disk_reserve / 4).min(write_buffer.saturating_mul(2))
 }
 
-/// Replaces an invalid value. A configuration with one is never returned.
+/// Stands in for an invalid value. A configuration with a placeholder is never returned.
 fn placeholder<T: FromStr<Err: fmt::Debug>>() -> T {
     "placeholder".parse().expect("a valid name")
 }

@@ -1,7 +1,8 @@
-//! The settings `oidc_user_map` and `oidc_role_map`: rules `FROM -> TO`, from an issuer's names to Starling's.
+//! The settings `oidc_user_map` and `oidc_role_map`: rules `FROM -> TO` that map an issuer's names to Starling's names.
 //!
-//! A `*` on the left matches any text, and the `*` at the same position on the right repeats it. Subjects share a user only
-//! if a rule names that user in full. A name that is made with `*` has to lead back to one rule and one subject.
+//! A `*` on the left matches any text, and the `*` at the same position on the right repeats that text. Subjects share
+//! a user only if a rule names that user in full. A name that is built with `*` has to lead back to one rule and one
+//! subject.
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ struct Rule {
     to: Pattern,
 }
 
-/// The texts before, between and after the wildcards. There is at least one.
+/// The texts before, between and after the wildcards. The list is never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Pattern(Vec<String>);
 
@@ -60,14 +61,14 @@ impl NameMap {
         Ok(NameMap(rules))
     }
 
-    /// The name by the first rule that matches. It need not be a valid name of a user.
+    /// Applies the first rule that matches. The result may not be a valid user name.
     ///
     /// # Errors
     /// [`UnmappedSubject`]
     pub fn user_of(&self, subject: &str) -> Result<String, UnmappedSubject> {
         let (rule, parts) = self.matching(subject).next().ok_or(UnmappedSubject::NoRule)?;
         let name = rule.to.fill(&parts);
-        // If several rules can make a name, it belongs to the one that spells out most of it.
+        // If several rules can produce a name, the name belongs to the rule that spells out most of it.
         let is_rival = |other: &Rule| {
             !std::ptr::eq(other, rule)
                 && other.to.fixed_bytes() >= rule.to.fixed_bytes()
@@ -77,11 +78,11 @@ impl NameMap {
         if rule.to.is_literal() || is_unique() { Ok(name) } else { Err(UnmappedSubject::Ambiguous) }
     }
 
-    /// The roles by all rules that match. Only a rule that spells out `admin` gives that role, because whoever may create a
+    /// Applies all rules that match. Only a rule that spells out `admin` gives that role, because whoever may create a
     /// group or a namespace at the issuer can choose its name.
     ///
     /// # Errors
-    /// Why there are none.
+    /// Returns why no role results.
     pub fn roles_of(&self, role: &str) -> Result<Vec<RoleName>, &'static str> {
         let (mut roles, mut reason) = (Vec::new(), "no rule of oidc_role_map matches it");
         for (rule, parts) in self.matching(role) {
@@ -158,7 +159,7 @@ impl Pattern {
         self.0.get(1..self.0.len() - 1).unwrap_or_default()
     }
 
-    /// What each wildcard stands for. The earlier ones take as little as they can.
+    /// The text that each wildcard matches. Earlier wildcards match as little as possible.
     fn capture<'a>(&self, name: &'a str) -> Option<Vec<&'a str>> {
         let [first, .., last] = &self.0[..] else { return (self.0[0] == name).then(Vec::new) };
         let (mut parts, mut rest) = (Vec::new(), name.strip_prefix(first.as_str())?.strip_suffix(last.as_str())?);

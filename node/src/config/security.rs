@@ -9,7 +9,7 @@ use starling_security::{Folder, HttpsFiles, NodeFiles};
 use super::name_map::NameMap;
 use super::reader::Reader;
 
-/// The settings that name the files of TLS, or their folder.
+/// The settings that name the TLS files, or their directory.
 const FILE_KEYS: [&str; 7] = [
     "certs_dir",
     "tls_authority_file",
@@ -28,7 +28,7 @@ pub struct SecurityConfig {
     /// None if TLS is off.
     pub files: Option<NodeFiles>,
     pub audit_file: PathBuf,
-    /// How long a node that was open takes contexts without a signature once it requires TLS.
+    /// How long a formerly open node accepts unsigned contexts after it starts to require TLS.
     pub unsigned_contexts_for: Duration,
     pub oidc: Option<Oidc>,
 }
@@ -36,7 +36,7 @@ pub struct SecurityConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsMode {
     Off,
-    /// Takes TLS and plain text. The cluster is still open to everybody who uses plain text.
+    /// Accepts TLS and plain text. The cluster is still open to everybody who uses plain text.
     Prefer,
     Require,
 }
@@ -45,30 +45,30 @@ pub enum TlsMode {
 pub struct Oidc {
     pub issuer: String,
     pub audience: String,
-    /// The path or URL of the issuer's keys; empty if the issuer is asked for it.
+    /// The path or URL of the issuer's keys. If it is empty, the node asks the issuer for the URL.
     pub keys: String,
-    /// Signs the certificate of that URL, in place of the system's authorities.
+    /// The CA that signs the certificate of that URL, in place of the system's CAs.
     pub keys_authority: Option<PathBuf>,
-    /// The file of a bearer token with which the issuer is asked.
+    /// The file with a bearer token for requests to the issuer.
     pub keys_token: Option<PathBuf>,
     pub algorithms: Vec<String>,
     pub user_claim: String,
-    /// Without it, a user has the roles of the Starling user with that name.
+    /// If this is not set, a user has the roles of the Starling user with the same name.
     pub roles_claim: Option<String>,
-    /// Without it, a subject is the name of its user.
+    /// If this is not set, the subject is the user name.
     pub user_map: Option<NameMap>,
-    /// Without it, the issuer's roles are Starling's roles of the same names.
+    /// If this is not set, the issuer's roles map to Starling's roles of the same names.
     pub role_map: Option<NameMap>,
     pub token_type: TokenType,
 }
 
-/// The JWTs that log in.
+/// The types of JWT that are accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenType {
-    /// All that are not marked as another type.
+    /// All tokens that are not marked as another type.
     Access,
     AccessOrId,
-    /// Only those that are marked as access tokens, as in RFC 9068.
+    /// Only tokens that are marked as access tokens, as in RFC 9068.
     MarkedAccess,
 }
 
@@ -171,7 +171,8 @@ impl Reader<'_> {
         self.given(key).map(PathBuf::from)
     }
 
-    /// Templates of deployments write an empty value for a setting that they leave out.
+    /// An empty value counts as not set, because deployment templates write an empty value for a setting that they
+    /// leave out.
     fn given(&self, key: &str) -> Option<String> {
         self.settings.get(key).map(|(value, _)| value.to_owned()).filter(|value| !value.is_empty())
     }

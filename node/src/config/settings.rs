@@ -33,9 +33,10 @@ impl fmt::Display for Source {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     values: BTreeMap<&'static str, (String, Source)>,
-    /// Unknown names and values of a wrong type. The check of the configuration reports them with its own mistakes.
+    /// Unknown names, and values of a wrong type. `Config::from_settings` reports them together with the mistakes that
+    /// it finds.
     pub mistakes: Vec<Mistake>,
-    /// Variables that nobody knows. They may belong to a script.
+    /// Warnings about unknown or unusable variables. They may belong to a script.
     pub warnings: Vec<Mistake>,
     /// The file cannot be read, so settings are missing.
     pub is_incomplete: bool,

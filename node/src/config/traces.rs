@@ -1,7 +1,7 @@
 //! The settings of traces, and the standard `OTEL_*` variables of OpenTelemetry.
 //!
-//! A platform sets those variables for all its programs. So they rank below Starling's own settings, and one that cannot be
-//! used is a warning and does not stop the start. No warning quotes a value: some hold secrets.
+//! A platform sets these variables for all its programs. So Starling's own settings override them, and an unusable
+//! variable causes only a warning. No warning quotes a value, because some values are secrets.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,11 +21,11 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub struct Tracing {
     pub collector: Option<Collector>,
-    /// The part of the requests that is sampled for the collector, from 0 to 1.
+    /// The fraction of requests that is sampled for the collector, from 0 to 1.
     pub share: f64,
-    /// Signs the certificate of the collector, in place of the system's CAs.
+    /// The CA that signs the collector's certificate, in place of the system's CAs.
     pub authority: Option<PathBuf>,
-    /// Its headers override those of the variables.
+    /// The headers in this file override the headers from variables.
     pub headers_file: Option<PathBuf>,
     pub options: ExportOptions,
 }
@@ -44,9 +44,9 @@ pub struct ExportOptions {
     pub headers: Vec<(String, Secret)>,
     /// The files of a client certificate and of its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// For one request.
+    /// The timeout of one request to the collector.
     pub timeout: Duration,
-    /// Attributes of the resource. They override the node's own.
+    /// Attributes of the resource. They override the node's own attributes.
     pub resource: BTreeMap<String, String>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Otel {
 }
 
 impl Tracing {
-    /// The part of the requests that is sampled although their clients have not asked for it.
+    /// The fraction of requests that is sampled although their clients have not asked for a trace.
     pub fn sampled_share(&self) -> f64 {
         if self.collector.is_some() { self.share } else { 0.0 }
     }
@@ -70,7 +70,7 @@ impl Tracing {
 impl FromStr for Collector {
     type Err = ();
 
-    /// Without a path, OTLP's own applies.
+    /// A URL without a path gets OTLP's default path, `/v1/traces`.
     fn from_str(url: &str) -> Result<Collector, ()> {
         let (scheme, rest) =
             url.split_once("://").filter(|_| url.bytes().all(|byte| byte.is_ascii_graphic())).ok_or(())?;
@@ -201,7 +201,7 @@ impl Otel {
         self.unread.remove_entry(name)
     }
 
-    /// The variable for traces overrides the one for all signals.
+    /// The variable for traces overrides the general variable for all signals.
     fn take_of_exporter(&mut self, option: &str) -> Option<(String, String)> {
         let general = self.take(&format!("OTEL_EXPORTER_OTLP_{option}"));
         self.take(&format!("OTEL_EXPORTER_OTLP_TRACES_{option}")).or(general)
@@ -230,7 +230,7 @@ impl Otel {
     }
 }
 
-/// What [`parse_pairs`] takes.
+/// Describes the input of [`parse_pairs`], for error messages.
 pub const PAIRS: &str = "a list such as `name=value,other=value`";
 
 /// OpenTelemetry's form of headers and attributes. The values are percent-encoded.

@@ -7,7 +7,7 @@ use crate::config::keys::KEYS;
 
 pub(super) const PREFIX: &str = "STARLING_";
 
-/// `STARLING_…` variables of Starling's other programs.
+/// The `STARLING_…` variables of Starling's other binaries and scripts.
 const OTHERS_VARIABLES: &[&str] = &[
     "STARLING_BIN_DIR",
     "STARLING_BUILD_CACHE",
@@ -27,9 +27,9 @@ const OTHERS_VARIABLES: &[&str] = &[
 pub(super) enum Variable {
     /// A setting of the node, perhaps misspelt.
     Setting,
-    /// It may belong to a script.
+    /// An unknown variable, which may belong to a script.
     Unknown,
-    /// It is known to be for somebody else.
+    /// A variable that is known to be meant for another program.
     Foreign,
 }
 
@@ -47,15 +47,15 @@ impl Variable {
     }
 }
 
-/// One slip of the finger, or two in a long name.
+/// Allows one typo, or two in a long name.
 fn is_nearly(known: &str, key: &str) -> bool {
     let slips = if known.len() < 8 { 1 } else { 2 };
     strsim::damerau_levenshtein(known, key) <= slips
 }
 
-/// Whether Kubernetes or a link of Docker describes a service with this variable. For a service `starling` or
-/// `starling-db` these are, for example, `STARLING_SERVICE_HOST`, `STARLING_SERVICE_PORT_CLIENTS`,
-/// `STARLING_DB_PORT=tcp://10.0.0.1:7401` and `STARLING_PORT_7401_TCP_ADDR`.
+/// Whether Kubernetes or a Docker link describes a service with this variable. Examples for a service `starling` or
+/// `starling-db` are `STARLING_SERVICE_HOST`, `STARLING_SERVICE_PORT_CLIENTS`, `STARLING_DB_PORT=tcp://10.0.0.1:7401`
+/// and `STARLING_PORT_7401_TCP_ADDR`.
 pub(super) fn describes_service(name: &str, value: &str) -> bool {
     let is_service = name.ends_with("_SERVICE_HOST") || name.ends_with("_SERVICE_PORT");
     let is_url = name.ends_with("_PORT") && value.contains("://");

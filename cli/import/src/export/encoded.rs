@@ -43,6 +43,6 @@ fn is_written_as_text(value: &[u8]) -> bool {
     let is_short_escape = |byte: &&u8| matches!(byte, b'"' | b'\\' | b'\n' | b'\r' | b'\t');
     let escapes = value.iter().filter(is_short_escape).count();
     let controls = value.iter().filter(|byte| byte.is_ascii_control() && !is_short_escape(byte)).count();
-    // `\"` has one more character, `\u0001` has five.
+    // Escaping adds one character to a quote (`\"`), and five to a control character (`\u0001`).
     controls <= value.len() / 16 && value.len() + escapes + 5 * controls <= MAX_TEXT_BYTES
 }

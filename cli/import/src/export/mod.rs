@@ -1,9 +1,9 @@
 //! The file format of exports: JSON lines.
 //!
-//! The first line is a header, the last one has the totals. Between them is a line for each value, in ascending order of the
-//! keys. So other tools can read the file, a truncated file is recognised, and an interrupted export resumes after its last
-//! complete key. `docs/reference/json.md` documents the format; a change of it gets a new format number, unless it only adds
-//! an optional field.
+//! The first line is a header, and the last line has the totals. Between them is a line for each value, in ascending
+//! order of the keys. So other tools can read the file, a truncated file is recognised, and an interrupted export
+//! resumes after its last complete key. `docs/reference/json.md` documents the format. A change needs a new format
+//! number, unless it only adds an optional field.
 
 mod encoded;
 
@@ -56,7 +56,7 @@ pub struct Totals {
     pub values: u64,
 }
 
-/// Metadata as JSON has it.
+/// Converts metadata to a JSON object.
 pub fn fields_of(metadata: &Metadata) -> BTreeMap<String, String> {
     metadata.fields().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
@@ -88,7 +88,7 @@ pub struct PartialExport {
 /// Reads a file line by line.
 pub struct Lines<R> {
     file: BufReader<R>,
-    /// The last line, counted from 1.
+    /// The number of the line that was read last, counted from 1.
     pub number: u64,
     /// The end of the last line, in bytes.
     pub end: u64,
@@ -153,7 +153,8 @@ impl PartialExport {
     }
 }
 
-/// The totals on the last line. None if the file is truncated. `end`: its last bytes, at least [`TAIL_BYTES`].
+/// Parses the totals on the last line. None if the file is truncated. `end` has at least the last [`TAIL_BYTES`] of the
+/// file.
 pub(crate) fn totals(end: &[u8]) -> Option<Totals> {
     let last = end.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
     match serde_json::from_slice(last) {

@@ -1,10 +1,10 @@
-//! Why a text is no JSON object, and what a user can do about it. Nothing here contains the data itself.
+//! Explains why a text is not a JSON object, and what the user can do about it. No message contains the data.
 
 use serde_json::value::RawValue;
 
 use crate::error::{ImportError, offer_fields};
 
-/// What people write where JSON has no place for it.
+/// Common mistakes in JSON, each with its explanation.
 const NOT_JSON: [(&str, &str); 7] = [
     ("NaN", "JSON has no NaN: write null"),
     ("Infinity", "JSON has no infinity: write null"),
@@ -38,7 +38,7 @@ pub fn malformed(text: &[u8], error: &serde_json::Error) -> String {
     format!("not a JSON object (column {}){reason}", error.column())
 }
 
-/// The first record lacks the field of the key. `fields`: those that it has.
+/// The error for a first record that lacks the key field. `fields` are the fields that the record has.
 pub fn no_key<'a>(key: &str, fields: impl IntoIterator<Item = (&'a str, &'a RawValue)>) -> ImportError {
     let mut fields: Vec<(&str, &str)> = fields.into_iter().map(|(name, value)| (name, value.get())).collect();
     fields.sort_unstable();

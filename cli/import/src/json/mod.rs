@@ -17,7 +17,7 @@ use crate::record::{Content, checked_key};
 
 const MAX_LINE_BYTES: usize = 16 << 20;
 
-/// The number of a record's first line, and its text or why it has none.
+/// The number of a record's first line, and the record's text or the reason why it was skipped.
 pub type Line = (u64, Result<Vec<u8>, String>);
 
 /// The next line that is not blank. A line that is too long is skipped.
@@ -65,7 +65,7 @@ pub fn object_record(text: Vec<u8>, field: &str) -> Result<Content, String> {
     Ok(Content::plain(key_of(&text, field)?, text.into()))
 }
 
-/// The layout of an array is not part of its records, so a value has no space between its parts.
+/// The formatting of an array is not part of its records, so whitespace is removed from the value.
 pub fn element_record(text: &[u8], field: &str) -> Result<Content, String> {
     Ok(Content::plain(key_of(text, field)?, compact(text).into()))
 }

@@ -1,6 +1,6 @@
-//! Splits JSON into its records, one after another: those of an array, or objects that stand side by side.
+//! Splits JSON into records: the elements of an array, or consecutive objects.
 //!
-//! Commas are skipped wherever a record may begin, so one too many or one too few does no harm.
+//! Commas are skipped wherever a record may begin, so an extra or a missing comma does no harm.
 
 use std::io::{self, BufRead};
 
@@ -13,7 +13,7 @@ pub struct Objects<R> {
     lines: LineCounter,
 }
 
-/// Where a JSON value ends.
+/// Tracks strings and nesting, to find the end of a JSON value.
 #[derive(Default)]
 struct Extent {
     depth: usize,
@@ -53,7 +53,7 @@ impl<R: BufRead> Objects<R> {
         Objects { text, is_in_array: false, lines: LineCounter::default() }
     }
 
-    /// The text of the next record, which may be malformed, and its first line. One that is too long is skipped.
+    /// The first line and the text of the next record, which may be malformed. A record that is too long is skipped.
     pub fn next(&mut self) -> io::Result<Option<Line>> {
         if !self.skip_to_value()? {
             return Ok(None);
@@ -80,7 +80,7 @@ impl<R: BufRead> Objects<R> {
         Ok(Some((line, if is_too_long { Err(too_long()) } else { Ok(value) })))
     }
 
-    /// False at the end.
+    /// Returns false at the end of the input.
     fn skip_to_value(&mut self) -> io::Result<bool> {
         loop {
             let Some(byte) = self.text.fill_buf()?.first().copied() else { return Ok(false) };
@@ -96,7 +96,7 @@ impl<R: BufRead> Objects<R> {
     }
 }
 
-/// Valid JSON without the space between its parts.
+/// Removes the whitespace outside the strings of valid JSON.
 pub fn compact(text: &[u8]) -> Vec<u8> {
     let mut extent = Extent::default();
     let mut compact = Vec::with_capacity(text.len());

@@ -1,4 +1,4 @@
-//! What spreadsheets and editors do to the values of a csv file.
+//! What spreadsheets and editors do to the values of a CSV file.
 
 /// A space, or an invisible character, such as a byte-order mark from joined files, or the end mark of DOS.
 pub fn is_blank(character: char) -> bool {
@@ -14,7 +14,7 @@ pub fn is_numeric(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit()) && text.chars().all(|c| c.is_ascii_digit() || "+-.,:/".contains(c))
 }
 
-/// The text that a spreadsheet shows. Programs write `="007"` so that it is not read as a number.
+/// The text that a spreadsheet shows. Programs write `="007"` so that the spreadsheet does not read a number.
 pub fn shown(cell: &str) -> &str {
     let text = cell.strip_prefix("=\"").and_then(|text| text.strip_suffix('"'));
     text.filter(|text| !text.contains('"')).unwrap_or(cell)
@@ -59,7 +59,8 @@ pub fn is_total(key: &str) -> bool {
     NAMES.contains(&key.trim_end_matches(':').to_lowercase().as_str())
 }
 
-/// Whether a key looks like `1.23457E+12` or `1,23457E+12`. Different long numbers become the same key this way.
+/// Whether a key looks like `1.23457E+12` or `1,23457E+12`. This notation turns different long numbers into the same
+/// key.
 fn is_shortened(key: &str) -> bool {
     let Some((number, exponent)) = key.split_once("E+") else { return false };
     let mut digits = number.chars();

@@ -59,7 +59,8 @@ fn declared_separator(start: &str) -> Option<u8> {
     .filter(u8::is_ascii)
 }
 
-/// The row that names the columns. A row above it has one value at most: a row with several is a header without the key.
+/// Finds the row that names the columns. Each row above it may have one value at most. A row with several values is
+/// taken for a header that lacks the key.
 fn header_row(rows: &[Row], options: ReadOptions) -> Result<Option<usize>, ImportError> {
     if let Some(line) = options.header {
         let row = rows.iter().position(|row| row.line == line);
@@ -88,8 +89,8 @@ fn header_row(rows: &[Row], options: ReadOptions) -> Result<Option<usize>, Impor
     Ok(None)
 }
 
-/// Whether this line, which contains the name of the key, is data and not the header. With another separator, it then has as
-/// many values as a row above it, which is the real header.
+/// Whether a line that contains the name of the key field is data, and not the header. It is data if, with some
+/// separator, it has as many values as a row above it. That row is the real header.
 fn is_data(line: u64, readings: &[(u8, Vec<Row>)]) -> bool {
     readings.iter().any(|(_, rows)| {
         let values = rows.iter().find(|row| row.line == line).map_or(0, Row::values);

@@ -1,7 +1,7 @@
-//! Csv files without a header, whose columns `--columns` names.
+//! CSV files without a header, whose columns `--columns` names.
 //!
-//! A record that is taken for the header is lost, and its values become the names of the fields. So a first row with numbers is no
-//! header unless `--header` says so.
+//! A record that is mistaken for the header is lost, and its values become the field names. So a first row with numbers
+//! does not count as a header unless `--header` says so.
 
 use crate::error::{ImportError, offer_fields, plural};
 use crate::options::ReadOptions;
@@ -42,7 +42,7 @@ pub fn is_record(names: &[String]) -> bool {
     names.iter().any(|name| cells::is_numeric(name)) && !is_series(names)
 }
 
-/// The first row is a record where a header was expected.
+/// The error for a first row that is a record, where a header was expected.
 pub fn no_header(row: &Row, file: &str) -> ImportError {
     let (line, columns) = (row.line, plural(row.fields.len(), "column"));
     ImportError::content(
@@ -65,7 +65,8 @@ fn records(rows: &[Row]) -> Vec<&Row> {
     rows.iter().filter(|row| row.values() > 0 && !is_declaration(&row.fields)).collect()
 }
 
-/// The reading with the most columns, if possible with the same number in each row.
+/// Picks the separator that gives the most columns. A separator that gives each row the same number of columns is
+/// preferred.
 fn likely_reading<'a>(readings: &'a [(u8, Vec<Row>)], file: &str) -> Result<(u8, &'a [Row]), ImportError> {
     let best = readings.iter().map(|(_, rows)| regularity(rows)).max().unwrap_or_default();
     let mut likely = readings.iter().filter(|(_, rows)| regularity(rows) == best);
@@ -86,7 +87,7 @@ fn likely_reading<'a>(readings: &'a [(u8, Vec<Row>)], file: &str) -> Result<(u8,
 struct Regularity {
     /// Each row has the same number of columns, and more than one.
     is_regular: bool,
-    /// In the first row.
+    /// The number of columns in the first row.
     columns: usize,
 }
 

@@ -19,11 +19,11 @@ pub const UNCLOSED: &str = "a quote is never closed, so the rest of the file bel
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     pub separator: u8,
-    /// Rows above the first record, with the header. Blank lines are no rows.
+    /// The number of rows above the first record, including the header. Blank lines do not count.
     pub skipped: usize,
     pub header: Vec<String>,
     pub key_column: usize,
-    /// Fields that a row may have. Those beyond the header are empty.
+    /// The maximum number of fields in a row. The fields beyond the header have to be empty.
     pub width: usize,
     /// A space follows each separator, and belongs to it.
     pub is_spaced: bool,
@@ -39,7 +39,7 @@ fn is_end_row(row: &csv::StringRecord) -> bool {
     row.len() == 1 && row.get(0) == Some(END_ROW.trim_matches('\n'))
 }
 
-/// Whether a row, which is the last one then, has a quote that is never closed.
+/// Whether a row has a quote that is never closed. Such a row is always the last.
 fn is_unclosed(last_field: Option<&str>) -> bool {
     last_field.is_some_and(|field| field.ends_with(END_ROW))
 }

@@ -44,7 +44,8 @@ pub fn explain(readings: Vec<(u8, Vec<Row>)>, options: ReadOptions) -> ImportErr
     )
 }
 
-/// For columns that are not written as csv. A hint to use the whole line as the name of a field would store rubbish.
+/// Detects columns that are quoted or separated in another way than in CSV. The usual hint would offer the whole line
+/// as a field name, and following it would store wrong data.
 fn hidden_columns(names: &[String], ReadOptions { file, key, .. }: ReadOptions) -> Option<ImportError> {
     let [first, others @ ..] = names else { return None };
     let is_quote = |c: char| "'`´‘’‚“”„«»".contains(c);

@@ -22,7 +22,7 @@ impl Row {
         self.fields.iter().filter(|field| !cells::trim(field).is_empty()).count()
     }
 
-    /// Whether it only separates a header from what is below, as in the tables that `psql` and Markdown print.
+    /// Whether the row is the line of dashes below a header, as in the tables that `psql` and Markdown print.
     pub fn is_ruler(&self) -> bool {
         let mut values =
             self.fields.iter().map(|field| cells::trim(field)).filter(|field| !field.is_empty()).peekable();
@@ -61,7 +61,7 @@ pub fn has_columns(start: &str) -> bool {
     SEPARATORS.iter().any(|separator| names(&rows(start, *separator)).len() > 1)
 }
 
-/// The first row that is no title.
+/// The first row that is not a title.
 pub fn first_row(rows: &[Row]) -> Option<&Row> {
     rows.iter().find(|row| trimmed(&row.fields).len() > 1).or_else(|| rows.iter().find(|row| row.values() > 0))
 }
@@ -74,7 +74,7 @@ pub fn is_declaration(names: &[String]) -> bool {
     names.first().is_some_and(|first| first.to_ascii_lowercase().starts_with("sep="))
 }
 
-/// Without space around the names, and without unnamed columns at the end.
+/// Trims the names, and drops unnamed columns at the end.
 pub fn trimmed(fields: &[String]) -> Vec<String> {
     let mut names: Vec<String> = fields.iter().map(|name| cells::trim(name).to_owned()).collect();
     let named = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
@@ -82,7 +82,7 @@ pub fn trimmed(fields: &[String]) -> Vec<String> {
     names
 }
 
-/// The column of this name. Upper and lower case may differ if only one column fits.
+/// Finds the column with this name. Case is ignored if only one column matches.
 pub fn column(names: &[String], key: &str) -> Option<usize> {
     let folded = key.trim().to_lowercase();
     let mut similar = names.iter().enumerate().filter(|(_, name)| !name.is_empty() && name.to_lowercase() == folded);
@@ -90,7 +90,8 @@ pub fn column(names: &[String], key: &str) -> Option<usize> {
     exact.or_else(|| similar.next().filter(|_| similar.next().is_none()).map(|(column, _)| column))
 }
 
-/// `named`: the fields of the header. If only some rows have extra fields, a value there contains the separator.
+/// The maximum number of fields in a row. `named` is the number of fields in the header. Extra fields are allowed only
+/// if all rows have them; otherwise a value probably contains the separator.
 pub fn width(named: usize, below: &[Row]) -> usize {
     let fewest = below.iter().filter(|row| row.values() > 0).map(|row| row.fields.len()).min();
     fewest.unwrap_or_default().max(named)

@@ -1,7 +1,8 @@
-//! Finds quotes that are not where a csv file has them.
+//! Finds misplaced quotes in a CSV file.
 //!
-//! The csv reader accepts any text. But a quote after a space, or text after a closing quote, means that values do not end where
-//! they were meant to end: `1, "Li, Bo"`, `"5\" pipe"`, or a missing quote, which adds the next row to a value.
+//! The CSV reader accepts any text. But a quote after a space, or text after a closing quote, means that a value does
+//! not end where it was meant to end. Examples are `1, "Li, Bo"`, `"5\" pipe"`, and a missing quote that adds the next
+//! row to a value.
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use crate::lines::LineCounter;
 pub const SPACED_QUOTE: &str = "there is a space between a separator and a quote";
 pub const TEXT_AFTER_QUOTE: &str = "text follows a closing quote: a quote in a value has to be doubled";
 
-/// Follows the text of a csv file, and remembers each row until it is taken: the csv reader reads ahead.
+/// Follows the text of a CSV file. The CSV reader reads ahead, so the result of each row is kept until it is taken.
 pub struct Quotes {
     separator: u8,
     place: Place,
@@ -20,14 +21,14 @@ pub struct Quotes {
     rows: VecDeque<FoundRow>,
 }
 
-/// What the text of a row shows.
+/// The position of a row, and its first mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundRow {
     /// Its first byte.
     position: u64,
     /// Its first line.
     pub line: u64,
-    /// The first quote that is misplaced.
+    /// What is wrong with the first misplaced quote.
     pub misplaced: Option<&'static str>,
 }
 
@@ -103,7 +104,7 @@ impl Quotes {
             (Place::Start, b'"') => Place::Quoted,
             (Place::Start | Place::Spaces, b' ') => Place::Spaces,
             (Place::AfterQuote | Place::SpacesAfterQuote, b' ') => Place::SpacesAfterQuote,
-            // The csv reader takes the rest of the value as it is.
+            // The CSV reader takes the rest of the value as it is.
             _ => Place::Unquoted,
         };
         self.is_in_row &= !is_row_end || self.place != Place::Start;

@@ -17,9 +17,9 @@ use crate::text::Text;
 const MAX_ROW_BYTES: usize = MAX_OBJECT_BYTES;
 pub const SHORT_ROW: &str = "a value that contains a line break needs quotes, and an empty column its separator";
 
-/// The rows of a csv file.
+/// The rows of a CSV file.
 pub struct Rows {
-    /// With a last row of our own, which shows whether each quote is closed.
+    /// Reads the file and then `END_ROW`, which shows whether each quote is closed.
     file: csv::Reader<io::Chain<CheckedRows<Text<FromStart>>, &'static [u8]>>,
     pub table: Table,
     pub repeated: RepeatedHeader,
@@ -29,7 +29,7 @@ pub struct Rows {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RepeatedHeader {
     pub rows: u64,
-    /// The first line of the first one.
+    /// The line on which the first of these rows begins.
     pub line: u64,
 }
 
@@ -42,8 +42,8 @@ impl RepeatedHeader {
     }
 }
 
-/// The text of a csv file, with checks that the csv reader does not make. Reading fails in a row that is too long: otherwise a
-/// quote that is never closed would load the rest of the file into memory.
+/// The text of a CSV file, with checks that the CSV reader does not make. Reading fails in a row that is too long.
+/// Otherwise an unclosed quote would load the rest of the file into memory.
 struct CheckedRows<R> {
     from: R,
     quotes: Quotes,
@@ -126,10 +126,10 @@ fn is_header(row: &csv::StringRecord, Table { header, .. }: &Table) -> bool {
     header.len() > 1 && header.iter().all(|name| names.next() == Some(name.as_str())) && names.all(str::is_empty)
 }
 
-/// A row may have more fields than the header, up to `width`, if these are empty.
+/// A row may have more fields than the header, up to `width`, if the extra fields are empty.
 ///
-/// Excel leaves out empty columns at the end of some groups of rows. These rows are refused: unquoted values with a separator
-/// or a line break look the same, even in several rows side by side.
+/// Excel leaves out empty columns at the end of some groups of rows. These rows are refused, because unquoted values
+/// with a separator or a line break look the same, even in several consecutive rows.
 fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String> {
     let Table { header, width, key_column, is_spaced, .. } = table;
     let fields = || format!("{}, where the header has {}", plural(row.len(), "field"), header.len());

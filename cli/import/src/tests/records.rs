@@ -23,7 +23,7 @@ fn read(format: RecordFormat, field: &str, text: &str) -> Vec<(u64, u64, Pair)> 
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("records");
     std::fs::write(&path, text).unwrap();
-    // Without the check of the first record, so that its error is a result too.
+    // Skips the check of the first record, so that a malformed first record is returned like any other.
     let input = Input::open(&path).unwrap();
     let scan = Scan::of(&input, None).unwrap();
     let options = ReadOptions { file: "records", format: Some(format), key: field, ..ReadOptions::default() };

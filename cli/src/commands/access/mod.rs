@@ -1,6 +1,6 @@
-//! `starling whoami`, `user`, `role` and `token`: who may do what.
+//! `starling whoami`, `user`, `role` and `token`: users and their permissions.
 //!
-//! Any member takes a change, and answers when a majority has stored it.
+//! Any member accepts a change, and answers when a majority has stored it.
 
 pub mod role;
 pub mod token;
@@ -22,7 +22,8 @@ use crate::connect::member::MemberConnection;
 use crate::output::{Failure, Intent, Out};
 use crate::report::access::AccessChanged;
 
-/// For each step: the login, and the call. A node may have to hash a password, and waits for the other members.
+/// The timeout for authenticating, and for the call. A node may have to hash a password, and waits for the other
+/// members.
 const LIMIT: Duration = Duration::from_secs(15);
 
 pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts, Failure> {

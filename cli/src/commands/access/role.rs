@@ -23,7 +23,7 @@ read, write, list and settings are granted for a bucket (read:carts), for all bu
 (read). metrics shows the state of the nodes. operate includes it, and changes the ring, drains and repairs. admin includes \
 everything, and manages users. The roles reader, writer, operator and admin are built in.";
 
-/// Create, list and remove roles: named sets of rights
+/// Create, list and remove roles: named sets of permissions
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RoleArgs {
@@ -38,14 +38,14 @@ enum RoleCommand {
     Set {
         /// The name of the role
         role: RoleName,
-        /// Rights such as read:carts or metrics, as described below
+        /// Permissions such as read:carts or metrics; `starling role --help` lists them
         #[arg(required = true, value_name = "GRANT", value_delimiter = ',')]
         grants: Vec<Grant>,
     },
     /// List the roles with their grants
     #[command(after_help = "Examples:\n  starling role list")]
     List,
-    /// Remove a role: its users lose these rights
+    /// Remove a role: its users lose its permissions
     #[command(after_help = "Examples:\n  starling role remove shop")]
     Remove {
         /// The name of the role

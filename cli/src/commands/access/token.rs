@@ -27,10 +27,10 @@ Examples:
   starling token list
   starling token revoke 5f3c9a1e7b2d4c60
 
-A token has the rights of its user. It is shown once: the nodes store only its hash. Over HTTP, send it as \
+A token has the permissions of its user. It is shown once: the nodes store only its hash. Over HTTP, send it as \
 `Authorization: Bearer TOKEN`.";
 
-/// Create, list and revoke tokens, with which users log in until an end date
+/// Create, list and revoke tokens, with which users log in until the token expires
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct TokenArgs {
@@ -50,7 +50,7 @@ enum TokenCommand {
     #[command(after_help = "Examples:\n  starling token revoke 5f3c9a1e7b2d4c60")]
     Revoke {
         /// The id from `starling token list`
-        // Text, because clap would repeat a token that is given here by mistake.
+        // This is a string because clap's error would print a token that is given here by mistake.
         id: String,
     },
 }
@@ -59,13 +59,13 @@ enum TokenCommand {
 struct CreateArgs {
     /// The name of the user
     user: UserName,
-    /// How long it is valid, such as 12h or 30d
+    /// How long the token is valid, such as 12h or 30d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lifetime: Duration,
     /// A reminder of its purpose, for `token list`
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     label: String,
-    /// Write it to this new file, which only you can read, instead of showing it
+    /// Write the token to this new file, which only you can read, instead of showing it
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }

@@ -24,8 +24,8 @@ Examples:
   starling user password alice
   starling user remove alice
 
-A user logs in with a password, a token (`starling token create`) or a certificate (`starling certs client`), and has the rights \
-of all its roles. All nodes heed a change within seconds, also on open connections. These commands need the right `admin`.";
+A user logs in with a password, a token (`starling token create`) or a certificate (`starling certs client`), and has the permissions \
+of all its roles. All nodes apply a change within seconds, also on open connections. These commands need the permission `admin`.";
 
 const ADD: &str = "\
 Examples:
@@ -74,7 +74,7 @@ enum UserCommand {
 
 #[derive(Debug, Args)]
 struct AddArgs {
-    /// Letters, digits and . _ - @ + |
+    /// The name of the user: letters, digits and . _ - @ + |
     name: UserName,
     /// A role from `starling role list`; repeat it for several
     #[arg(long = "role", value_name = "ROLE")]
@@ -94,7 +94,7 @@ struct PasswordArgs {
     /// Read the password from this file, instead of asking for it
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
-    /// Remove the password; tokens and certificates go on working
+    /// Remove the password; tokens and certificates keep working
     #[arg(long, conflicts_with = "new_password_file")]
     remove: bool,
 }

@@ -22,7 +22,7 @@ Examples:
 Every command takes these options. They also come from variables, such as STARLING_USER for --user, and from the table [login] \
 of the configuration file, such as user = \"alice\". A file with a secret must not be readable by other users.";
 
-/// Show who is logged in, and with which rights
+/// Show who is logged in, and with which permissions
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct WhoamiArgs {}

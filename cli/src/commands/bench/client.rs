@@ -7,20 +7,21 @@ use bytes::Bytes;
 use starling_client::{ClientError, Context};
 use starling_load::{Store, StoreError};
 
-use crate::commands::bench::filling::Filled;
 use crate::commands::bench::http::{HttpClient, HttpCluster};
 use crate::commands::bench::keys::KeySet;
+use crate::commands::bench::preload::Preloaded;
 use crate::commands::bench::requests::Requests;
 use crate::output::{Failure, Intent, Kind};
 
 pub struct Client {
     requests: Arc<Requests>,
     keys: Arc<KeySet>,
-    /// The number of all clients. This one writes the keys whose indices have the same remainder.
+    /// The number of clients. Each client writes the keys whose indices leave one remainder when divided by this
+    /// number.
     clients: u64,
-    /// For the next put of each of these keys. None if the last put failed or left siblings.
+    /// The context for the next put of each key of this client. None if the last put failed or left siblings.
     contexts: Vec<Option<Context>>,
-    /// The key that this client has tried to insert last. If that failed, it tries again.
+    /// The last key that this client has tried to insert. A failed insert is retried.
     last_insert: Option<u64>,
     /// None for the native protocol.
     http: Option<HttpClient>,
@@ -30,7 +31,7 @@ impl Client {
     /// A client for each list of contexts.
     pub fn all(
         requests: &Arc<Requests>,
-        Filled { keys, contexts, .. }: Filled,
+        Preloaded { keys, contexts, .. }: Preloaded,
         http: Option<&Arc<HttpCluster>>,
     ) -> Vec<Client> {
         let (keys, clients) = (Arc::new(keys), contexts.len() as u64);
@@ -80,7 +81,7 @@ impl Store for Client {
             Some(http) => http.get(name).await?.is_found(),
             None => self.requests.get(name).await.map_err(|error| self.error(error, Intent::Read))?.is_found(),
         };
-        // The insert of a later key may still be in flight.
+        // A key beyond the preloaded keys may be missing because its insert is still in flight.
         if !is_found && key < self.keys.count() {
             self.requests.not_found.fetch_add(1, Ordering::Relaxed);
         }

@@ -1,5 +1,5 @@
-//! The requests of a benchmark over HTTP. Each goes to the first primary of its key, as with the native client, so that the two
-//! differ only in their protocol. A request is repeated only after its login has ended, with a new one.
+//! Sends the requests of a benchmark over HTTP. Each request goes to the first primary of its key, as in the native
+//! client, so only the protocol differs. A request is retried only if its credentials have expired.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,20 +49,20 @@ pub struct HttpCluster {
     layout: Arc<Layout>,
     nodes: BTreeMap<NodeId, HttpNode>,
     bucket: BucketName,
-    /// What comes before a key in a URL, and after it in a read and in a write.
+    /// The part of a URL before the key. The next two fields follow the key, in a read and in a write.
     path: String,
     read_query: String,
     write_query: String,
     timeout: Duration,
     /// None for plain text.
     tls: Option<ClientTls>,
-    /// With which the clients begin.
+    /// The `Authorization` header with which each client starts.
     authorization: Option<HeaderValue>,
 }
 
 struct HttpNode {
     address: String,
-    /// With the `renewals` of the client that has opened it.
+    /// The shared HTTP/2 connection, with the `renewals` count of the client that opened it.
     shared: Mutex<Option<(u64, http2::SendRequest<Full<Bytes>>)>>,
 }
 
@@ -70,7 +70,7 @@ pub struct HttpClient {
     cluster: Arc<HttpCluster>,
     connections: BTreeMap<NodeId, Sender>,
     authorization: Option<HeaderValue>,
-    /// How often its login has ended.
+    /// How often this client has authenticated again.
     renewals: u64,
 }
 
@@ -243,7 +243,7 @@ impl HttpClient {
             request = request.header(VCLOCK, STANDARD.encode(context.as_bytes()));
         }
         let request = request.method(method).body(Full::new(body))?;
-        // A connection is put back only after a whole exchange.
+        // The connection is reused only after a complete exchange.
         let mut sender = match self.connections.remove(&primary) {
             Some(sender) => sender,
             None => Box::pin(cluster.connect(node, self.renewals)).await?,
@@ -279,7 +279,7 @@ impl Sender {
     }
 }
 
-/// None for plain text, and for a certificate, which the handshake shows.
+/// The `Authorization` header. Plain text needs none, and a certificate is sent in the TLS handshake.
 async fn authorization(tls: Option<&ClientTls>) -> Result<Option<HeaderValue>, Failure> {
     let Some(tls) = tls else { return Ok(None) };
     let text = match tls.renewed_login().await {

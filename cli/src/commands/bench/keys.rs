@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-/// Keys such as `4f9c02-00000001`, with a prefix of the run that filled them. An operation knows a key by its index.
+/// Keys such as `4f9c02-00000001`. The prefix identifies the run that preloaded them. Operations refer to a key by its
+/// index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeySet {
     prefix: String,

@@ -1,4 +1,4 @@
-//! The marker, by which a run that only reads finds the keys of an earlier run.
+//! The marker is a key that tells a read-only run where to find the keys of an earlier run.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,11 +25,11 @@ pub async fn find(requests: &Requests, keys: u64, value_size: u64) -> Option<Key
     first.is_found().then_some(found)
 }
 
-/// Replaces the marker. If that fails, the next run that only reads fills keys of its own.
+/// Replaces the marker. If this fails, the next read-only run preloads its own keys.
 pub async fn leave(requests: &Requests, keys: &KeySet, value_size: u64) {
     let marker = Marker { prefix: keys.prefix().to_owned(), keys: keys.count(), value_size };
     let Ok(read) = requests.get(KEY).await else { return };
-    // An application may use the same bucket.
+    // An application may use the same bucket and key. Its value must not be overwritten.
     let is_foreign = read.values().any(|value| Marker::parse(value).is_none());
     if keys.left_out() == 0 && !is_foreign {
         let _ = requests.put(KEY, json_line(&marker)).context(read.context()).await;

@@ -20,7 +20,7 @@ pub struct Measurement {
     /// The end of the warm-up.
     pub started: SystemTime,
     pub interrupted: bool,
-    /// None without operations; an error says why the usage is unknown.
+    /// What the nodes have used, or why that is unknown. None if there were no operations.
     pub nodes: Result<Option<NodesUsage>, String>,
     /// CPU time of this process for each operation, in microseconds.
     pub own_cpu: Option<f64>,

@@ -1,16 +1,16 @@
-//! `starling bench`: the rate and the latencies of operations.
+//! `starling bench`: measures throughput and latency.
 //!
-//! A run that writes fills new keys first (`filling.rs`). A run that only reads uses those of an earlier run, if it finds
-//! enough of them (`marker.rs`). `starling_load` decides what each client does when, and measures it. A client (`client.rs`)
+//! A run that writes preloads new keys first (`preload.rs`). A read-only run uses the keys of an earlier run, if it
+//! finds enough of them (`marker.rs`). `starling_load` schedules and measures the operations. Each client (`client.rs`)
 //! keeps the contexts of the keys that it writes, so a put replaces the last value instead of adding a sibling.
 
 mod client;
-mod filling;
 mod http;
 mod keys;
 mod marker;
 mod measure;
 mod output_files;
+mod preload;
 mod requests;
 mod usage;
 mod workload;
@@ -33,10 +33,10 @@ use starling_proto::MAX_TIMEOUT;
 
 use crate::args::{Global, parse_duration};
 use crate::commands::bench::client::Client;
-use crate::commands::bench::filling::{Filled, fill};
 use crate::commands::bench::http::{HttpCluster, Version};
 use crate::commands::bench::measure::{Measurement, measure};
 use crate::commands::bench::output_files::OutputFiles;
+use crate::commands::bench::preload::{Preloaded, preload};
 use crate::commands::bench::requests::Requests;
 use crate::commands::bench::workload::{Distribution, Workload};
 use crate::connect::admin::AdminSession;
@@ -58,33 +58,33 @@ Workloads: put and get do only that, and mixed does half of each. The others are
 puts, b has 5% puts, c only gets, d 5% puts of new keys, and f is half gets and half read-modify-writes. There is no e, \
 which scans ranges of values.
 
-A run that writes fills new keys in the bucket `bench` (or --bucket). They stay there for later runs that only read, \
+A run that writes preloads new keys in the bucket `bench` (or --bucket). They stay there for later runs that only read, \
 which find them by the key `filled`. `starling delete-all bench` deletes them.";
 
 /// A larger value does not fit a request with its key.
 const MOST_VALUE_BYTES: u64 = (MAX_PAYLOAD_BYTES - MAX_KEY_BYTES) as u64;
 const REDRAW_EVERY: Duration = Duration::from_millis(250);
 
-/// Measure the rate and the latencies of a cluster
+/// Measure the throughput and the latency of a cluster
 #[derive(Debug, Clone, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct BenchArgs {
-    /// What the clients do, as described below
+    /// What the clients do; `starling bench --help` describes each workload
     #[arg(long, value_enum, default_value_t, ignore_case = true, value_name = "WORKLOAD")]
     workload: Workload,
     /// Which keys are popular: none, a few, or the newest (only for d) [default: zipfian for a, b, c and f, latest for d, else uniform]
     #[arg(long, value_enum, value_name = "NAME")]
     distribution: Option<Distribution>,
-    /// Clients, each with one operation at a time
+    /// The number of clients, each with one operation at a time
     #[arg(long, value_name = "C", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=4096))]
     clients: u16,
-    /// Operations a second; latencies then include the wait for a free client [default: as many as the clients can do]
+    /// The target rate in ops/s; latencies then include the wait for a free client [default: as fast as possible]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Option<u32>,
     /// The number of keys; at least one for each client
     #[arg(long, value_name = "K", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     keys: u32,
-    /// Bytes of each value, such as 100 or 4KiB
+    /// The size of each value in bytes, such as 100 or 4KiB
     #[arg(long, value_name = "B", default_value = "100")]
     value_size: ByteSize,
     /// Replicas that have to answer a get: a number, one, quorum, all or default
@@ -99,7 +99,7 @@ pub struct BenchArgs {
     /// How many of them have to be primaries
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pw: Level,
-    /// How long the clients work before the measurement; 0s for not at all
+    /// How long the clients run before the measurement; 0s for no warm-up
     #[arg(long, value_name = "D", default_value = "2s", value_parser = parse_duration)]
     warm_up: Duration,
     /// The length of the measurement
@@ -155,7 +155,7 @@ pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode
     Ok(if has_failed { FAILED.into() } else { ExitCode::SUCCESS })
 }
 
-/// The result is that of HTTP, unless the first part was interrupted.
+/// Measures the native protocol and then HTTP. Returns the result of HTTP, unless the first run was interrupted.
 async fn compare(
     args: &BenchArgs,
     session: &Session,
@@ -183,10 +183,10 @@ async fn run_once(
 ) -> Result<(Measurement, BenchReport), Failure> {
     let requests = Arc::new(Requests::new(args, session)?);
     let line = live_line(out);
-    let filled = prepare(args, &requests, &line, out).await?;
-    let (load, left_out) = (args.load(filled.keys.count()), filled.keys.left_out());
+    let preloaded = prepare(args, &requests, &line, out).await?;
+    let (load, left_out) = (args.load(preloaded.keys.count()), preloaded.keys.left_out());
     let admin = AdminSession::open(global).await;
-    let measurement = measure(load, Client::all(&requests, filled, http), &admin, &line).await?;
+    let measurement = measure(load, Client::all(&requests, preloaded, http), &admin, &line).await?;
     line.finish_and_clear();
     if let Err(reason) = &measurement.nodes {
         out.note(format!("the CPU time of the nodes is not known: {reason}"));
@@ -217,27 +217,32 @@ fn check(args: &BenchArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Finds or fills the keys.
-async fn prepare(args: &BenchArgs, requests: &Arc<Requests>, line: &ProgressBar, out: &Out) -> Result<Filled, Failure> {
+/// Finds or preloads the keys.
+async fn prepare(
+    args: &BenchArgs,
+    requests: &Arc<Requests>,
+    line: &ProgressBar,
+    out: &Out,
+) -> Result<Preloaded, Failure> {
     let (keys, value_size, clients) = (u64::from(args.keys), args.value_size.as_u64(), usize::from(args.clients));
     if !args.workload.operations().writes()
         && let Some(found) = marker::find(requests, keys, value_size).await
     {
         out.note(format!("reading {} keys of an earlier run in the bucket {}", count(keys), args.bucket));
-        return Ok(Filled { keys: found, contexts: vec![Vec::new(); clients], last_failure: None });
+        return Ok(Preloaded { keys: found, contexts: vec![Vec::new(); clients], last_failure: None });
     }
-    // Before the first progress is drawn.
+    // The note has to be printed before the progress line is drawn.
     out.note(format!(
         "preparing {} keys in the bucket {}; the measurement starts after that",
         count(keys),
         args.bucket
     ));
-    let filled = fill(requests, keys, clients, line).await?;
-    if let Some(failure) = &filled.last_failure {
+    let preloaded = preload(requests, keys, clients, line).await?;
+    if let Some(failure) = &preloaded.last_failure {
         line.suspend(|| out.note(format!("keys that cannot be written are left out: {}", failure.message)));
     }
-    marker::leave(requests, &filled.keys, value_size).await;
-    Ok(filled)
+    marker::leave(requests, &preloaded.keys, value_size).await;
+    Ok(preloaded)
 }
 
 fn live_line(out: &Out) -> ProgressBar {

@@ -17,19 +17,19 @@ pub struct OutputFiles {
 struct OutputFile {
     path: PathBuf,
     file: BufWriter<File>,
-    /// It was created for this run, and has no result yet.
+    /// The file was created for this run, and has no result yet.
     is_placeholder: bool,
 }
 
 impl OutputFiles {
-    /// Opens the files before the measurement, so that its result is not lost if one cannot be written. What they have is
-    /// replaced after it.
+    /// Opens the files before the measurement, so that a path that cannot be written fails early. Their content is
+    /// replaced after the measurement.
     pub fn create(histogram: Option<&Path>, chart: Option<&Path>) -> Result<OutputFiles, Failure> {
         let create = |path: Option<&Path>| path.map(OutputFile::create).transpose();
         Ok(OutputFiles { histogram: create(histogram)?, chart: create(chart)? })
     }
 
-    /// `started` is when the measurement began. Without a single latency, the files keep the result of an earlier run.
+    /// `started` is when the measurement began. If no latency was measured, the files keep their old content.
     pub fn write(self, measured: &Measured<Kind>, started: SystemTime, title: &str) -> Result<(), Failure> {
         if measured.operations.values().all(|operation| operation.micros.is_empty()) {
             return Ok(());

@@ -24,7 +24,7 @@ pub struct Requests {
     pw: Level,
     timeout: Duration,
     values: Values,
-    /// Reads of filled keys that found no value.
+    /// The number of reads of preloaded keys that found no value.
     pub not_found: AtomicU64,
 }
 

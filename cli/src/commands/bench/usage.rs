@@ -1,4 +1,4 @@
-//! What the nodes and this process use during the measurement.
+//! The CPU time and memory that the nodes and this process use during the measurement.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::report::bench::{NodesUsage, cpu_us_per_operation};
 /// Counters at one moment.
 pub struct Usage {
     own_cpu: Duration,
-    /// Of each member, in a fixed order; or why they are not known.
+    /// The usage of each member in a fixed order, or why it is unknown.
     nodes: Result<Vec<ProcessUsage>, String>,
 }
 
@@ -33,15 +33,15 @@ impl Usage {
         cpu_us_per_operation(self.own_cpu.saturating_sub(before.own_cpu), operations)
     }
 
-    /// What all nodes together have used. None without operations.
+    /// What all nodes together have used. None if there were no operations.
     ///
     /// # Errors
-    /// Why this is not known.
+    /// Returns why the usage is unknown.
     pub fn nodes_since(&self, before: &Usage, operations: u64) -> Result<Option<NodesUsage>, String> {
         let (before, after) = (before.nodes.as_ref()?, self.nodes.as_ref()?);
         let (mut cpu, mut switches) = (Duration::ZERO, 0);
         for (before, after) in before.iter().zip(after) {
-            // The counters start with the process.
+            // A restart resets the counters.
             let used = after.cpu().checked_sub(before.cpu());
             cpu += used.ok_or("a node was restarted during the measurement")?;
             switches += after.context_switches().saturating_sub(before.context_switches());

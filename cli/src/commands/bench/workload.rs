@@ -2,14 +2,14 @@
 
 use clap::ValueEnum;
 
-// Help on single values would turn all help into its long form.
+// The variants have no doc comments, because clap would then print all help in its long form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Workload {
     Put,
     Get,
     #[default]
     Mixed,
-    // Those of YCSB (Cooper et al., SoCC 2010). E scans ranges of keys, which Starling cannot.
+    // The workloads of YCSB (Cooper et al., SoCC 2010). E is missing because Starling has no range scans.
     A,
     B,
     C,

@@ -64,7 +64,7 @@ enum ChaosCommand {
         #[arg(long, value_name = "DIR")]
         report: Option<PathBuf>,
     },
-    /// Show an earlier verdict again, and write its page again
+    /// Show an earlier verdict, and write its HTML report again
     #[command(after_help = "Examples:\n  starling chaos report out")]
     Report {
         /// The directory of the report
@@ -79,17 +79,18 @@ struct RunArgs {
     /// The number of members at the start
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..=32))]
     nodes: u16,
-    /// Use the nodes of `starling local` instead of new ones, from this directory or the default one
+    /// Use the nodes of `starling local` instead of new nodes; DIR is the directory of that cluster, if it is not the
+    /// default
     #[arg(long, value_name = "DIR", num_args = 0..=1, conflicts_with_all = ["nodes", "containers"])]
     local: Option<Option<PathBuf>>,
     /// Use the nodes in these containers on this machine: names, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with = "nodes")]
     containers: Vec<String>,
-    /// The time with faults
+    /// How long faults are injected
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     duration: Duration,
-    /// The faults, separated by commas: `starling chaos list` explains them [default: all; with --local and --containers those
-    /// that change neither disks nor the ring]
+    /// The faults, separated by commas: `starling chaos list` explains them [default: all; with --local and
+    /// --containers, the faults that change neither disks nor the ring]
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Vec<Fault>,
     /// The workload of the clients: set, register, counter, delete or mixed
@@ -104,10 +105,10 @@ struct RunArgs {
     /// How many of the replicas that answer a read have to be primaries: strict quorums
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pr: Level,
-    /// How many of the replicas that take a write have to be primaries
+    /// How many of the replicas that store a write have to be primaries
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pw: Level,
-    /// Keep only the last of concurrent values, by the nodes' clocks, instead of all
+    /// Keep only the last of concurrent values, by the nodes' clocks, instead of siblings
     #[arg(long)]
     last_write_wins: bool,
     /// Let a network partition cut off clients too; otherwise they reach both sides
@@ -119,7 +120,7 @@ struct RunArgs {
     /// The seed of the plan: the same seed injects the same faults [default: random]
     #[arg(id = "plan", long = "seed", value_name = "N")]
     seed: Option<u64>,
-    /// Write a page and its data to this directory
+    /// Write an HTML report and its data to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Only show the plan
@@ -177,7 +178,7 @@ impl RunArgs {
         let faults: BTreeSet<Fault> =
             if self.faults.is_empty() { target.default_faults() } else { self.faults.iter().copied().collect() };
         Ok(Experiment {
-            // Short enough to type.
+            // A small seed is easy to type.
             seed: self.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
             target,
             nodes,
@@ -224,7 +225,7 @@ impl RunArgs {
 
 async fn run_experiment(experiment: &Experiment, dir: Option<&Path>, out: &Out) -> Result<ExitCode, Failure> {
     if let Some(dir) = dir {
-        // First of all, so that the result can be stored, and no earlier one is overwritten.
+        // Checks before the run that the report can be written, and that it overwrites no earlier report.
         if let Some(existing) = [REPORT, PAGE].into_iter().find(|name| dir.join(name).exists()) {
             return Err(Failure::usage(format!("{} already holds {existing}", dir.display()))
                 .hint("use another directory, or remove this one"));
@@ -254,7 +255,7 @@ async fn run_experiment(experiment: &Experiment, dir: Option<&Path>, out: &Out) 
     show_verdict(&outcome, dir, written.and_then(|()| write(dir, PAGE, starling_chaos::page(&outcome))), out)
 }
 
-/// `bucket`: in a cluster with other data, the keys of the experiment may still be there.
+/// `bucket` is given if the cluster has other data too. The keys of the experiment may then still be there.
 fn no_verdict(error: ChaosError, experiment: &Experiment, bucket: Option<&str>) -> Failure {
     let once_more = format!("this is no verdict on the promises; to try again: {}", experiment.command());
     let (failure, hint) = match error {
@@ -294,8 +295,8 @@ impl Interrupts {
     }
 }
 
-/// The first ctrl-C ends the faults, and the data is checked. Returns after the second one, or after the first if there were no
-/// faults yet.
+/// The first ctrl-C ends the faults, and the data is then checked. Returns after the second ctrl-C, or after the first
+/// if no fault has been injected yet.
 async fn wait_for_interrupts(
     interrupts: &mut Interrupts,
     stop: tokio::sync::oneshot::Sender<()>,
@@ -310,7 +311,7 @@ async fn wait_for_interrupts(
         Stage::Running => "interrupted: the faults end, and the data is checked; ctrl-C again ends it at once",
         Stage::Healing | Stage::Judging => "the data is being checked; ctrl-C again ends it without a verdict",
     };
-    // A redrawn view has a line for this.
+    // A redrawn view already shows this remark.
     if !is_redrawn(out) {
         out.note(remark);
     }

@@ -1,4 +1,5 @@
-//! The progress of an experiment: on a terminal a view that is redrawn, else a line for each stage and each fault.
+//! Shows the progress of an experiment. A terminal gets a view that is redrawn; other output gets a line for each stage
+//! and each fault.
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
@@ -56,7 +57,7 @@ impl<'a> Screen<'a> {
 struct Progress {
     seed: u64,
     duration_ms: u64,
-    /// After a ctrl-C, the next one ends it.
+    /// The user has pressed ctrl-C once. The next ctrl-C ends the experiment.
     interrupted: bool,
     starts_nodes: bool,
     live: starling_chaos::Progress,

@@ -1,6 +1,7 @@
 //! Staged changes of the ring: `join`, `leave` and the like, `plan`, `unstage` and `commit`.
 //!
-//! Only the node that was asked keeps what is staged. So a command that finds nothing there looks at the other nodes.
+//! Changes are staged only on the node that was asked. So a command that finds no staged changes there asks the other
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -44,11 +45,11 @@ Examples:
 
 A majority of the members chooses one plan at a time. If another plan came first, yours stays staged.";
 
-/// Stage that nodes become members
+/// Stage the addition of nodes to the cluster
 #[derive(Debug, Args)]
 #[command(after_help = JOIN_EXAMPLES)]
 pub struct JoinArgs {
-    /// Names of nodes that run and are not members yet
+    /// Names of running nodes that are not members yet
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<NodeName>,
     /// Their share of the data, relative to the other members
@@ -65,9 +66,9 @@ pub struct Members {
 
 #[derive(Debug, Args)]
 pub struct ReplaceArgs {
-    /// A member
+    /// The name of a member
     old: NodeName,
-    /// A node that runs and is not a member yet
+    /// A running node that is not a member yet
     new: NodeName,
 }
 
@@ -87,7 +88,7 @@ pub struct ZoneArgs {
 
 #[derive(Debug, Args)]
 pub struct RenameArgs {
-    /// A member
+    /// The name of a member
     old: NodeName,
     /// Its new name
     new: NodeName,
@@ -95,7 +96,7 @@ pub struct RenameArgs {
 
 #[derive(Debug, Args)]
 pub struct ReplicasArgs {
-    /// Copies of each object, 1 to 7
+    /// Replicas of each object, 1 to 7
     #[arg(value_name = "N", value_parser = parse_replicas)]
     replicas: ReplicaCount,
 }
@@ -104,10 +105,10 @@ pub struct ReplicasArgs {
 #[derive(Debug, Args)]
 #[command(after_help = COMMIT_EXAMPLES)]
 pub struct CommitArgs {
-    /// Only if this plan, as `plan` shows it, is still staged
+    /// Commit only if this plan, as `plan` shows it, is still staged
     #[arg(long, value_name = "PLAN", value_parser = parse_checksum)]
     plan: Option<LayoutChecksum>,
-    /// Do not ask, even on a terminal
+    /// Do not ask for confirmation, even on a terminal
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -255,7 +256,7 @@ async fn report(session: &AdminSession, plan: &Plan) -> PlanReport {
     PlanReport::new(&session.view.seen_by, plan, &ask_moves(&session.peers).await)
 }
 
-/// Without --node, a session with the node where something is staged: that may not be the first one that answers.
+/// Without --node, connects to the node that has staged changes. That may not be the first node that answers.
 async fn open_staged(global: &Global) -> Result<AdminSession, Failure> {
     let session = AdminSession::open(global).await?;
     if !global.nodes.is_empty() || !matches!(session.control.plan(STAGE_TIMEOUT).await, Ok(None)) {
@@ -276,12 +277,12 @@ async fn staged_elsewhere(session: &AdminSession) -> Option<&PeerView> {
 
 async fn has_staged_changes(peer: &PeerView) -> bool {
     let Ok(control) = network::connect(&peer.address).await else { return false };
-    // Changes that are no longer possible are staged as well.
+    // `Invalid` means that changes are staged, but are no longer possible.
     matches!(control.plan(STATUS_LIMIT).await, Ok(Some(_)) | Err(ClientError::Invalid(_)))
 }
 
 /// # Errors
-/// Nothing is staged here: the hint says where something is.
+/// Nothing is staged on this node. The hint names a node that has staged changes.
 async fn staged_plan(session: &AdminSession) -> Result<Plan, Failure> {
     let impossible = |error| {
         let failure = session.failure(error, Intent::Write(None));

@@ -28,14 +28,14 @@ Use this only if half of the members or more are lost for good, with their disks
 other members continue as a new cluster with the data that they have; data that only the lost members had is lost. If one of \
 them may come back, wait: the others serve data meanwhile. If less than half are lost, use `remove`.";
 
-/// Remove members that are lost for good without a majority: this cannot be undone
+/// Remove permanently lost members when no majority is left: this cannot be undone
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ForceArgs {
-    /// The names of all members that are lost for good
+    /// The names of all permanently lost members
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<NodeName>,
-    /// The cluster's id, as `status` shows it: remove them without a question
+    /// The cluster's id, as `status` shows it; skips the confirmation
     #[arg(long, value_name = "CLUSTER")]
     cluster: Option<ClusterId>,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
         None => {
             let plan = session.control.force_plan(dead.clone(), STAGE_TIMEOUT).await;
             let plan = plan.map_err(|error| not_planned(failure(error)))?;
-            // During an earlier removal by force, the layout that is read still has the old id.
+            // During an unfinished forced removal, the layout for reads still has the old cluster id.
             let status = session.control.status(STATUS_LIMIT).await.map_err(failure)?;
             let cluster = status.cluster.unwrap_or(plan.before.cluster());
             let impact = Impact::of(&plan, &ask_moves(&session.peers).await);

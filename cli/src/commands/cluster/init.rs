@@ -34,11 +34,11 @@ Examples:
 Run it once, on any node: nodes never form a cluster by themselves. The number of partitions and replicas and the rules of \
 buckets are part of the layout; the defaults for r and w, and limits, are settings.";
 
-/// Create a cluster from nodes that run
+/// Create a cluster from running nodes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct InitArgs {
-    /// The members, by name, separated by commas [default: every node that the first one knows]
+    /// The members, by name, separated by commas [default: every node that the contacted node knows]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     members: Vec<NodeName>,
     /// A member's share of the data relative to the others, as n1=2; repeat it for several
@@ -54,13 +54,13 @@ pub struct InitArgs {
 /// The rules that the first layout sets for all members.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct Rules {
-    /// Copies of each object, 1 to 7
+    /// Replicas of each object, 1 to 7
     #[arg(long, value_name = "N", default_value = "3", value_parser = parse_replicas)]
     pub replicas: ReplicaCount,
-    /// Slices of the ring: a power of two, which can never be changed
+    /// The number of partitions of the ring: a power of two, which can never be changed
     #[arg(long, value_name = "Q", default_value = "256", value_parser = parse_partitions)]
     pub partitions: PartitionCount,
-    /// Rules of a bucket, as NAME:n=2,lww with fewer copies (n) or last-write-wins (lww); repeat it for several
+    /// Rules of a bucket, as NAME:n=2,lww with fewer replicas (n) or last-write-wins (lww); repeat it for several
     #[arg(long = "bucket", value_name = "NAME:RULES", value_parser = parse_bucket)]
     pub buckets: Vec<(BucketName, BucketRules)>,
 }
@@ -77,7 +77,7 @@ pub async fn run(args: InitArgs, global: &Global, out: &Out) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns what the node sees when it knows all these members, or when the time is over.
+/// Waits until the node sees all these members or the time is over, and returns the node's view.
 async fn wait_for_members(
     control: &ControlClient,
     mut view: ClusterView,
@@ -138,7 +138,7 @@ impl Rules {
         *replicas == ReplicaCount::DEFAULT && *partitions == PartitionCount::DEFAULT && buckets.is_empty()
     }
 
-    /// For all known nodes, with equal weights.
+    /// Makes all known nodes members, with equal weights.
     pub fn into_init(self) -> Init {
         Init {
             members: Vec::new(),

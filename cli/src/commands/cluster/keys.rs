@@ -37,7 +37,7 @@ pub struct GossipKeyArgs {
 
 #[derive(Debug, Subcommand)]
 enum GossipKeyCommand {
-    /// Make a new key, and retire the old one
+    /// Create a new key, and retire the old key
     #[command(after_help = GOSSIP)]
     Rotate(Limit),
 }
@@ -52,7 +52,7 @@ pub struct ContextKeyArgs {
 
 #[derive(Debug, Subcommand)]
 enum ContextKeyCommand {
-    /// Make a new key, and sign with it
+    /// Create a new key, and sign with it
     #[command(after_help = CONTEXTS)]
     Rotate {
         /// Refuse contexts that were signed with earlier keys

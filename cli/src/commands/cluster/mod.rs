@@ -57,7 +57,7 @@ enum ClusterCommand {
                             starling cluster ring -o json | jq '.ring[0]'")]
     Ring(RingArgs),
     Join(changes::JoinArgs),
-    /// Stage that members hand over their data and leave
+    /// Stage the departure of members, which first hand over their data
     #[command(after_help = "Examples:\n  starling cluster leave n4 n5\n  starling cluster commit --wait\n\n\
                             Keep a node running until it holds nothing: `transfers` shows when you can stop it.")]
     Leave(changes::Members),
@@ -67,24 +67,24 @@ enum ClusterCommand {
     Remove(changes::Members),
     ForceRemove(force::ForceArgs),
     RestoreCopies(restore::RestoreArgs),
-    /// Stage that a new node takes the place and the weight of a member
+    /// Stage the replacement of a member with a new node of the same weight
     #[command(after_help = "Examples:\n  starling cluster replace n3 n6\n  starling cluster commit --wait\n\n\
                             A member that is up leaves; one that is down is removed as dead.")]
     Replace(changes::ReplaceArgs),
-    /// Stage another name for a member, which keeps its data
+    /// Stage a new name for a member, which keeps its data
     #[command(after_help = "Examples:\n  starling cluster rename n2 db-2\n  starling cluster commit --wait\n\n\
                             Then start the node again with `name` = db-2, on the same data directory.")]
     Rename(changes::RenameArgs),
-    /// Stage other weights: the members' shares of the data
+    /// Stage new weights: the members' shares of the data
     #[command(after_help = "Examples:\n  starling cluster weight n1=2\n  starling cluster weight n1=2 n2=2")]
     Weight(changes::WeightArgs),
-    /// Stage other zones of members
+    /// Stage new zones for members
     #[command(after_help = "Examples:\n  starling cluster zone n1=rack-7")]
     Zone(changes::ZoneArgs),
-    /// Stage another number of copies of each object
+    /// Stage a new number of replicas of each object
     #[command(after_help = "Examples:\n  starling cluster replicas 5")]
     Replicas(changes::ReplicasArgs),
-    /// Discard what is staged
+    /// Discard the staged changes
     #[command(after_help = "Examples:\n  starling cluster unstage")]
     Unstage,
     /// Show the effect of the staged changes: shares, moves, bytes, warnings

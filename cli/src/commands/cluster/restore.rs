@@ -22,14 +22,14 @@ Examples:
 First stop the original nodes for good, and start every node on the copy of its directory. Most copies refuse to serve, because \
 the original nodes may still run. This command lets them continue as a new cluster, with all data that any of them has.";
 
-/// Continue with the data of copied directories as a new cluster, if all members were started from copies
+/// Form a new cluster from nodes that were all started on copies of their data directories
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RestoreArgs {
-    /// A member without a copy; repeat the option for several
+    /// A member whose directory was not copied; repeat the option for several
     #[arg(long, value_name = "NODE")]
     without: Vec<NodeName>,
-    /// The id of the copied cluster, as `status` shows it: restore them without a question
+    /// The id of the copied cluster, as `status` shows it; skips the confirmation
     #[arg(long, value_name = "CLUSTER")]
     cluster: Option<ClusterId>,
 }

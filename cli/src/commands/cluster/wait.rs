@@ -15,7 +15,7 @@ use crate::args::parse_duration;
 use crate::commands::watch::EVERY;
 use crate::output::{Failure, Kind, Out};
 
-/// Without a terminal, the progress is a line at this interval.
+/// Without a terminal, a line of progress is printed at this interval.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
@@ -34,12 +34,11 @@ impl WaitArgs {
     }
 }
 
-/// Waits until a layout is the only one in use, and the members that leave hold nothing. The client's
-/// [`wait_settled`](starling_client::ring_change::wait_settled) asks one node for less: here people see how much data each
-/// node still has to copy.
+/// Waits until a layout is the only one in use, and the members that leave hold no data. Unlike the client's
+/// `wait_settled`, this function asks every node, to show how much data each still has to copy.
 ///
 /// # Errors
-/// [`Kind::Incomplete`] after `limit`, with the nodes that it waits for.
+/// [`Kind::Incomplete`] after `limit`. The message names the nodes that are not done.
 pub async fn wait_settled(
     peers: &[PeerView],
     leavers: &BTreeSet<NodeId>,

@@ -7,12 +7,12 @@ use crate::report::import::RecordFailure;
 /// An import ends after this many failed records. No more are kept or listed.
 pub const MOST_FAILED: usize = 1000;
 
-/// All records up to `done` are finished. Those that failed are kept for the report, and to be retried if that may help.
+/// All records up to `done` are finished. Failed records are kept for the report, and for a retry if that may help.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     pub done: u64,
     pub failures: BTreeMap<u64, RecordFailure>,
-    /// Finished records after a gap: not more than are in progress.
+    /// Finished records after a gap in the numbers.
     ahead: BTreeSet<u64>,
 }
 
@@ -22,8 +22,8 @@ impl Checkpoint {
         Checkpoint { done, failures, ahead: BTreeSet::new() }
     }
 
-    /// Goes back to the first record that has to be retried. With `--replace` the records have to be written in the order of the
-    /// file: a single retry could replace a newer value of the same key.
+    /// Goes back to the first record that has to be retried. With `--replace` the records have to be written in the
+    /// order of the file, because retrying only the failed record could replace a newer value of the same key.
     pub fn rewind(&mut self) {
         let first_retry = self.failures.values().filter(|failure| failure.again).map(|failure| failure.record).min();
         if let Some(first) = first_retry.filter(|first| *first <= self.done) {

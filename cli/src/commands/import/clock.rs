@@ -1,4 +1,4 @@
-//! The time by which the nodes decide what has expired. The clock of this machine may be wrong.
+//! The cluster's time, by which the nodes decide what has expired. The clock of this machine may be wrong.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use crate::report::wall_time;
 
 /// Attempts to ask a node for the time.
 const ATTEMPTS: u32 = 4;
-/// Between two attempts.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The time of the cluster at one moment. A monotonic clock measures the time since: the wall clock of this machine may be set
-/// during an import.
+/// The cluster's time at one moment. A monotonic clock measures the time since then, because the wall clock of this
+/// machine may be adjusted during an import.
 #[derive(Debug, Clone, Copy)]
 pub struct ClusterClock {
     cluster: WallTime,
@@ -61,7 +61,7 @@ impl ClusterClock {
     }
 }
 
-/// Asks until there is an answer, or a failure that will not pass.
+/// Retries transient failures, up to `ATTEMPTS` attempts in all.
 async fn repeat<T>(pause: Duration, ask: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     for _ in 1..ATTEMPTS {
         match ask().await {

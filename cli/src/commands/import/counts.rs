@@ -21,7 +21,7 @@ pub struct Counts {
     pub failed: u64,
     /// Records without an answer since the last answer of the cluster.
     pub unanswered: u64,
-    /// The failure of the first record that may have been written or not.
+    /// The kind of the first failure after which a record may or may not have been written.
     undecided: Option<Kind>,
 }
 
@@ -59,9 +59,9 @@ impl Counts {
         }
     }
 
-    /// The exit code of a run. `halted`: why it ended early; `failed`: with the failures of earlier runs.
+    /// The exit code of a run. `halted` says why the run ended early. `failed` includes the failures of earlier runs.
     ///
-    /// Code 5 means that nothing was done, so it is only for a run that certainly stored nothing.
+    /// Exit code 5 means that nothing was done, so only a run that certainly stored nothing gets it.
     pub fn verdict(&self, halted: Option<Failure>, complete: bool, failed: u64) -> Result<ExitCode, Failure> {
         let has_stored = self.stored + self.repeated + self.unchanged > 0;
         match (halted, self.undecided) {
@@ -94,7 +94,7 @@ mod tests {
         Outcome::Failed(RecordFailure { kind, ..failure(1, true) }, None)
     }
 
-    /// An `ExitCode` cannot be compared, but printed.
+    /// An `ExitCode` cannot be compared, so this compares its debug output.
     fn code(verdict: Result<ExitCode, Failure>) -> String {
         format!("{:?}", verdict.unwrap_or_else(|failure| failure.exit()))
     }

@@ -1,4 +1,4 @@
-//! Writes a record, or compares it with the stored value. Failures that may pass are retried.
+//! Writes a record, or compares it with the stored value. Transient failures are retried.
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind};
 use crate::report::import::{Problem, RecordFailure};
 
-/// Attempts for each record. Within each, the client retries until `--timeout`.
+/// The number of attempts for each record. Within each attempt, the client retries until `--timeout`.
 const ATTEMPTS: u32 = 6;
-/// Before the second attempt. It doubles before each further one.
+/// The pause before the second attempt. It doubles for each further attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 
 pub struct RecordResult {
@@ -45,7 +45,7 @@ pub enum Outcome {
     Repeated,
     /// The key already had this value.
     Unchanged,
-    /// From an export: its time to live is over.
+    /// The record is from an export, and has expired.
     Expired,
     /// The verification found the same value.
     Matching,
@@ -66,7 +66,7 @@ impl KeyedRequest for Job {
 }
 
 impl IntoFuture for Job {
-    /// None if the import was interrupted before.
+    /// None if the import was interrupted before the record was done.
     type Output = Option<RecordResult>;
     type IntoFuture = BoxFuture<'static, Option<RecordResult>>;
 
@@ -83,12 +83,12 @@ impl IntoFuture for Job {
     }
 }
 
-/// A retry does not help: a corrected file is another file.
+/// A malformed record is never retried, because a corrected file starts a new import.
 fn malformed(record: u64, line: u64, message: String) -> Outcome {
     Outcome::Failed(RecordFailure { record, line, key: None, kind: Problem::Malformed, message, again: false }, None)
 }
 
-/// Does the same for all records.
+/// What the jobs of all records share.
 pub struct Worker {
     bucket: Bucket,
     names: Names,
@@ -132,10 +132,10 @@ impl Worker {
         })
     }
 
-    /// None if the import was interrupted before.
+    /// None if the import was interrupted before the record was done.
     async fn import(&self, number: u64, line: u64, content: &Content) -> Option<Outcome> {
         let mut pause = FIRST_PAUSE;
-        // The first attempt that may have written the record: a later failure does not tell.
+        // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
         for attempt in 1..=ATTEMPTS {
             if self.stop.load(Ordering::Relaxed) {
@@ -171,12 +171,13 @@ impl Worker {
         match self.action {
             Action::Compare => Ok(compare(&self.read(content).await?, content)),
             Action::Store { replace: false, w, pw } => {
-                // Otherwise every value that is still there would get a sibling.
+                // Without this read, every exported value that is still stored would get a sibling.
                 if is_first && content.is_exported() && holds(&self.read(content).await?, content) {
                     return Ok(Attempt::Done(Outcome::Repeated));
                 }
                 let stored = self.write(content, None, None, w, pw).await?;
-                // Otherwise it may be this import that has just stored it, and the key has changed since.
+                // After a retry, "repeated" may refer to this import's own first attempt, and the key may have changed
+                // since.
                 let was_before = stored.was_repeated() && is_first && stored.attempts() == 1;
                 match was_before {
                     true => self.restore(content, w, pw).await.map(Attempt::Done),
@@ -194,8 +195,8 @@ impl Worker {
         }
     }
 
-    /// A record was imported before. It is written again if it was deleted since, so that deleted data can be restored. An exported
-    /// value also becomes a sibling of a value that has replaced it.
+    /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
+    /// data can be restored. An exported value is also written as a sibling of a value that has replaced it.
     async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
         let read = self.read(content).await?;
         if holds(&read, content) || !(content.is_exported() || read.is_deleted()) {
@@ -210,7 +211,7 @@ impl Worker {
         read.await.map_err(|error| self.failure(error, Intent::Read))
     }
 
-    /// `after`: makes it a different write than the first import of the record.
+    /// `after` goes into the request id, so that this write differs from the first import of the record.
     async fn write(
         &self,
         content: &Content,
@@ -273,8 +274,8 @@ fn record_failure(record: u64, line: u64, content: &Content, kind: Problem, mess
     RecordFailure { record, line, key: Some(Blob(content.key.clone())), kind, message, again: true }
 }
 
-/// The same record gets the same id, so importing it twice is one write. The context is part of the id if the write replaces
-/// something: then it is a different write.
+/// The same record gets the same id, so importing it twice is one write. If the write replaces something, its context
+/// is part of the id, which makes it a different write.
 fn request_id(
     bucket: &str,
     key: &Bytes,

@@ -44,13 +44,13 @@ Examples:
   gunzip -c people.csv.gz | starling import people - --key email
 
 Each line of a jsonl file is a JSON object, and is stored as it is. The elements of a JSON array are stored without the spaces \
-and line breaks between their parts. Each row of a csv file becomes a JSON object of strings, named by the header; empty rows \
+and line breaks between their parts. Each row of a CSV file becomes a JSON object of strings, named by the header; empty rows \
 and repeated headers are skipped. A value like =\"007\" is stored as 007.
 
---key names the field with the key, which is text or a number. Numbers are kept as written, so 7 and 7.0 are two keys. In a csv \
+--key names the field with the key, which is text or a number. Numbers are kept as written, so 7 and 7.0 are two keys. In a CSV \
 file, spaces around the key do not belong to it, and upper and lower case may differ in the header.
 
-A csv file may have commas, semicolons, tabs or | between its columns, and a title above its header. If it has no header, \
+A CSV file may have commas, semicolons, tabs or | between its columns, and a title above its header. If it has no header, \
 --columns names the columns. UTF-8 and UTF-16 are recognised; name any other encoding with --encoding. A file that can be read in \
 several ways is refused.
 
@@ -89,13 +89,13 @@ pub struct ImportArgs {
     /// The encoding of the file, such as windows-1252 [default: UTF-8 or UTF-16]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
-    /// The character between the columns of a csv file, or tab [default: the one that separates the key]
+    /// The character between the columns of a CSV file, or `tab` [default: detected from the key's column]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_separator)]
     separator: Option<u8>,
-    /// The line of a csv file that names its columns [default: the first one below a title]
+    /// The line of a CSV file that names its columns [default: the first line below any title]
     #[arg(long, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
     header: Option<u64>,
-    /// The names of the columns of a csv file without a header, such as id,name,city
+    /// The names of the columns of a CSV file without a header, such as id,name,city
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_column, conflicts_with = "header")]
     columns: Option<Vec<String>>,
     /// Read each key first, and overwrite its values; skip values that are equal
@@ -107,13 +107,13 @@ pub struct ImportArgs {
     /// Start again instead of continuing an interrupted import
     #[arg(long)]
     restart: bool,
-    /// Records that are imported at the same time
+    /// The number of records that are imported concurrently
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Replicas that have to store a record: a number, one, quorum, all or default
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     w: Level,
-    /// How many of them have to be primaries
+    /// How many of the replicas that answer a read have to be primaries
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     pw: Level,
     /// With --replace and --verify: replicas that have to answer a read
@@ -192,7 +192,7 @@ fn parse_column(name: &str) -> Result<String, String> {
     }
 }
 
-/// Other options may give other records, even of the same file.
+/// The options that affect how the file is read. With other options, the same file may yield other records.
 fn reading_options(args: &ImportArgs) -> String {
     let mut options = String::new();
     if let Some(encoding) = args.encoding {

@@ -25,8 +25,8 @@ use crate::output::{Failure, Kind, Out};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
 
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// A run ends after this many records in a row without an answer, or after `--concurrency` records if that is more: then no
-/// record in progress has succeeded either.
+/// A run ends after this many records in a row without an answer. If `--concurrency` is higher, that number applies, so
+/// that none of the records in flight has succeeded either.
 const FEWEST_UNANSWERED: u64 = 5;
 /// Records that are read in advance.
 const READ_AHEAD: usize = 64;
@@ -140,7 +140,7 @@ impl Import {
         self.end == End::Complete && self.checkpoint.done == 0
     }
 
-    /// Imports all records, unless it is interrupted or has to end early. Returns the reason for that.
+    /// Imports all records. If the import is interrupted or has to end early, returns the reason.
     async fn work(
         &mut self,
         args: &ImportArgs,
@@ -194,7 +194,8 @@ impl Import {
                 },
                 _ = saving.tick() => self.save()?,
                 _ = interrupts.recv() => {
-                    // After the first interrupt, the records in progress are finished. The second one ends the command.
+                    // After the first interrupt, the records in flight are finished. A second interrupt ends the
+                    // command.
                     self.interrupted = true;
                     if stop.swap(true, Ordering::Relaxed) {
                         self.save()?;
@@ -205,8 +206,8 @@ impl Import {
         }
     }
 
-    /// Returns a failure if the import has to end: no node can be reached, a right is missing, too many records in a row had no answer, or too many
-    /// failed.
+    /// Counts a result. Returns a failure if the import has to end: no node can be reached, a permission is missing,
+    /// too many records in a row had no answer, or too many records failed.
     fn count(&mut self, RecordResult { number, end, outcome }: RecordResult, stop: &AtomicBool) -> Option<Failure> {
         self.counts.add(&outcome);
         let (failure, cause) = match outcome {
@@ -245,13 +246,13 @@ impl Import {
         }
     }
 
-    /// A verification never ends because of failures, and keeps only the first ones. An import needs all of them for the checkpoint,
-    /// and ends instead.
+    /// Whether another failure is kept. A verification keeps only the first failures, and continues. An import needs
+    /// all failures for its checkpoint, and ends if there are too many.
     fn keeps_more(&self) -> bool {
         self.state.is_some() || self.checkpoint.failures.len() < MOST_FAILED
     }
 
-    /// The report of an import already says what to do next.
+    /// If a report is printed, the report already says what to do next.
     fn interruption(&self, is_reported: bool) -> Failure {
         let failure = Failure::failed("interrupted");
         if is_reported { failure } else { failure.hint(self.next()) }

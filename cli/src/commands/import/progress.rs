@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use starling_admin::units::{age, count};
 
-/// Per second.
+/// The number of redraws per second.
 const REDRAWS: u8 = 10;
 
 pub struct Progress {
@@ -54,7 +54,8 @@ impl Progress {
 }
 
 impl Position {
-    /// At this rate of records per second. The length of a record is the average of all so far, also of earlier runs.
+    /// Estimates the time left at `rate` records per second. It uses the average length of all records so far,
+    /// including those of earlier runs.
     fn time_left(self, size: u64, rate: f64) -> Duration {
         let records = size.saturating_sub(self.end) as f64 * self.record as f64 / self.end.max(1) as f64;
         Duration::try_from_secs_f64(records / rate).unwrap_or(Duration::MAX)

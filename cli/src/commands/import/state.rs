@@ -1,10 +1,12 @@
-//! The file with the checkpoint of an import, so that the same command can continue it.
+//! The checkpoint file of an import, from which the same command can resume.
 //!
-//! There is a small TOML file for each cluster, bucket and input, in `$XDG_CACHE_HOME/starling/import` (or `~/.cache/…`; beside
-//! the input if there is neither). If that cannot be written, as in a container with a read-only root, the file is in a private
-//! directory in `$TMPDIR` or `/dev/shm`. It has the fingerprint of the input and the options: with others, the number of finished
-//! records means nothing, so the import is refused. It also has all failures so far, so that the last run can report them. It is
-//! removed when the import is complete.
+//! There is a small TOML file for each cluster, bucket and input. It is in `$XDG_CACHE_HOME/starling/import`, else
+//! below `~/.cache`, else beside the input. If that directory cannot be written, as in a container with a read-only
+//! root, the file is in a private directory in `$TMPDIR` or `/dev/shm`.
+//!
+//! The file has the fingerprint of the input and the options. With another input or other options, the number of
+//! finished records means nothing, so the import is refused. The file also has all failures so far, so that the last
+//! run can report them. It is removed when the import is complete.
 
 use std::env;
 use std::fs::{self, DirBuilder, File, Metadata, TryLockError};
@@ -25,7 +27,7 @@ use crate::report::import::RecordFailure;
 /// The only format that this program reads and writes.
 const FORMAT: u32 = 4;
 
-/// Only with the same options do record numbers mean the same records.
+/// Record numbers refer to the same records only if these options are the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     pub cluster: String,
@@ -47,7 +49,7 @@ struct Saved {
     outdated: bool,
     input: Fingerprint,
     options: Options,
-    /// An import ends before there are too many.
+    /// This list is bounded, because an import ends after `MOST_FAILED` failures.
     failures: Vec<RecordFailure>,
 }
 
@@ -106,7 +108,7 @@ impl StateFile {
             .map_err(|error| Failure::io(format_args!("write {}", self.path.display()), &error))
     }
 
-    /// The lock file is removed last, while the lock is held, so that no other import starts before.
+    /// The lock file is removed last, while the lock is held, so that no other import starts in between.
     pub fn remove(&self) -> Result<(), Failure> {
         for path in [&self.path, &lock_for(&self.path)] {
             match fs::remove_file(path) {
@@ -124,7 +126,7 @@ fn is_writable(folder: &Path) -> bool {
     fs::create_dir_all(folder).is_ok() && rustix::fs::access(folder, Access::WRITE_OK).is_ok()
 }
 
-/// This user's directory within one that all users share. Another user may have taken its name.
+/// Creates this user's private directory in a shared directory. None if another user has taken its name.
 fn private_dir_in(shared: &Path) -> Option<PathBuf> {
     let user = rustix::process::geteuid().as_raw();
     let folder = shared.join(format!("starling-import-{user}"));
@@ -307,7 +309,7 @@ mod tests {
             format!("{others}{{\"id\":2,\"name\":\"{name}\"}}\n{others}")
         };
         fs::write(&fixture.input, records("Smiht")).unwrap();
-        // Such as a finished import with a record that was too large.
+        // For example, a finished import with a record that was too large.
         fixture.leave(&Checkpoint::new(3, [failure(3, true)]));
         fs::write(&fixture.input, records("Smith")).unwrap();
         let refused = fixture.open(options(), false).err().unwrap();

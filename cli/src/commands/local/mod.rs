@@ -1,6 +1,7 @@
 //! `starling local`: a cluster of real nodes on this machine.
 //!
-//! The crate `starling-local` manages the processes, with calls that block. Whether a node works, the node itself says.
+//! The crate `starling-local` manages the processes, with blocking calls. To learn whether a node works, these commands
+//! ask the node.
 
 mod logs;
 mod nodes;
@@ -77,7 +78,7 @@ enum LocalCommand {
     #[command(after_help = "Examples:\n  starling local start 2\n  starling local start n2 n3")]
     Start(Which),
     Logs(logs::LogsArgs),
-    /// Delete all nodes with their data; or only the data of some, like a lost disk
+    /// Delete all nodes with their data; or delete only the data of some nodes, like a lost disk
     #[command(
         after_help = "Examples:\n  starling local wipe\n  starling local wipe 2                    only the data of n2"
     )]
@@ -145,7 +146,8 @@ async fn on_a_thread<T: Send + 'static>(
 }
 
 impl LocalArgs {
-    /// What continues after an interrupt: nodes are not in the process group of this command.
+    /// Says what continues after an interrupt. The nodes are not in this command's process group, so ctrl-C does not
+    /// reach them.
     pub fn interrupt_hint(&self) -> Option<String> {
         let dir = self.dir.as_ref().map(|dir| format!(" --dir {}", dir.display())).unwrap_or_default();
         match self.command {

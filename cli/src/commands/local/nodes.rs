@@ -1,4 +1,4 @@
-//! Questions to the nodes of the local cluster.
+//! Queries the nodes of the local cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use starling_proto::control::{ClusterView, NodeStatus};
 
 use crate::output::{Failure, Kind};
 
-/// The answers of the nodes that run.
+/// The status of each running node.
 pub async fn running(cluster: &LocalCluster) -> Result<Vec<NodeStatus>, Failure> {
     let mut running = Vec::new();
     for node in cluster.view().status()? {
@@ -36,7 +36,7 @@ pub async fn newest_layout(cluster: &LocalCluster, statuses: &[NodeStatus]) -> O
     newest
 }
 
-/// Nodes of different clusters never work together.
+/// Fails if the nodes belong to different clusters, because they would never work together.
 pub fn one_cluster<'a>(statuses: impl IntoIterator<Item = &'a NodeStatus>) -> Result<(), Failure> {
     let mut clusters: BTreeMap<ClusterId, BTreeSet<&str>> = BTreeMap::new();
     for status in statuses {

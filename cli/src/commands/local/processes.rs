@@ -18,7 +18,7 @@ pub struct WipeArgs {
     /// Delete only the data of these nodes, which stay members
     #[arg(value_name = "NODE")]
     nodes: Vec<NodeRef>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
 }
@@ -65,7 +65,7 @@ pub fn wipe(args: WipeArgs, mut cluster: LocalCluster, out: &Out) -> Result<Proc
         return each(&mut cluster, "wiped", &args.nodes, |cluster, name| cluster.wipe_node(name).map(|()| None));
     }
     let nodes = cluster.view().names().iter().map(|name| process_change(name, None, None)).collect();
-    // While nodes run, the wipe fails anyway.
+    // While nodes run, the wipe fails, so there is nothing to confirm.
     if ask && alive(&cluster)?.is_empty() {
         let (dir, count) = (cluster.view().dir().display(), cluster.view().names().len());
         out.confirm(&format!("Delete {count} nodes with all their data in {dir}?"), DECLINED)?;
@@ -86,7 +86,7 @@ fn resolve(cluster: &LocalCluster, which: &[NodeRef]) -> Result<Vec<NodeName>, L
     Ok(names)
 }
 
-/// Changes the process of each node. A node that refuses does not keep the others from being changed.
+/// Changes the process of each node. If that fails for one node, the other nodes are still changed.
 fn each(
     cluster: &mut LocalCluster,
     done: &'static str,

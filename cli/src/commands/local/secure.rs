@@ -1,4 +1,4 @@
-//! What `starling local up` refuses for a secure cluster, before it changes anything.
+//! Checks the options of `starling local up` for a secure cluster, before anything is changed.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use starling_local::ClusterView;
 
 use crate::output::Failure;
 
-/// `starling local` sets these for the nodes of a secure cluster.
+/// `starling local` sets these flags for the nodes of a secure cluster.
 const OURS: [&str; 2] = ["--tls", "--certs-dir"];
 
 /// `is_wanted`: whether --secure is given. `new_flags` replace the flags of earlier starts.

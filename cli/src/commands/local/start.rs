@@ -22,7 +22,7 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
     for name in &names {
         match cluster.start(name) {
             Ok(pid) => nodes.push(ProcessChange { node: name.to_string(), pid: Some(pid), exit: None }),
-            // It does not keep the others from being started.
+            // The other nodes are still started.
             Err(error @ LocalError::AlreadyRunning { .. }) if names.len() > 1 => out.warn(error.to_string()),
             Err(error) => return Err(error.into()),
         }
@@ -34,9 +34,9 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
         NodeStanding::Serving => true,
         // A member without data finds out soon that it has to recover.
         NodeStanding::Uninitialised => !is_named(&status.name),
-        // It delivers the copies that it still holds.
+        // A node that has left only delivers the copies that it still holds.
         NodeStanding::Left => true,
-        // It was removed.
+        // A removed node stays excluded, so there is nothing to wait for.
         NodeStanding::Excluded(_) => layout.is_some() && !is_named(&status.name),
         NodeStanding::Failed(_) | NodeStanding::Stopping => false,
     };
@@ -46,7 +46,7 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
     // A node that was removed may not know it yet.
     one_cluster(running.iter().chain(&statuses).filter(serving).filter(|status| is_named(&status.name)))?;
     if layout.is_some() {
-        // So that the next request does not fail.
+        // Waits for the connections between the members, so that the next request does not fail.
         let members = running.iter().filter(serving).map(|status| &status.name).chain(&names);
         let members: BTreeSet<NodeName> = members.filter(|name| is_named(name)).cloned().collect();
         let members: Vec<NodeName> = members.into_iter().collect();

@@ -1,7 +1,8 @@
 //! `starling local up`: starts all processes, and waits until the nodes serve.
 //!
-//! First each node answers, then gossip finds the others. New nodes become a cluster, or join the one that exists. In the end all
-//! members serve. Each step has a time limit, and an error shows the end of the log.
+//! It waits until each node answers, and then until gossip has found all nodes. New nodes form a cluster, or join the
+//! existing cluster. Finally it waits until all members serve. Each step has a time limit, and an error shows the end
+//! of the node's log.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -44,7 +45,7 @@ A secure cluster has its certificates in DIR/cluster-certs, and stays secure. Co
 
 const DEFAULT_NODES: usize = 5;
 const DEFAULT_ZONES: usize = 3;
-/// For nodes without data to deliver.
+/// The time limit for stopping a node that has no data to deliver.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Start the nodes of the local cluster, create it if there is none, and add new nodes
@@ -57,10 +58,10 @@ pub struct UpArgs {
     /// The number of zones [default: 3, or one per node if there are fewer]
     #[arg(long, value_name = "Z")]
     zones: Option<usize>,
-    /// The port of the first node; the others have the next ones [default: 7401]
+    /// The port of the first node; the other nodes use the following ports [default: 7401]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Make certificates, and require TLS and a login; also for a cluster that is down
+    /// Create certificates, and require TLS and authentication; also works for an existing cluster that is down
     #[arg(long)]
     secure: bool,
     #[command(flatten)]
@@ -68,7 +69,7 @@ pub struct UpArgs {
     /// The longest time for each step
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     within: Duration,
-    /// Flags for the nodes, also for later starts if they work
+    /// Flags for the nodes; if the nodes start with them, later starts use them too
     #[arg(last = true, value_name = "NODE FLAGS")]
     flags: Vec<String>,
     /// Start the nodes without the flags of earlier starts
@@ -144,7 +145,7 @@ pub async fn run(
     Ok(UpReport { dir, created, started, joined, cluster: identity, running, is_default_dir })
 }
 
-/// Each node has its own values for some flags.
+/// Refuses the flags that `starling local` sets differently for each node.
 fn check_flags(flags: &[String]) -> Result<(), Failure> {
     const OURS: [&str; 4] = ["--name", "--zone", "--data-dir", "--listen"];
     let is_ours = |flag: &&String| OURS.iter().any(|ours| flag.split('=').next() == Some(ours));
@@ -155,8 +156,8 @@ fn check_flags(flags: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Starts all nodes that do not run, and waits until they answer. Returns the nodes that were started, those that are not
-/// paused, and the answers of the latter.
+/// Starts all nodes that do not run, and waits until they answer. Returns the nodes that were started, the nodes that
+/// are not paused, and the status of each node that is not paused.
 async fn start_all(
     cluster: &mut LocalCluster,
     limit: Duration,
@@ -193,7 +194,7 @@ async fn start_all(
 
 /// Removes the last nodes from the list if --nodes is lower, they are not members, and they have no data.
 async fn forget_last_nodes(dir: &Path, nodes: usize, global: &Global) -> Result<(), Failure> {
-    // The caller opens it again, and reports errors.
+    // The caller opens the cluster again, and reports errors.
     let Ok(mut cluster) = LocalCluster::open(dir) else { return Ok(()) };
     log_in_locally(cluster.view(), global)?;
     let running = running(&cluster).await?;
@@ -298,7 +299,8 @@ async fn stop_former_members(
     Ok((awake, statuses))
 }
 
-/// Whether a node that has left still has to deliver copies. It counts none once the layout log says that it is empty.
+/// Whether a node that has left still has to deliver copies. The node reports no copies once the layout log says that
+/// it is empty.
 async fn has_copies(address: &str) -> bool {
     let asked = async { network::connect(address).await?.transfers(STATUS_LIMIT).await };
     asked.await.map_or(true, |transfers: Transfers| transfers.held > 0)
@@ -336,7 +338,7 @@ async fn join(
     let version = match ring_change::propose(&control, &changes).await {
         Ok(Committed::Chosen(version)) => version,
         not_chosen => {
-            // So that the same command works again.
+            // Discards the staged changes, so that the same command can be run again.
             control.unstage(limit).await.map_err(failed)?;
             not_chosen.map_err(failed)?;
             return Err(

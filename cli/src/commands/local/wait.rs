@@ -50,7 +50,7 @@ pub async fn wait_until(
     Ok(statuses)
 }
 
-/// Waiting does not help these nodes.
+/// Returns a failure if the node will not serve, however long the command waits.
 fn cannot_serve(cluster: &LocalCluster, status: &NodeStatus) -> Option<Failure> {
     let name = &status.name;
     match &status.standing {
@@ -90,7 +90,7 @@ fn ended(cluster: &LocalCluster, name: &NodeName, exit: &str) -> Failure {
 
 fn with_log(cluster: &LocalCluster, name: &NodeName, message: String) -> Failure {
     let lines = cluster.log_tail(name, LOG_LINES).unwrap_or_default();
-    // The node says this if its data cannot be used any more.
+    // A node logs this text if its data cannot be used any more.
     let needs_new_disk = lines.iter().any(|line| line.contains("empty data directory"));
     let hint = if needs_new_disk { replace_data(cluster, name) } else { see_log(cluster, name) };
     let lines: String = lines.iter().map(|line| format!("\n  {line}")).collect();

@@ -1,4 +1,4 @@
-//! How to log in, decided from the options. No secret is read yet.
+//! Chooses the method of authentication from the options. No secret is read yet.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::output::Failure;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginMethod {
-    /// It has signed the certificates of the nodes.
+    /// The CA that has signed the certificates of the nodes.
     pub authority: PathBuf,
     pub proof: Proof,
 }

@@ -1,8 +1,8 @@
-//! Who the user is, and the network that all connections of a command use.
+//! Authenticates the user, for all connections of a command.
 //!
-//! The options come from flags, variables and the configuration file (`args/login.rs`). They decide how to log in (`method.rs`).
-//! [`log_in`] reads the secrets, and installs the result in `starling_admin::network`. No secret is ever an argument: other users
-//! of a machine can read those.
+//! The options come from flags, variables and the configuration file (`args/login.rs`). They decide how to log in
+//! (`method.rs`). [`log_in`] reads the secrets, and installs the result in `starling_admin::network`. No secret is ever
+//! an argument, because other users of a machine can read the arguments of a process.
 
 mod method;
 
@@ -22,8 +22,8 @@ use crate::args::{Global, LoginOptions, Seeds};
 use crate::output::{Failure, Kind, Out};
 use crate::report::wall_time;
 
-/// The login in use. The shell and `--watch` connect many times, but a password is typed once, and a pipe can be read once.
-/// [`ClientTls`] reads files again for each connection.
+/// Caches the login. The shell and `--watch` connect many times, but a password should be typed only once, and a pipe
+/// can be read only once. [`ClientTls`] reads files again for each connection.
 static CURRENT: Mutex<Option<(LoginMethod, ClientTls)>> = Mutex::new(None);
 
 /// Finds the nodes, and makes all later connections log in as the options say.
@@ -40,8 +40,8 @@ pub fn log_in(global: &Global) -> Result<Seeds, Failure> {
     Ok(seeds)
 }
 
-/// For `starling local`, which owns its cluster: root in a secure one. Otherwise only flags count, because variables and the
-/// configuration file are meant for another cluster.
+/// Logs in for `starling local`. In a secure cluster the user is root. Otherwise only flags count, because variables
+/// and the configuration file are meant for another cluster.
 pub fn log_in_locally(view: &ClusterView, global: &Global) -> Result<(), Failure> {
     let options = match view.certs_dir() {
         Some(dir) => LoginOptions { certs_dir: Some(dir), ..LoginOptions::default() },
@@ -55,7 +55,7 @@ pub fn tls() -> Option<ClientTls> {
     current().as_ref().map(|(_, tls)| tls.clone())
 }
 
-/// Warns if the certificate of the login is due for renewal. Nodes warn only of their own certificates.
+/// Warns if the user's certificate is due for renewal. Nodes warn only about their own certificates.
 pub fn warn_of_expiry(out: &Out) {
     let now = wall_time();
     let expires = tls().filter(|tls| tls.is_renewal_due(now)).and_then(|tls| tls.expires());
@@ -64,7 +64,8 @@ pub fn warn_of_expiry(out: &Out) {
     }
 }
 
-/// A node has refused a connection. The next command of a shell reads or asks for the secrets again.
+/// The failure for a refused login. Clears the cached login, so that the next command of a shell reads or asks for the
+/// secrets again.
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {
         Some((method, _)) => {
@@ -92,7 +93,8 @@ pub fn read_secret_file(option: &str, file: &Path) -> Result<Secret, Failure> {
     read_secret(file).map_err(|error| wrong_secret_file(option, error))
 }
 
-/// If the file cannot be read, the error names the option: the path may be the secret itself, given by mistake.
+/// If the file cannot be read, the error names the option and not the path. The path may be the secret itself, given by
+/// mistake.
 fn wrong_secret_file(option: &str, error: SecurityError) -> Failure {
     match error {
         SecurityError::Read { source, .. } => Failure::usage(format!("cannot read the file of {option}: {source}"))

@@ -1,6 +1,6 @@
-//! Fills new keys before a run that writes.
+//! Preloads new keys before a run that writes.
 //!
-//! With the keys of an earlier run, every key would have to be read first, for its context.
+//! Reusing the keys of an earlier run would need a read of every key, to get its context.
 
 use std::future::IntoFuture;
 use std::pin::pin;
@@ -21,15 +21,15 @@ use crate::commands::bench::keys::{KeySet, name};
 use crate::commands::bench::requests::Requests;
 use crate::output::{Failure, Intent};
 
-/// Puts in flight. A node syncs all that arrive together at once.
+/// The number of puts in flight. A node commits concurrent puts with one sync.
 const AT_ONCE: usize = 256;
 /// Attempts for each key. If all fail, the key is left out. In each attempt, the client retries until `--timeout`.
 const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(250);
-/// After this many failures in a row, no key is tried any more.
+/// The preload ends after this many failures in a row.
 const MAX_FAILURES_IN_A_ROW: u32 = 100;
 
-pub struct Filled {
+pub struct Preloaded {
     pub keys: KeySet,
     /// For each client, the contexts of the keys that it writes: client `i` of `n` has the keys `i`, `i + n` and so on.
     pub contexts: Vec<Vec<Option<Context>>>,
@@ -38,10 +38,15 @@ pub struct Filled {
 }
 
 /// # Errors
-/// The last failure, if nothing works, or if there are fewer keys than clients in the end.
-pub async fn fill(requests: &Arc<Requests>, keys: u64, clients: usize, line: &ProgressBar) -> Result<Filled, Failure> {
+/// Returns the last failure if too many puts fail in a row, or if there are fewer keys than clients in the end.
+pub async fn preload(
+    requests: &Arc<Requests>,
+    keys: u64,
+    clients: usize,
+    line: &ProgressBar,
+) -> Result<Preloaded, Failure> {
     let prefix = format!("{:06x}", rand::random_range(0..1u32 << 24));
-    let mut filling = Filling::new(KeySet::new(prefix.clone(), 0), clients);
+    let mut preload = Preload::new(KeySet::new(prefix.clone(), 0), clients);
     let requests = Arc::clone(requests);
     let first_put = move |number| FirstPut { requests: Arc::clone(&requests), key: name(&prefix, number) };
     let puts = Many::of(stream::iter(0..keys).map(first_put)).at_once(AT_ONCE);
@@ -50,10 +55,10 @@ pub async fn fill(requests: &Arc<Requests>, keys: u64, clients: usize, line: &Pr
     loop {
         tokio::select! {
             outcome = outcomes.next() => match outcome {
-                Some(outcome) => filling.add(outcome)?,
-                None => return filling.finish(),
+                Some(outcome) => preload.add(outcome)?,
+                None => return preload.finish(),
             },
-            _ = redraw.tick() => line.set_message(progress_text(filling.tried(), keys)),
+            _ = redraw.tick() => line.set_message(progress_text(preload.tried(), keys)),
         }
     }
 }
@@ -62,24 +67,24 @@ fn progress_text(done: u64, keys: u64) -> String {
     format!("{} of {} keys are ready ({}%)", count(done), count(keys), done * 100 / keys.max(1))
 }
 
-struct Filling {
-    filled: Filled,
+struct Preload {
+    preloaded: Preloaded,
     failures_in_a_row: u32,
 }
 
-impl Filling {
-    fn new(keys: KeySet, clients: usize) -> Filling {
-        let filled = Filled { keys, contexts: vec![Vec::new(); clients], last_failure: None };
-        Filling { filled, failures_in_a_row: 0 }
+impl Preload {
+    fn new(keys: KeySet, clients: usize) -> Preload {
+        let preloaded = Preloaded { keys, contexts: vec![Vec::new(); clients], last_failure: None };
+        Preload { preloaded, failures_in_a_row: 0 }
     }
 
     fn tried(&self) -> u64 {
-        self.filled.keys.count() + self.filled.keys.left_out() as u64
+        self.preloaded.keys.count() + self.preloaded.keys.left_out() as u64
     }
 
     /// Takes the outcomes in the order of the keys.
     fn add(&mut self, outcome: Result<Option<Context>, Failure>) -> Result<(), Failure> {
-        let Filled { keys, contexts, last_failure } = &mut self.filled;
+        let Preloaded { keys, contexts, last_failure } = &mut self.preloaded;
         match outcome {
             Ok(context) => {
                 let client = keys.count() as usize % contexts.len();
@@ -91,7 +96,7 @@ impl Filling {
                 keys.skip();
                 self.failures_in_a_row += 1;
                 if self.failures_in_a_row == MAX_FAILURES_IN_A_ROW {
-                    return Err(cannot_fill(failure));
+                    return Err(cannot_preload(failure));
                 }
                 *last_failure = Some(failure);
             }
@@ -99,16 +104,16 @@ impl Filling {
         Ok(())
     }
 
-    fn finish(self) -> Result<Filled, Failure> {
-        let is_too_few = self.filled.keys.count() < self.filled.contexts.len() as u64;
-        match self.filled.last_failure {
-            Some(failure) if is_too_few => Err(cannot_fill(failure)),
-            Some(_) | None => Ok(self.filled),
+    fn finish(self) -> Result<Preloaded, Failure> {
+        let is_too_few = self.preloaded.keys.count() < self.preloaded.contexts.len() as u64;
+        match self.preloaded.last_failure {
+            Some(failure) if is_too_few => Err(cannot_preload(failure)),
+            Some(_) | None => Ok(self.preloaded),
         }
     }
 }
 
-fn cannot_fill(failure: Failure) -> Failure {
+fn cannot_preload(failure: Failure) -> Failure {
     Failure { message: format!("the keys cannot be written: {}", failure.message), ..failure }
 }
 
@@ -119,7 +124,7 @@ struct FirstPut {
 
 impl FirstPut {
     async fn send(self) -> Result<Option<Context>, Failure> {
-        // Attempts with one id are one write, so no sibling arises.
+        // All attempts have the same request id, so a retry makes no sibling.
         let (value, id) = (self.requests.value(), RequestId(rand::random()));
         let mut attempt = 1;
         loop {
@@ -156,8 +161,8 @@ mod tests {
     use super::*;
     use crate::output::Kind;
 
-    fn filling(clients: usize) -> Filling {
-        Filling::new(KeySet::new("4f9c02".to_owned(), 0), clients)
+    fn of_clients(clients: usize) -> Preload {
+        Preload::new(KeySet::new("4f9c02".to_owned(), 0), clients)
     }
 
     fn stored(context: u8) -> Result<Option<Context>, Failure> {
@@ -170,12 +175,12 @@ mod tests {
 
     #[test]
     fn a_key_that_fails_is_left_out_and_the_others_go_to_their_clients() {
-        let mut filling = filling(2);
+        let mut preload = of_clients(2);
         for outcome in [stored(0), failed(), stored(1), stored(2)] {
-            filling.add(outcome).unwrap();
+            preload.add(outcome).unwrap();
         }
-        assert_eq!(filling.tried(), 4);
-        let Filled { keys, contexts, .. } = filling.finish().unwrap();
+        assert_eq!(preload.tried(), 4);
+        let Preloaded { keys, contexts, .. } = preload.finish().unwrap();
         assert_eq!((keys.count(), keys.left_out()), (3, 1));
         let contexts: Vec<Vec<u8>> =
             contexts.iter().map(|of_client| of_client.iter().flatten().map(|it| it.as_bytes()[0]).collect()).collect();
@@ -183,12 +188,12 @@ mod tests {
     }
 
     #[test]
-    fn filling_ends_when_nothing_works() {
-        let mut unreachable = filling(1);
+    fn the_preload_ends_when_nothing_works() {
+        let mut unreachable = of_clients(1);
         unreachable.add(stored(0)).unwrap();
         let failures = (0..).find(|_| unreachable.add(failed()).is_err());
         assert_eq!(failures, Some(MAX_FAILURES_IN_A_ROW - 1));
-        let mut too_few = filling(2);
+        let mut too_few = of_clients(2);
         too_few.add(stored(0)).unwrap();
         too_few.add(failed()).unwrap();
         let failure = too_few.finish().err().unwrap();
