@@ -1,7 +1,7 @@
 //! Starts and stops nodes: processes started for the experiment, those of `starling local`, or containers.
 //!
-//! Existing nodes are left as they were found. Stopped nodes are started and paused nodes resumed, also if the experiment is
-//! aborted.
+//! Existing nodes are left as they were found. Stopped nodes are started and paused nodes resumed, even if the
+//! experiment is aborted.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

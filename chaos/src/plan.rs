@@ -22,7 +22,7 @@ const MAX_FAULT: Duration = Duration::from_secs(20);
 /// Time between two faults of one kind.
 const MIN_GAP: Duration = Duration::from_millis(500);
 const MAX_GAP: Duration = Duration::from_secs(8);
-/// With four members, one can be down and each key still has three replicas.
+/// The ring never shrinks below this size. With four members, one can be down and each key still has three replicas.
 const MIN_MEMBERS: usize = 4;
 const MAX_JOINING_NODES: usize = 8;
 
@@ -182,7 +182,7 @@ pub struct FaultSchedule {
     pub steps: Vec<Step>,
     /// Members at the start.
     pub nodes: usize,
-    /// Including nodes that join later.
+    /// The number of nodes, including those that join later.
     pub all_nodes: usize,
 }
 

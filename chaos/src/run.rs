@@ -72,8 +72,8 @@ pub async fn check(experiment: &Experiment) -> Result<(), ChaosError> {
     preflight::check(experiment, &experiment.plan()).await
 }
 
-/// Runs an experiment until its duration has passed or `stop` completes, and calls `show` each second. Leaves existing nodes as
-/// they were found, also if the future is dropped.
+/// Runs an experiment until its duration has passed or `stop` completes, and calls `show` each second. Leaves existing
+/// nodes as they were found, even if the future is dropped.
 ///
 /// # Errors
 /// [`ChaosError`] if there is no verdict. A broken promise is not an error.

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 const BEGIN: &str = "<!-- begin of the measurements: `make bench` replaces them -->";
 const END: &str = "<!-- end of the measurements -->";
 
-/// Fails if the page has no place for measurements. Call this before measuring, which takes minutes.
+/// Fails if the Markdown page has no place for the results. Call this before measuring, which takes minutes.
 pub fn check(page: &Path) -> anyhow::Result<()> {
     replaced_in(page, "").map(drop)
 }

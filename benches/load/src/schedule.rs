@@ -41,7 +41,7 @@ pub struct Schedule {
     warmed_up: Instant,
     /// Changes when the run is stopped early.
     end: watch::Sender<Instant>,
-    /// In an open loop, the operations that clients have taken.
+    /// In an open loop, the number of operations that clients have taken from the schedule.
     taken: AtomicU64,
 }
 

@@ -26,29 +26,33 @@
 //!
 //! For all buckets:
 //!
-//! | assertion | what must hold |
-//! | --- | --- |
-//! | [`ValueNobodyWrote`](Assertion::ValueNobodyWrote) | Every visible value was written to this key, by a write that had begun. |
-//! | [`FailedWriteVisible`](Assertion::FailedWriteVisible) | A write that reported *nothing done* is never visible. A write without an answer is unknown and may be visible. |
-//! | [`ShownTwice`](Assertion::ShownTwice) | A write that was attempted several times is one sibling, also if several coordinators applied it. |
-//! | [`ReplicasDiffer`](Assertion::ReplicasDiffer) | At the end all primaries hold the same clock and values, and no other node holds a copy. |
-//! | [`HintsLeft`](Assertion::HintsLeft) | At the end no node holds hints. |
-//! | [`ExpiredShown`](Assertion::ExpiredShown) | A value that has expired by every node's clock is not visible. |
-//! | [`ContextWentBackwards`](Assertion::ContextWentBackwards) | The clock of a strict read covers every clock that an
-//! overlapping quorum held before. Such a clock is known from a read that waited for its repair, and from the context
-//! of an acknowledged write. A read that did not wait proves nothing: it may have reached the only replica with a
-//! write. |
+//! - [`ValueNobodyWrote`](Assertion::ValueNobodyWrote): Every visible value was written to this key, by a write that
+//!   had begun.
+//! - [`FailedWriteVisible`](Assertion::FailedWriteVisible): A write that reported *nothing done* is never visible. A
+//!   write without an answer is unknown and may be visible.
+//! - [`ShownTwice`](Assertion::ShownTwice): A write that was attempted several times is one sibling, even if several
+//!   coordinators applied it.
+//! - [`ReplicasDiffer`](Assertion::ReplicasDiffer): At the end all primaries hold the same clock and values, and no
+//!   other node holds a copy.
+//! - [`HintsLeft`](Assertion::HintsLeft): At the end no node holds hints.
+//! - [`ExpiredShown`](Assertion::ExpiredShown): A value that has expired by every node's clock is not visible.
+//! - [`ContextWentBackwards`](Assertion::ContextWentBackwards): The clock of a strict read covers every clock that an
+//!   overlapping quorum held before. Such a clock is known from a read that waited for its repair, and from the context
+//!   of an acknowledged write. A read that did not wait proves nothing: it may have reached the only replica with a
+//!   write.
 //!
 //! For buckets that keep siblings:
 //!
-//! | assertion | what must hold |
-//! | --- | --- |
-//! | [`AcknowledgedWriteLost`](Assertion::AcknowledgedWriteLost) | At the end an acknowledged write is present, or is
-//! covered by a present write or by a delete that may have been applied. If the covering write was acknowledged and is
-//! itself lost, only the covering write is reported. |
-//! | [`NotSuperseded`](Assertion::NotSuperseded) | No read and no final replica shows a write together with one that covers it. So a client that reuses the contexts of its own writes creates no siblings. |
-//! | [`Resurrected`](Assertion::Resurrected), [`DeleteUndone`](Assertion::DeleteUndone) | At the end nothing is present that an acknowledged put or delete covers. A strict read shows nothing that a strict delete covers. |
-//! | [`StaleRead`](Assertion::StaleRead) | A strict read shows every write that was acknowledged before it, or something that covers this write. A delete that had begun is an excuse. `r` and `w` also count fallbacks, so they do not promise this under faults. |
+//! - [`AcknowledgedWriteLost`](Assertion::AcknowledgedWriteLost): At the end an acknowledged write is present, or is
+//!   covered by a present write or by a delete that may have been applied. If the covering write was acknowledged and
+//!   is itself lost, only the covering write is reported.
+//! - [`NotSuperseded`](Assertion::NotSuperseded): No read and no final replica shows a write together with one that
+//!   covers it. So a client that reuses the contexts of its own writes creates no siblings.
+//! - [`Resurrected`](Assertion::Resurrected), [`DeleteUndone`](Assertion::DeleteUndone): At the end nothing is present
+//!   that an acknowledged put or delete covers. A strict read shows nothing that a strict delete covers.
+//! - [`StaleRead`](Assertion::StaleRead): A strict read shows every write that was acknowledged before it, or something
+//!   that covers this write. A delete that had begun is an excuse. `r` and `w` also count fallbacks, so they do not
+//!   promise this under faults.
 //!
 //! For last-write-wins buckets, a write covers everything that its coordinator held, so contexts do not tell which
 //! values may be gone. A key has at most one value ([`SeveralWinners`](Assertion::SeveralWinners)). It has a value if

@@ -104,7 +104,7 @@ pub struct Write {
     /// `None` for a delete.
     value: Option<Bytes>,
     context: Option<Context>,
-    /// Only for a put.
+    /// The condition of a put. A delete has none.
     condition: Option<Condition>,
     r: Level,
     request: Option<RequestId>,

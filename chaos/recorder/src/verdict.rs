@@ -16,7 +16,7 @@ use crate::recorder::{Recorder, Records};
 pub enum Convergence {
     /// Each key whose replicas differ is read, and the read waits for its repair.
     WithReadRepair,
-    /// Only through background work, such as hinted handoff and anti-entropy.
+    /// Replicas converge only through background work, such as hinted handoff and anti-entropy.
     Unaided,
 }
 

@@ -5,7 +5,8 @@ use starling_core::name::{NodeName, Zone};
 use crate::launch::Launch;
 use crate::state::Node;
 
-/// Limit for a local cluster: each node is a process with its own threads and storage engine.
+/// The maximum size of a local cluster. It is small, because each node is a process with its own threads and storage
+/// engine.
 pub const MAX_NODES: usize = 64;
 /// Default port of the first node.
 pub const DEFAULT_BASE_PORT: u16 = 7401;

@@ -104,7 +104,7 @@ fn with_settings(command: Command) -> Command {
         let default = key.default.filter(|default| !default.is_empty());
         let help = default.map_or_else(|| key.help.to_owned(), |default| format!("{} [default: {default}]", key.help));
         let arg = Arg::new(key.name).long(key.flag()).value_name("VALUE").help(help).global(true);
-        // A switch without a value means true.
+        // A boolean flag without a value means true.
         let is_switch = key.default == Some("false");
         command.arg(if is_switch {
             arg.num_args(0..=1).require_equals(true).default_missing_value("true")

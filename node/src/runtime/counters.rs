@@ -146,7 +146,7 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// For counters that keep a maximum.
+    /// Raises the counter to `value`, for counters that track a maximum.
     pub fn raise_to(&self, value: u64) {
         self.0.fetch_max(value, Ordering::Relaxed);
     }

@@ -92,7 +92,8 @@ impl Admission {
         self.latency.note(began.elapsed());
     }
 
-    /// After this time, most requests that are in flight now have been answered.
+    /// How long a rejected client should wait. After this time, most requests that are in flight now have been
+    /// answered.
     pub fn retry_after(&self) -> Duration {
         self.latency.slow_after()
     }

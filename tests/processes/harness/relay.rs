@@ -73,7 +73,7 @@ pub(crate) struct Relay {
 /// One direction of the traffic between two nodes.
 #[derive(Clone)]
 struct Link {
-    /// None for a client.
+    /// The sending node, or `None` for a client.
     from: Option<usize>,
     to: usize,
     side: watch::Receiver<Side>,

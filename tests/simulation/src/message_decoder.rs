@@ -24,7 +24,7 @@ const MAX_MESSAGE: usize = 64 << 20;
 pub struct Message {
     pub from: HostId,
     pub to: HostId,
-    /// None for the handshake.
+    /// The call to which the message belongs. `None` for the handshake.
     pub call: Option<CallId>,
     pub body: Body,
 }

@@ -23,8 +23,8 @@ use crate::workload;
 
 /// One day in milliseconds.
 const DAY: i64 = 24 * 60 * 60 * 1000;
-/// How far a node's corrected clock can be off. It ignores errors below [`CLOCK_PRECISION`], and measures other clocks
-/// only to within half a second.
+/// How far a node's corrected clock can be off. A node ignores errors below [`CLOCK_PRECISION`], and measures other
+/// clocks only to within half a second.
 const CLOCK_TOLERANCE: Duration = CLOCK_PRECISION.saturating_add(Duration::from_millis(500));
 
 #[derive(Debug, Clone)]

@@ -83,7 +83,7 @@ pub struct Witness {
     undetected_copies: Clocks,
     pending_calls: BTreeMap<CallId, PendingCall>,
     pub violations: Vec<Violation>,
-    /// Includes violations that are not kept in the list.
+    /// The number of violations of each invariant, including those that are not kept in the list.
     pub violation_counts: BTreeMap<Invariant, u64>,
     pub check_counts: BTreeMap<Invariant, u64>,
     seen_runs: SeenRuns,
@@ -170,7 +170,7 @@ impl Witness {
         self.indexes(&primaries)
     }
 
-    /// For example `n1 n2 n3`.
+    /// The names of the key's primaries, for example `n1 n2 n3`.
     pub fn primary_names(&self, key: &ObjectKey) -> String {
         let primaries = self.primaries(key).into_iter().map(|index| self.names.host(HostId(index)));
         primaries.collect::<Vec<_>>().join(" ")

@@ -67,7 +67,7 @@ fn the_table_of_bucket_settings_is_complete() {
     assert_eq!(documented, expected);
 }
 
-/// Otherwise the node would warn about them, as it does about every unknown `STARLING_…` variable.
+/// A node warns about every unknown `STARLING_…` variable, so it has to know the variables of the CLI.
 #[test]
 fn a_node_accepts_the_variables_of_the_command_line() {
     for (variable, _) in names_and_defaults("Command line") {

@@ -26,7 +26,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(25);
 /// How the cluster is set up. All other node settings keep their defaults.
 #[derive(Clone, Copy)]
 pub struct Setup<'a> {
-    /// None for the `starling-node` beside this program.
+    /// The node binary. `None` means the `starling-node` beside this binary.
     pub program: Option<&'a Path>,
     pub nodes: usize,
     pub cache_bytes: usize,

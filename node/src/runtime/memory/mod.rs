@@ -15,7 +15,7 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// With less memory, the largest values and a password hash (19 MiB) do not fit beside the budgets.
+/// The minimum memory limit. With less, the largest values and a password hash (19 MiB) do not fit beside the budgets.
 pub const MIN_LIMIT: u64 = 256 * MIB;
 /// Below this limit, a node trades some speed for lower memory use.
 const TIGHT_BELOW: u64 = GIB;

@@ -11,8 +11,8 @@ use starling_core::ids::NodeId;
 
 use crate::services::health::kinds::{Kind, Problem};
 
-/// Once the node has served for this long, a member that has not connected is a fault. That leaves ample time, because
-/// nodes resolve names every 5 s and redial every 2 s.
+/// A member that has not connected to this node this long after it began to serve is reported as a problem. The time is
+/// ample, because nodes resolve names every 5 s and redial every 2 s.
 const START_PATIENCE: Duration = Duration::from_secs(30);
 /// A node must be cut off from its peers for this long before it reports unready and leaves the load balancer.
 const CUT_OFF_PATIENCE: Duration = Duration::from_secs(5);

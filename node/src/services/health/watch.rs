@@ -31,7 +31,7 @@ pub struct DiskState {
     /// The reserve in effect, which can exceed the setting.
     pub reserve: u64,
     pub is_low: bool,
-    /// None before the first answer.
+    /// How much room the disk has left. `None` before the first poll.
     pub room: Option<DiskRoom>,
 }
 
@@ -48,7 +48,8 @@ impl Health {
         tokio::join!(inspect_regularly, self.ask_disk_regularly(), self.log_problems());
     }
 
-    /// As [`Health::problems`], after a new inspection: an operator who has just edited a file wants to know about that file.
+    /// Like [`Health::problems`], but inspects the files again first, so that an operator who has just edited a file
+    /// sees the effect.
     pub async fn problems_after_inspection(self: &Arc<Self>) -> Vec<Problem> {
         let _elapsed = timeout(INSPECTION_PATIENCE, self.inspect()).await;
         self.problems()

@@ -19,7 +19,7 @@ const SETUP: Duration = Duration::from_secs(4);
 /// The setup time of a run with early faults, which occur during its first [`EARLY_FAULTS`].
 const SETUP_WITH_FAULTS: Duration = Duration::from_secs(45);
 const EARLY_FAULTS: Duration = Duration::from_secs(8);
-/// With fewer members, a key would not have three replicas.
+/// The ring never shrinks below this size, so that each key keeps three replicas.
 const MIN_MEMBERS: usize = 3;
 
 impl Scenario {

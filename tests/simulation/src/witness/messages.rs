@@ -45,7 +45,7 @@ pub struct QuorumRequest {
 }
 
 impl QuorumRequest {
-    /// For example `w=quorum pw=one`.
+    /// Describes the quorum, for example `w=quorum pw=one`.
     fn describe(&self, letter: char) -> String {
         let Levels { replicas, primaries } = self.levels;
         format!("{letter}={replicas} p{letter}={primaries}")

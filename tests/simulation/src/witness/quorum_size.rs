@@ -11,7 +11,8 @@ pub struct QuorumSize {
 }
 
 impl QuorumSize {
-    /// For a key with `copies` primaries. `all` is the `r` or `w` of the request, `primaries` its `pr` or `pw`.
+    /// The quorum for a key with `copies` primaries. `all` is the request's `r` or `w`, and `primaries` is its `pr` or
+    /// `pw`.
     pub fn of(all: Level, primaries: Level, copies: usize) -> QuorumSize {
         let number = |level: Level, default: usize| match level {
             Level::Count(count) => usize::from(count).min(copies),
