@@ -50,13 +50,13 @@ impl ClusterMap {
         nodes.filter_map(|node| self.layout.member(*node)).map(|member| self.address(member)).collect()
     }
 
-    /// The map with a newer layout; none if the layout is not newer. The caller has checked that it belongs to this
-    /// cluster, whose id changes when members are removed by force.
+    /// The map with a newer layout; none if the layout is not newer. The caller has checked that the layout belongs to
+    /// this cluster. The id alone does not show that, because it changes when members are removed by force.
     pub fn with_layout(&self, newer: &Layout) -> Option<ClusterMap> {
         if newer.version() <= self.layout.version() {
             return None;
         }
-        // If the new layout has a new address for a member, that one is the latest.
+        // If the new layout has a new address for a member, that address is the latest.
         let has_same_address = |node: &NodeId| {
             let address = |layout: &Layout| layout.member(*node).map(|member| member.address.clone());
             address(newer).is_some_and(|new| Some(new) == address(&self.layout))
@@ -69,7 +69,7 @@ impl ClusterMap {
     }
 
     /// The map with what a node sees. None if the node has no layout, an older one, or that of another cluster.
-    /// `is_same_cluster` says that it belongs to this cluster although the cluster's id has changed.
+    /// `is_same_cluster` says that the node belongs to this cluster although the cluster's id has changed.
     pub fn with_view(&self, view: &ReportedView, is_same_cluster: bool) -> Option<ClusterMap> {
         let seen = view.layout.as_ref()?;
         if !is_same_cluster && seen.cluster() != self.layout.cluster() {

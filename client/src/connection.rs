@@ -1,5 +1,5 @@
-//! Keeps one connection to each node. It is opened by the first request that needs it. A connection that dies without a
-//! reset is replaced by a second one ([`starling_proto::liveness`]).
+//! Keeps one connection to each node. The first request to a node opens the connection. A connection that dies without a
+//! reset is replaced ([`starling_proto::liveness`]).
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -31,7 +31,7 @@ pub(crate) type Connection = Arc<OpenConnection>;
 
 pub(crate) struct OpenConnection {
     service: DataClient,
-    /// Further calls wait here. The node would reject them.
+    /// Calls above the node's limit wait here, because the node would reject them.
     pub in_flight: Semaphore,
     liveness: Arc<Liveness>,
     /// Carries the calls. Ends with the connection.
@@ -86,7 +86,7 @@ impl Drop for OpenConnection {
 pub(crate) struct ConnectionPool {
     network: Arc<dyn Network>,
     slots: Mutex<BTreeMap<String, Arc<Slot>>>,
-    /// Notified when a connection is silent. The others may have died with it, so they are pinged.
+    /// Notified when a connection is silent. The other connections may have died too, so they are pinged.
     doubts: Arc<Notify>,
 }
 
@@ -134,8 +134,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Opens another connection beside a doubtful one, and puts it in its place. None if the doubtful one gives a sign of
-    /// life first, or if the node refuses another one.
+    /// Opens a second connection to replace a doubtful connection. None if the doubtful connection answers first, or if the
+    /// node refuses a second connection.
     pub async fn another(
         &self,
         address: &str,
@@ -169,7 +169,7 @@ impl ConnectionPool {
         dialler.open().await
     }
 
-    /// Whether the node accepts clients of this cluster. It also does so if the cluster has got a new id since.
+    /// Whether the node accepts clients of this cluster. This is also true if the cluster has got a new id meanwhile.
     pub async fn belongs_to(&self, address: &str, cluster: ClusterId) -> bool {
         let hello = Hello::of_client(Class::Data, Some(cluster));
         dial(&*self.network, address, &hello, DIAL_TIMEOUT).await.is_ok()

@@ -9,10 +9,10 @@ use crate::error::{Attempt, ClientError};
 
 /// After this time without an answer, the next node is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
-/// The pause before a node is asked again that throttles logins, or does not know the users yet.
+/// The pause before asking a node again, if it throttles logins or does not know the users yet.
 const NOT_YET_PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks the addresses in their order, and returns the first answer. The next one is asked when one fails, or after
+/// Asks the addresses in their order, and returns the first answer. The next address is asked after a failure, or after
 /// [`HEDGE_DELAY`]. A denial does not end the search: one node may have a bad certificate, or require TLS before the others.
 ///
 /// # Errors

@@ -30,8 +30,8 @@ impl<'a, R: Send + 'a> From<Vec<R>> for Many<'a, R> {
 }
 
 impl<'a, R: Send + 'a> Many<'a, R> {
-    /// Takes requests from a stream, which may be longer than memory allows. A request is taken from it only when it
-    /// can be sent.
+    /// Takes requests from a stream, which may be longer than memory allows. A request is taken from the stream only
+    /// when it can be sent.
     pub fn of(requests: impl Stream<Item = R> + Send + 'a) -> Many<'a, R> {
         Many { requests: requests.boxed(), at_once: DEFAULT_CONCURRENCY }
     }
@@ -77,7 +77,7 @@ where
 /// The last request for each key, so that the next one can wait for it.
 struct KeyQueues {
     last: HashMap<(BucketName, Bytes), oneshot::Receiver<()>>,
-    /// With this many entries, the finished ones are removed. It exceeds the number of concurrent requests.
+    /// Finished entries are removed when the map reaches this size, which exceeds the number of concurrent requests.
     capacity: usize,
 }
 

@@ -9,11 +9,11 @@
 //!   repetitions.
 //! - **Silent connections.** A firewall that drops one connection often drops the others too. So after an unanswered
 //!   attempt, the next one is also sent over a new connection if the old one stays silent for a moment.
-//! - **Missed quorums.** Another node would most likely ask the same replicas. So it is tried once, after a pause that
+//! - **Missed quorums.** Another node would most likely ask the same replicas. So only one other node is tried, after a pause that
 //!   gives the replicas time to recover.
 //! - **Limits.** All attempts share one deadline. Retries draw on a [`RetryBudget`] that requests pay into, so that
 //!   retries cannot keep an overloaded cluster down. Going on after a refused connection is free, because it costs that
-//!   node nothing, and with half of the nodes down every request needs it.
+//!   node nothing, and with half of the nodes down most requests have to go on.
 //! - **Denials.** A denied login or request ends the request. If only the login of an open connection has ended, the node
 //!   is dialled once more, because the certificate may have been renewed. A node without a good certificate is passed over.
 //! - **Outcome.** Once an attempt of a write may have been carried out, a later refusal does not mean that nothing was

@@ -363,7 +363,7 @@ impl Router {
     }
 }
 
-/// Any user may ask for the layout. It lacks the rules of buckets to which the user has no right.
+/// Any user may ask for the layout. It lacks the rules of buckets for which the user has no permission.
 async fn fetch_layout(
     pool: &ConnectionPool,
     address: String,
@@ -379,7 +379,7 @@ async fn fetch_layout(
     answer.map(|reply| reply.body).map_err(|error| NoAnswer::Failed(error.to_string()))
 }
 
-/// If the deadline left hardly any time, the text does not blame the node.
+/// The reason for a timeout. If the deadline left hardly any time, the text does not blame the node.
 fn no_answer_within(time: Duration) -> String {
     const ENOUGH: Duration = Duration::from_millis(100);
     if time < ENOUGH { format!("had only {time:.0?} to answer") } else { format!("did not answer within {time:.0?}") }

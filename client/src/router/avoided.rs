@@ -8,13 +8,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long other requests avoid a node while one request tries it again.
 const TRIAL: Duration = Duration::from_secs(2);
 
-/// By address. Decides only; `recovery.rs` probes.
+/// The state of each avoided node, by address. This type only decides when a probe is due; `recovery.rs` sends it.
 #[derive(Debug, Default)]
 pub(super) struct AvoidedNodes(BTreeMap<String, Avoided>);
 
 #[derive(Debug, Clone, Copy)]
 enum Avoided {
-    /// It refused a request, and will probably accept one at this time.
+    /// It refused a request, and will probably accept requests again at this time.
     Until(Instant),
     /// It could not be reached, or did not answer. No request waits for it before a probe is answered.
     UntilItAnswers { next_probe: Instant },
@@ -44,7 +44,7 @@ impl AvoidedNodes {
     }
 
     /// Call this before a request is sent to a node. If the node has failed before, this request finds out whether it answers,
-    /// and all others avoid it meanwhile.
+    /// and all other requests avoid it meanwhile.
     pub fn begin_trial(&mut self, address: &str, now: Instant) {
         if let Some(Avoided::Until(until)) = self.0.get_mut(address) {
             *until = (*until).max(now + TRIAL);
@@ -64,7 +64,7 @@ impl AvoidedNodes {
         }
     }
 
-    /// Those of the nodes that are to be probed now.
+    /// The addresses in the list whose probe is due now.
     pub fn take_due_probes(&mut self, addresses: &[String], now: Instant) -> Vec<String> {
         let mut is_due = |address: &&String| match self.0.get_mut(*address) {
             Some(Avoided::UntilItAnswers { next_probe }) if *next_probe <= now => {

@@ -10,7 +10,7 @@ use crate::connection::{DIAL_TIMEOUT, lock};
 const ADDRESS_CHECK: Duration = Duration::from_secs(5);
 
 impl Router {
-    /// Probes those of the nodes that have not answered for some time.
+    /// Probes the nodes in the list that have not answered for some time.
     pub(super) fn probe_in_background(self: &Arc<Self>, addresses: &[String]) {
         let due = lock(&self.avoided).take_due_probes(addresses, Instant::now());
         for address in due {

@@ -5,7 +5,7 @@
 //! - A missed quorum mentions a replica that the client does not know: the ring has changed.
 //! - Every [`LAYOUT_CHECK`] while requests succeed, as in section 6.4 of the Dynamo paper.
 //!
-//! The addresses that gossip knows come from the control service, which needs the right `metrics`. A user without it gets
+//! The addresses that gossip knows come from the control service, which needs the permission `metrics`. Other users get
 //! only the layout, from the data service.
 
 use std::sync::Arc;

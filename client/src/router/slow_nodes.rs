@@ -1,8 +1,8 @@
 //! Finds nodes that answer, but much later than the others.
 //!
 //! A write waits for the disk of its coordinator, and not for the slowest replica. So a node with a slow disk delays only
-//! the writes that are sent to it. Each further coordinator adds an entry to the clock of a key, so short or small
-//! differences change nothing.
+//! the writes that are sent to it. Each further coordinator adds an entry to the clock of a key, so the client switches
+//! only after a large difference has lasted for a while.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ pub(super) struct SlowNodes(BTreeMap<String, Answers>);
 
 #[derive(Debug)]
 struct Answers {
-    /// A moving average of their delays.
+    /// A moving average of the latency.
     usual: Duration,
     /// The late answers since the last prompt one: when the first came, and their number.
     late: Option<(Instant, u32)>,

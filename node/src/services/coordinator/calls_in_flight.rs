@@ -14,8 +14,8 @@ use crate::runtime::latency::Latency;
 /// A request has few calls, so all of them are polled whenever one is ready.
 pub struct CallsInFlight<'a, T> {
     calls: Vec<BoxFuture<'a, T>>,
-    /// First set to the earliest time at which a replica can count as slow. A healthy request ends before that, and never
-    /// sets it again.
+    /// Starts at the earliest time at which a replica can count as slow. A healthy request ends before that time, so it never
+    /// resets the timer.
     timer: Pin<Box<Sleep>>,
 }
 

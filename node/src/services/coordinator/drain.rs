@@ -6,7 +6,7 @@
 //! 3. Hints are delivered meanwhile, as always.
 //!
 //! Then the node can be stopped. Hints for nodes that are down stay on its disk and are delivered after the next start;
-//! the status says how many they are. A restart ends draining, and so does the operator.
+//! the status reports their number. Draining ends with a restart, or when the operator ends it.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,7 @@ use starling_proto::control::{DrainStatus, UndeliveredHints};
 use crate::services::coordinator::Coordinator;
 
 impl Coordinator {
-    /// Starts or ends draining, and returns how far it is.
+    /// Starts or ends draining, and returns its progress.
     pub fn drain(&self, wanted: bool) -> DrainStatus {
         if self.drained.swap(wanted, Ordering::Relaxed) != wanted {
             tracing::info!(wanted, "draining was started or ended");

@@ -50,7 +50,7 @@ impl Coordinator {
         }
         let primaries = request.ring.read().primaries_of(&get.key);
         let Some(peers) = self.peers_to_ask(&primaries, quorum) else { return Ok(None) };
-        // The other half is for the full read.
+        // The other half of the time is left for a full read.
         let patience = self.patience_with(&peers).min(request.time_left() / 2);
         let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
@@ -61,7 +61,7 @@ impl Coordinator {
             Err(Abandoned::Overloaded(error)) => return Err(error),
         };
         replies.push(own);
-        // The write may be on a node that holds it for one of the primaries (R8).
+        // A key that no primary has may still exist as a hint on another node (R8).
         let may_be_elsewhere = |answer: &Answer| {
             answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node))
         };
@@ -107,7 +107,7 @@ impl Coordinator {
         let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await.map_err(store_failure);
         leg.end(read.as_ref().err().copied());
         let (state, object) = read.map_err(|_| NoReply)?;
-        // Already now, because the object stays in memory until the peers have answered.
+        // Counted before the peers answer, because the object stays in memory until then.
         self.admission
             .enlarge(admitted, object.as_ref().map_or(0, Object::value_bytes))
             .map_err(Abandoned::Overloaded)?;
@@ -129,7 +129,7 @@ impl Coordinator {
         match digest {
             Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
             Err(Failure::NoAnswer) => {
-                // So the next reads ask another peer, long before this one counts as dead.
+                // This sample makes the next reads ask another peer, long before the silent peer counts as dead.
                 link.reads.note(began.elapsed());
                 Err(NoReply)
             }

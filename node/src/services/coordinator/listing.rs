@@ -1,14 +1,14 @@
 //! Lists keys and buckets from enough replicas that no key is missed.
 //!
 //! Each partition is read at a majority of its primaries, so that every write that a majority acknowledged is seen. A
-//! primary that was down may lack writes. It counts only together with the nodes that hold hints for it.
+//! primary that was down may lack writes. Such a primary counts only together with the nodes that hold its hints.
 //!
 //! Each node lists all its partitions at once, in the order of keys. The pages are merged up to the smallest last key
 //! of the nodes that have more. Merging the outlines of the objects shows which keys are deleted or have expired. No node
-//! can tell this alone, because another one may have a newer write.
+//! can tell this alone, because another node may have a newer write.
 //!
-//! There can be any number of dead keys between two live ones, so a page is found in steps. In each, a node sends what it
-//! can read in its share of the time ([`crate::local_store::listing`]). When the page is full or [`PAGE_TIME`] is over, the client
+//! There can be any number of dead keys between two live keys, so a page is found in steps. In each step, a node sends what
+//! it can read in its share of the time ([`crate::local_store::listing`]). When the page is full or [`PAGE_TIME`] is over, the client
 //! gets what was found, and its next request continues there.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +35,8 @@ use crate::local_store::listing::{MAX_BUCKETS, MAX_LISTED, SCAN_TIME, ScanLimits
 use crate::local_store::store_failure;
 use crate::services::coordinator::{Coordinator, Request};
 
-/// Nodes of earlier releases count deleted keys towards the limit. So each further step asks for this many times more
-/// records.
+/// Keys that seem live on one node may be dead after the merge, so a step can end with too few keys. Each further step asks
+/// for this many times more records.
 const STEP_GROWTH: usize = 16;
 /// When the answers are sufficient, silent nodes get this much more time after each answer.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -177,7 +177,7 @@ impl Coordinator {
         members().map(|primary| (primary, holders_for(primary))).collect()
     }
 
-    /// The request for another attempt: by a newer ring, or because other nodes hold hints now, for example after one
+    /// Prepares another attempt if there is a newer ring, or if other nodes hold the hints now, for example because a holder
     /// has died.
     async fn retry_listing(
         &self,
@@ -220,7 +220,7 @@ impl Coordinator {
     }
 }
 
-/// The time of a page.
+/// The time budget of one page.
 #[derive(Debug)]
 struct PageTime {
     until: Instant,
@@ -254,7 +254,7 @@ fn partitions_where(layout: &Layout, copies: ReplicaCount, is_wanted: impl Fn(&[
 /// For each primary, the nodes that may hold writes that it lacks.
 type HintHolders = BTreeMap<NodeId, BTreeSet<NodeId>>;
 
-/// The nodes that failed, when some partition was not answered for by a majority of its primaries.
+/// The nodes that failed. It is the error of a listing in which some partition lacks a majority of its primaries.
 type FailedNodes = BTreeMap<NodeId, Failure>;
 
 /// Who answers for a part of a listing.
@@ -268,7 +268,7 @@ struct Source {
 enum Part {
     /// The partitions of which the node is a primary.
     Primary,
-    /// What it holds for other primaries.
+    /// The hints that the node holds for other primaries.
     Hints,
     All,
 }
@@ -323,7 +323,7 @@ fn incomplete(layout: &Layout, failed: &FailedNodes) -> RequestError {
 }
 
 fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now: WallTime) -> KeysPage {
-    // Behind the last key of a node that has more keys, the merge would be incomplete.
+    // If a node has more keys than it sent, the merge is complete only up to the last key that it sent.
     let truncated = listed.iter().filter(|reply| reply.more).filter_map(|reply| reply.keys.last());
     let horizon: Option<Bytes> = truncated.map(|(key, _)| key.clone()).min();
     let is_merged = |key: &Bytes| horizon.as_ref().is_none_or(|horizon| key <= horizon);

@@ -1,5 +1,5 @@
-//! The buckets with keys that take no more writes. Often an application writes without a context, so that each write adds a
-//! sibling. An operator has to learn which bucket and key it is.
+//! Remembers the buckets with keys that accept no more writes, so that an operator can find the key. The usual cause is an
+//! application that writes without a context, so that each write adds a sibling.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,7 @@ use starling_proto::control::{KeyLimit, RefusedWrites};
 
 /// After this time without a refusal, a bucket is no longer reported, and its count starts again.
 const PAUSE: Duration = Duration::from_secs(600);
-/// Beyond that, the bucket without a refusal for the longest time is forgotten.
+/// Above this number, the bucket whose last refusal is oldest is forgotten.
 const MAX_BUCKETS: usize = 100;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! How long requests took since the start. The difference of two snapshots shows the time between them.
+//! A histogram of request latencies since the node started. The difference of two snapshots covers the period between them.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use starling_proto::control::LatencyHistogram;
 
 use crate::runtime::counters::Counter;
 
-/// Longer times count as this one, in microseconds: almost three hours.
+/// Longer latencies are counted as this value. In microseconds: almost three hours.
 const LONGEST: u64 = 9_900_000_000;
 /// Counters for each power of ten: 10 to 99.
 const PER_DIGIT: usize = 90;
