@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use starling_admin::names::{Names, natural};
 use starling_admin::network;
-use starling_client::{Bucket, Client, ClientError, ClientOptions, Trace};
+use starling_client::{Bucket, Client, ClientError, Trace};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::quorum::{InvalidQuorum, Level, Quorum};
@@ -27,8 +27,9 @@ impl Session {
     /// All requests of the session together have to finish within `timeout` from now.
     pub async fn open(global: &Global, timeout: Duration) -> Result<Session, Failure> {
         let seeds = log_in(global)?;
-        let (deadline, options) = (deadline_in(timeout), ClientOptions { timeout, ..ClientOptions::default() });
-        match Client::connect_over(network::current(), seeds.addresses.clone(), options).await {
+        let deadline = deadline_in(timeout);
+        let client = Client::builder(seeds.addresses.clone()).network(network::current()).timeout(timeout);
+        match client.connect().await.map_err(starling_client::Error::into_details) {
             Ok(client) => {
                 let names = Names::of_layout(&client.layout());
                 Ok(Session { client, names, deadline })
