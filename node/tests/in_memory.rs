@@ -1,6 +1,7 @@
 //! Whole nodes in memory, without threads, sockets or files.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
+mod data_protocols;
 mod paused_clock;
 
 use std::collections::BTreeMap;

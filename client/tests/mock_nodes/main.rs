@@ -7,3 +7,4 @@ mod failover;
 mod node;
 mod ring;
 mod ring_change;
+mod versions;

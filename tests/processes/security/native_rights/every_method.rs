@@ -13,8 +13,9 @@ use starling_proto::access::AccessRequest;
 use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
-use starling_proto::compat::data::{DataServiceRequest as Data, DataServiceResponse};
+use starling_proto::compat::data::{DataServiceRequest as OldData, DataServiceResponse as OldDataResponse};
 use starling_proto::control::{ControlRequest, ControlResponse};
+use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse};
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
@@ -27,6 +28,7 @@ use tarpc::client::stub::Stub as _;
 use crate::security::WITHIN;
 
 const GOLDEN: &str = include_str!("../../../../proto/tests/wire.golden");
+const DATA_GOLDEN: &str = include_str!("../../../../proto/tests/data.golden");
 const CONTROL_GOLDEN: &str = include_str!("../../../../proto/tests/control.golden");
 
 /// The bucket of all examples is `carts`.
@@ -87,17 +89,29 @@ impl Right {
 
     fn of_data(request: &Data) -> Right {
         match request {
-            Data::Buckets {} | Data::Layout {} => Right::Login,
-            Data::Get { .. }
-            | Data::GetLasting { .. }
-            | Data::GetAnnotated { .. }
-            | Data::GetOwn { .. }
-            | Data::GetOwnLasting { .. }
-            | Data::Locate { .. } => Right::Read,
-            Data::PutLasting { request } if request.condition.is_some() => Right::ReadAndWrite,
-            Data::PutIf { .. } => Right::ReadAndWrite,
-            Data::Put { .. } | Data::PutFor { .. } | Data::PutForGood { .. } | Data::PutLasting { .. } => Right::Write,
+            Data::Buckets { .. } | Data::Layout { .. } => Right::Login,
+            Data::Get { .. } | Data::Locate { .. } => Right::Read,
+            Data::Put { request } if request.condition.is_some() => Right::ReadAndWrite,
+            Data::Put { .. } => Right::Write,
             Data::Keys { .. } => Right::List,
+        }
+    }
+
+    fn of_old_data(request: &OldData) -> Right {
+        match request {
+            OldData::Buckets {} | OldData::Layout {} => Right::Login,
+            OldData::Get { .. }
+            | OldData::GetLasting { .. }
+            | OldData::GetAnnotated { .. }
+            | OldData::GetOwn { .. }
+            | OldData::GetOwnLasting { .. }
+            | OldData::Locate { .. } => Right::Read,
+            OldData::PutLasting { request } if request.condition.is_some() => Right::ReadAndWrite,
+            OldData::PutIf { .. } => Right::ReadAndWrite,
+            OldData::Put { .. } | OldData::PutFor { .. } | OldData::PutForGood { .. } | OldData::PutLasting { .. } => {
+                Right::Write
+            }
+            OldData::Keys { .. } => Right::List,
         }
     }
 
@@ -132,8 +146,14 @@ impl Right {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_method_of_the_data_service_needs_its_right_and_no_other() {
-    let examples = examples::<Data>("[data: requests]");
-    check_service::<Data, DataServiceResponse>(Class::Data, 1, &examples, Right::of_data).await;
+    let examples = [rows(DATA_GOLDEN, "[data: requests]"), rows(DATA_GOLDEN, "[data: options]")].concat();
+    check_service::<Data, DataServiceResponse>(Class::Data, 2, &examples, Right::of_data).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_data_method_of_protocol_1_needs_its_right_and_no_other() {
+    let examples = examples::<OldData>("[data: requests]");
+    check_service::<OldData, OldDataResponse>(Class::Data, 1, &examples, Right::of_old_data).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
