@@ -54,7 +54,7 @@ impl BucketsReport {
         let report = |bucket: &BucketName| BucketReport::new(layout, bucket, settings.registers(bucket), names);
         BucketsReport {
             buckets: own.into_iter().map(report).collect(),
-            others: Rules { replicas, siblings: mode_flag(SiblingMode::default()) },
+            others: Rules { replicas, siblings: SiblingMode::default().flag() },
         }
     }
 }
@@ -71,16 +71,8 @@ impl BucketReport {
         BucketReport {
             bucket: bucket.to_string(),
             own_rules: layout.buckets().contains_key(bucket),
-            rules: Rules { replicas, siblings: mode_flag(mode) },
+            rules: Rules { replicas, siblings: mode.flag() },
             settings: settings.collect(),
         }
-    }
-}
-
-/// As `bucket set --siblings` takes it.
-fn mode_flag(mode: SiblingMode) -> &'static str {
-    match mode {
-        SiblingMode::Keep => "keep",
-        SiblingMode::LastWriteWins => "last-write-wins",
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
-use starling_core::ring::{Decree, Entry};
+use starling_core::ring::LogEntry;
 use starling_proto::control::{NodeStatus, PeerView};
 
 /// The present id of a cluster, and those that it had before removals by force. Empty before `cluster init`: then every id
@@ -16,11 +16,8 @@ use starling_proto::control::{NodeStatus, PeerView};
 pub struct ClusterIds(BTreeSet<ClusterId>);
 
 impl ClusterIds {
-    pub fn new(layout: &Layout, log: &[Entry]) -> ClusterIds {
-        let id = |entry: &Entry| match &entry.decree {
-            Decree::Begin { layout, .. } | Decree::Force { layout, .. } => Some(layout.cluster()),
-            Decree::Switch(_) | Decree::End(_) | Decree::Register { .. } | Decree::Emptied(_) => None,
-        };
+    pub fn new(layout: &Layout, log: &[LogEntry]) -> ClusterIds {
+        let id = |entry: &LogEntry| entry.decree.layout().map(Layout::cluster);
         ClusterIds(log.iter().filter_map(id).chain([layout.cluster()]).collect())
     }
 

@@ -3,13 +3,13 @@
 use serde::Serialize;
 use starling_core::clock::{Clock, History};
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_proto::data::{Location, ReplicaContent};
 
 use crate::blob::Blob;
 use crate::names::Names;
-use crate::ring::mode_word;
 
 #[derive(Serialize)]
 pub struct LocateReport {
@@ -93,7 +93,7 @@ impl LocateReport {
             token: location.token.to_string(),
             partition: preference.partition().0,
             partitions: layout.partitions().get(),
-            mode: mode_word(location.mode),
+            mode: ValueKind::from(location.mode).name(),
             replicas: primaries.chain(fallbacks).collect(),
         }
     }

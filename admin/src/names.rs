@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::Layout;
-use starling_core::ring::{Decree, Entry};
+use starling_core::ring::{LogDecree, LogEntry};
 use starling_proto::control::{ClusterView, PeerView};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl Names {
     }
 
     /// The names of all members there have ever been, and the owners of all their directories.
-    pub fn of_log(log: &[Entry]) -> Names {
+    pub fn of_log(log: &[LogEntry]) -> Names {
         let mut names = Names::default();
         log.iter().for_each(|entry| names.add_decree(&entry.decree));
         names
@@ -41,11 +41,11 @@ impl Names {
         Names { nodes, ..Names::default() }
     }
 
-    pub fn add_decree(&mut self, decree: &Decree) {
+    pub fn add_decree(&mut self, decree: &LogDecree) {
         match decree {
-            Decree::Begin { layout, .. } | Decree::Force { layout, .. } => self.add_members(layout),
-            Decree::Register { node, directory } => drop(self.directories.insert(*directory, self.node(*node))),
-            Decree::Switch(_) | Decree::End(_) | Decree::Emptied(_) => {}
+            LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } => self.add_members(layout),
+            LogDecree::Register { node, directory } => drop(self.directories.insert(*directory, self.node(*node))),
+            _ => {}
         }
     }
 

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, Layout, Member};
 use starling_core::name::BucketName;
-use starling_core::object::SiblingMode;
 use starling_core::token::Partition;
 
 use crate::names::natural;
@@ -60,7 +60,7 @@ impl RingReport {
         let bucket = |(bucket, rules): (&BucketName, &BucketRules)| RingBucket {
             bucket: bucket.to_string(),
             replicas: rules.replicas.unwrap_or(layout.replicas()).get(),
-            mode: mode_word(rules.mode),
+            mode: ValueKind::from(rules.mode).name(),
         };
         let member = |(member, held): (&Member, u32)| RingMember {
             node: member.name.to_string(),
@@ -97,12 +97,4 @@ pub fn share(held: u32, layout: &Layout) -> f64 {
 pub fn share_of(node: NodeId, layout: &Layout) -> Option<f64> {
     let (_, held) = layout.members().iter().zip(layout.shares()).find(|(member, _)| member.node == node)?;
     Some(share(held, layout))
-}
-
-/// A bucket's sibling mode in JSON.
-pub fn mode_word(mode: SiblingMode) -> &'static str {
-    match mode {
-        SiblingMode::Keep => "siblings",
-        SiblingMode::LastWriteWins => "last_write_wins",
-    }
 }

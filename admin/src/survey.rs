@@ -161,7 +161,7 @@ async fn cluster_ids(control: &ControlClient, view: &ClusterView) -> ClusterIds 
     if view.peers.iter().all(|peer| present.other(peer.cluster).is_none()) {
         return present;
     }
-    ClusterIds::new(layout, &control.log(STATUS_LIMIT).await.unwrap_or_default())
+    ClusterIds::new(layout, &control.layout_log(STATUS_LIMIT).await.unwrap_or_default())
 }
 
 /// The nodes of other clusters, and all others.

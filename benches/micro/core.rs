@@ -62,14 +62,14 @@ mod merge {
 mod coordinate {
     use super::*;
     use starling_benches::{LIMITS, bytes, minter, write, written};
-    use starling_core::coordinate::{Write, coordinate};
+    use starling_core::coordinate::{Mutation, coordinate};
 
     const SIZE: usize = 1024;
 
     #[divan::bench]
     fn one_write(bencher: Bencher) {
         let (object, mark) = written(1, bytes(SIZE));
-        let next = Write { seen: object.seen(), ..write(2, bytes(SIZE)) };
+        let next = Mutation { seen: object.seen(), ..write(2, bytes(SIZE)) };
         let minter = minter(1);
         bencher.with_inputs(|| (object.clone(), Some(mark), next.clone())).bench_local_values(
             |(mut object, mut mark, write)| {
@@ -222,7 +222,7 @@ mod next_layout {
 mod put {
     use super::*;
     use starling_core::ids::NodeId;
-    use starling_core::put::{Action, Event, Put};
+    use starling_core::put::{Action, Event, PutMachine};
     use starling_core::report::Role;
 
     fn store_requests(actions: &[Action]) -> impl Iterator<Item = NodeId> {
@@ -237,7 +237,7 @@ mod put {
         let plan = starling_benches::put_plan();
         let at = Duration::from_millis;
         bencher.bench_local(|| {
-            let (mut put, _) = Put::start(black_box(&plan).clone());
+            let (mut put, _) = PutMachine::start(black_box(&plan).clone());
             let sent = put.step(at(1), Event::Coordinated);
             for (node, now) in store_requests(&sent).zip(2..) {
                 black_box(put.step(at(now), Event::Stored { by: node }));

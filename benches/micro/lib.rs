@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_core::coordinate::{ObjectLimits, Write, coordinate};
+use starling_core::coordinate::{Mutation, ObjectLimits, coordinate};
 use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::layout::{FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::object::{CausalContext, Object, Value};
 use starling_core::preference::LayoutQuorum;
-use starling_core::put::{Candidate, Plan};
+use starling_core::put::{Candidate, PutPlan};
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::token::PartitionCount;
 
@@ -66,13 +67,13 @@ pub fn bytes(size: usize) -> Bytes {
 }
 
 /// Write number `n`, without a context.
-pub fn write(n: u64, value: Bytes) -> Write {
-    Write {
-        value: Value::Live(value),
+pub fn write(n: u64, value: Bytes) -> Mutation {
+    Mutation {
+        value: Value::live(value),
         seen: CausalContext::default(),
         request: RequestId((1 << 100) + u128::from(n)),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(1_700_000_000_000 + n),
         fresh_birth: Birth(0x1234_5678_9abc_def0 ^ n),
     }
@@ -104,12 +105,12 @@ pub fn object(directories: impl IntoIterator<Item = u64>, size: usize) -> Object
 }
 
 /// A write to three healthy primaries of five members.
-pub fn put_plan() -> Plan {
+pub fn put_plan() -> PutPlan {
     let slow_after = Duration::from_millis(20);
     let candidate = |node| Candidate { node, believed_down: false, slow_after };
     let list = layout(5).preference_list(&key(1));
     let (primaries, fallbacks) = list.candidates(candidate);
-    Plan {
+    PutPlan {
         coordinator: list.primaries()[0],
         primaries,
         fallbacks,

@@ -92,7 +92,7 @@ mod tests {
     use starling_core::ids::{ClusterId, DirectoryId};
     use starling_core::layout::{FirstLayout, Layout, Member, NextLayout};
     use starling_core::quorum::{Level, ReplicaCount};
-    use starling_core::ring::Decree;
+    use starling_core::ring::LogDecree;
     use starling_core::token::PartitionCount;
 
     use super::*;
@@ -179,14 +179,14 @@ mod tests {
             buckets: BTreeMap::new(),
         };
         let layout = ring().newest().successor(next).unwrap();
-        let coming = ring().after(&ring().entry(Decree::Begin { layout, dead: BTreeSet::new() })).unwrap();
+        let coming = ring().after(&ring().entry(LogDecree::Begin { layout, dead: BTreeSet::new() })).unwrap();
         // All members of the new layout are up, but only three of the five members of the old layout, which reads still
         // use.
         let up = up(&[3, 4, 5, 6, 7]);
         let forecast = |ring: &Ring| Forecast::new(ring, &up, &keys(), Levels::default(), &[]);
         let before = forecast(&coming);
         assert!(before.reads < 1000 && before.writes == 1000, "{before:?}");
-        let switched = coming.after(&coming.entry(Decree::Switch(coming.newest().version()))).unwrap();
+        let switched = coming.after(&coming.entry(LogDecree::Switch(coming.newest().version()))).unwrap();
         assert_eq!(forecast(&switched), Forecast { reads: 1000, writes: 1000 });
     }
 

@@ -103,7 +103,7 @@ impl TestCluster {
     }
 
     pub async fn ring(&self) -> Result<Ring, ClientError> {
-        let log = self.connect_to_any().await?.log(REQUEST_TIMEOUT).await?;
+        let log = self.connect_to_any().await?.layout_log(REQUEST_TIMEOUT).await?;
         Ring::of_log(&log).map_err(|error| ClientError::Incomplete(format!("its layout log is invalid: {error}")))
     }
 

@@ -11,7 +11,7 @@ use starling_core::change::Change;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum};
 use starling_core::name::NodeName;
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::calls::not_understood;
@@ -361,13 +361,21 @@ impl ControlClient {
         self.try_ask(call::verify(from), within).await
     }
 
+    /// Like [`ControlClient::layout_log`], without the entries that [`Entry`] cannot express.
+    ///
+    /// # Errors
+    /// [`ClientError::Internal`] if the node cannot read the log.
+    pub async fn log(&self, within: Duration) -> Result<Vec<Entry>, ClientError> {
+        Ok(self.layout_log(within).await?.into_iter().filter_map(LogEntry::view).collect())
+    }
+
     /// The whole layout log.
     ///
     /// # Errors
     /// [`ClientError::Internal`] if the node cannot read it.
-    pub async fn log(&self, within: Duration) -> Result<Vec<Entry>, ClientError> {
+    pub async fn layout_log(&self, within: Duration) -> Result<Vec<LogEntry>, ClientError> {
         let deadline = deadline_in(within);
-        let mut log: Vec<Entry> = Vec::new();
+        let mut log: Vec<LogEntry> = Vec::new();
         loop {
             let after = log.last().map_or(Epoch(0), |last| last.epoch);
             let left = deadline.saturating_duration_since(Instant::now());

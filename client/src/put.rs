@@ -230,7 +230,7 @@ write_options!(Put);
 
 impl Put {
     pub(crate) fn new(bucket: Bucket, key: Bytes, value: Bytes) -> Put {
-        Put(PendingWrite::new(bucket, key, Value::Live(value)))
+        Put(PendingWrite::new(bucket, key, Value::live(value)))
     }
 
     /// Stores metadata with the value. HTTP clients see it as headers.
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_request_that_does_not_fit_into_a_message_is_refused_with_its_size() {
         let key = Bytes::from_static(b"key");
-        let value = |bytes| Value::Live(vec![0; bytes].into());
+        let value = |bytes| Value::live(vec![0; bytes].into());
         assert!(check_payload(&key, &value(MAX_PAYLOAD_BYTES - 3)).is_ok());
         let refused = check_payload(&key, &value(MAX_PAYLOAD_BYTES - 2)).unwrap_err();
         let expected = "the key and its value have 32505857 bytes; a request carries at most 32505856";

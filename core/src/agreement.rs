@@ -12,7 +12,8 @@ use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::get::{Answer, ReplicaState};
 use crate::ids::NodeId;
-use crate::object::{Object, SiblingMode};
+use crate::kind::ValueKind;
+use crate::object::Object;
 use crate::quorum::{Quorum, Tally};
 use crate::report::{Outcome, Repair, ReplicaReport, Role};
 use crate::wall::WallTime;
@@ -32,13 +33,13 @@ pub struct PrimaryReply {
 pub fn agreed(object: Option<Object>, replies: Vec<PrimaryReply>, quorum: Quorum, wall: WallTime) -> Option<Answer> {
     let counted = Tally { primaries: replies.len(), fallbacks: 0 };
     let is_same = replies.iter().all(|reply| reply.clock.as_ref() == object.as_ref().map(Object::clock));
-    let counts = |state| state == ReplicaState::Complete || fault::is_on(Fault::CountFilling);
+    let counts = |state| state == ReplicaState::Complete || fault::is_on(Fault::CountRebuilding);
     let is_complete = replies.iter().all(|reply| counts(reply.state));
     if !is_same || !is_complete || !quorum.is_met(counted) {
         return None;
     }
     let outcome = match &object {
-        Some(object) => Outcome::Found { siblings: object.present(SiblingMode::Keep, wall).len() },
+        Some(object) => Outcome::Found { siblings: object.present(ValueKind::Siblings, wall).len() },
         None => Outcome::NotFound,
     };
     let report = |PrimaryReply { node, took, .. }| ReplicaReport {

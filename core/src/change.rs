@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ClusterId, NodeId};
 use crate::layout::{BucketRules, Layout, LayoutError, Member, NextLayout};
 use crate::name::{BucketName, NodeName, Zone};
-use crate::object::SiblingMode;
 use crate::quorum::ReplicaCount;
-use crate::ring::{Decree, Entry, InvalidDecree, Ring};
+use crate::ring::{InvalidDecree, LogDecree, LogEntry, Ring};
 
 /// One change. Several can be staged, and are committed together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,10 +62,7 @@ impl fmt::Display for Change {
                     Some(replicas) => write!(f, "bucket {bucket} has {replicas} replicas")?,
                     None => write!(f, "bucket {bucket} has as many replicas as the cluster keeps")?,
                 }
-                f.write_str(match mode {
-                    SiblingMode::Keep => " and keeps siblings",
-                    SiblingMode::LastWriteWins => ", and the last write wins",
-                })
+                f.write_str(mode.clause())
             }
         }
     }
@@ -98,7 +94,11 @@ impl Ring {
     ///
     /// # Errors
     /// [`ChangeError`] if they contradict each other or the ring.
-    pub fn decree_of(&self, changes: &[Change], joining: &BTreeMap<NodeName, Member>) -> Result<Decree, ChangeError> {
+    pub fn decree_of(
+        &self,
+        changes: &[Change],
+        joining: &BTreeMap<NodeName, Member>,
+    ) -> Result<LogDecree, ChangeError> {
         let mut draft = Draft::of(self);
         for change in changes {
             draft.apply(change, joining, self)?;
@@ -107,7 +107,7 @@ impl Ring {
         if draft.changes_nothing_in(newest) {
             return Err(ChangeError::Nothing);
         }
-        let decree = Decree::Begin { layout: newest.successor(draft.layout)?, dead: draft.dead };
+        let decree = LogDecree::Begin { layout: newest.successor(draft.layout)?, dead: draft.dead };
         self.after(&self.entry(decree.clone()))?;
         Ok(decree)
     }
@@ -117,10 +117,10 @@ impl Ring {
     ///
     /// # Errors
     /// [`ChangeError`] if this contradicts the ring.
-    pub fn force_of(&self, dead: &BTreeSet<NodeName>, cluster: ClusterId) -> Result<Decree, ChangeError> {
+    pub fn force_of(&self, dead: &BTreeSet<NodeName>, cluster: ClusterId) -> Result<LogDecree, ChangeError> {
         let changes: Vec<Change> = dead.iter().cloned().map(Change::Remove).collect();
         let decree = match self.decree_of(&changes, &BTreeMap::new())? {
-            Decree::Begin { layout, dead } => Decree::Force { layout: layout.in_cluster(cluster), dead },
+            LogDecree::Begin { layout, dead } => LogDecree::Force { layout: layout.in_cluster(cluster), dead },
             other => other,
         };
         self.after(&self.entry(decree.clone()))?;
@@ -128,8 +128,8 @@ impl Ring {
     }
 
     /// The layout with which the survivors continue, if the entry `next` excludes exactly these members by force.
-    pub fn layout_of_survivors<'a>(&self, dead: &BTreeSet<NodeName>, next: &'a Entry) -> Option<&'a Layout> {
-        let Decree::Force { layout, .. } = &next.decree else { return None };
+    pub fn layout_of_survivors<'a>(&self, dead: &BTreeSet<NodeName>, next: &'a LogEntry) -> Option<&'a Layout> {
+        let LogDecree::Force { layout, .. } = &next.decree else { return None };
         let is_same = self.force_of(dead, layout.cluster()).is_ok_and(|decree| decree == next.decree);
         is_same.then_some(layout)
     }

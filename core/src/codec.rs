@@ -6,7 +6,7 @@ use std::fmt;
 
 use bincode::Options;
 use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::{Array, SmallVec};
 
 /// Bytes that do not encode the expected type.
@@ -27,6 +27,17 @@ impl DecodeError {
     /// What is wrong with the bytes.
     pub fn reason(&self) -> impl fmt::Display {
         &self.source
+    }
+}
+
+/// Bytes that are encoded in one piece. serde would encode a plain slice one byte at a time.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct ByteSlice<'a>(pub &'a [u8]);
+
+impl Serialize for ByteSlice<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
     }
 }
 

@@ -17,7 +17,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::RequestId;
-use crate::object::{CausalContext, Object, SiblingMode};
+use crate::kind::ValueKind;
+use crate::object::{CausalContext, Object};
 use crate::request::ValueHash;
 use crate::wall::WallTime;
 
@@ -39,10 +40,6 @@ pub struct ConditionNotMet {
     pub condition: Condition,
 }
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub type Asked = RequestIdentity;
-
 /// What identifies a write, so that a retry is recognised (R7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestIdentity {
@@ -62,11 +59,11 @@ impl Condition {
         asked: RequestIdentity,
         found: &Object,
         seen: &CausalContext,
-        mode: SiblingMode,
+        kind: ValueKind,
         now: WallTime,
     ) -> Result<Option<Condition>, ConditionNotMet> {
         let is_repeated = found.traces_of(asked.request).any(|trace| trace.value_hash == asked.value_hash);
-        if is_repeated { Ok(None) } else { self.check(found, seen, mode, now).map(|()| Some(self)) }
+        if is_repeated { Ok(None) } else { self.check(found, seen, kind, now).map(|()| Some(self)) }
     }
 
     /// Checks the condition on a copy of the key. `seen` is what the writer has read.
@@ -77,11 +74,11 @@ impl Condition {
         self,
         copy: &Object,
         seen: &CausalContext,
-        mode: SiblingMode,
+        kind: ValueKind,
         now: WallTime,
     ) -> Result<(), ConditionNotMet> {
         let met = match self {
-            Condition::Absent => copy.present(mode, now).is_empty(),
+            Condition::Absent => copy.present(kind, now).is_empty(),
             Condition::Unchanged => seen.clock.covers_all(copy.clock()),
         };
         if met { Ok(()) } else { Err(ConditionNotMet { condition: self }) }

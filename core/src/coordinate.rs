@@ -19,18 +19,19 @@ use crate::dot_generator::{DirectoryCopied, DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
 use crate::ids::{Birth, RequestId};
-use crate::object::{CausalContext, Object, Sibling, SiblingMode, Value};
+use crate::kind::ValueKind;
+use crate::object::{CausalContext, Object, Sibling, Value};
 
 /// A client's write as the coordinator's store applies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Write {
+pub struct Mutation {
     pub value: Value,
     /// What the writer has seen, from its context; empty without one.
     pub seen: CausalContext,
     pub request: RequestId,
     /// Checked on the coordinator's copy.
     pub condition: Option<Condition>,
-    pub mode: SiblingMode,
+    pub kind: ValueKind,
     /// The time of the write, by [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random birth, used if a new history has to begin.
@@ -82,7 +83,7 @@ pub enum WriteRefused {
 pub fn coordinate(
     object: &mut Object,
     own_counter: &mut Option<OwnCounter>,
-    write: Write,
+    write: Mutation,
     minter: &DotGenerator,
     limits: &ObjectLimits,
 ) -> Result<Coordinated, WriteRefused> {
@@ -92,14 +93,14 @@ pub fn coordinate(
     minter.check(own_counter.as_ref(), object.clock())?;
     minter.check(own_counter.as_ref(), &write.seen.clock)?;
     if let Some(condition) = write.condition {
-        condition.check(object, &write.seen, write.mode, write.wall.wall())?;
+        condition.check(object, &write.seen, write.kind, write.wall.wall())?;
     }
 
     let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
     let (stamp, value_hash) = (next_stamp(object, &write), write.value.hash());
     let sibling = Sibling { dot, stamp, request: write.request, value_hash, value: write.value };
     let mut after = object.clone();
-    after.supersede(&superseded(object, write.seen, write.mode), sibling);
+    after.supersede(&write.kind.superseded(object, write.seen), sibling);
     check_limits(object, &after, limits)?;
     if fault::is_on(Fault::ExpireByWriting) {
         after.forget_expired(write.wall.wall());
@@ -114,7 +115,7 @@ pub fn coordinate(
 ///
 /// # Errors
 /// [`WriteRefused::RequestReused`] if it had another value.
-fn is_repeated(object: &Object, write: &Write) -> Result<bool, WriteRefused> {
+fn is_repeated(object: &Object, write: &Mutation) -> Result<bool, WriteRefused> {
     let mut traces = object.traces_of(write.request).peekable();
     if traces.peek().is_none() {
         return Ok(false);
@@ -125,19 +126,9 @@ fn is_repeated(object: &Object, write: &Write) -> Result<bool, WriteRefused> {
 }
 
 /// A timestamp above everything that the coordinator or the writer has seen.
-fn next_stamp(object: &Object, write: &Write) -> Hlc {
+fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
     let seen = object.greatest_stamp().max(write.seen.requests.greatest_stamp());
     Hlc::next(write.wall, if fault::is_on(Fault::WallStampOnly) { None } else { seen })
-}
-
-/// What the write replaces.
-fn superseded(object: &Object, mut seen: CausalContext, mode: SiblingMode) -> CausalContext {
-    match mode {
-        SiblingMode::Keep if fault::is_on(Fault::IgnoreContext) => return CausalContext::default(),
-        SiblingMode::Keep => {}
-        SiblingMode::LastWriteWins => seen.merge(&object.seen()),
-    }
-    seen
 }
 
 /// A write that reduces the number of siblings or bytes is accepted even above the limits, so conflicts can always be

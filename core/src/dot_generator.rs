@@ -18,10 +18,6 @@ use crate::clock::{Clock, Dot, History};
 use crate::fault::{self, Fault};
 use crate::ids::{Birth, DirectoryId};
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub type OwnMark = OwnCounter;
-
 /// The last dot that this replica has minted for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnCounter {
@@ -30,10 +26,6 @@ pub struct OwnCounter {
     /// In which run of the directory.
     pub run: u64,
 }
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::TrustedCounters as TrustedMarks;
 
 /// Which counters may be continued. Others start a new history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +48,6 @@ pub struct DirectoryCopied {
     pub minted: u64,
     pub seen: u64,
 }
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub type Minter = DotGenerator;
 
 /// Mints the dots of one directory during one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -86,9 +86,9 @@ faults! {
     /// A fallback without a copy of the key counts towards `r`.
     CountFallbackNotFound = "count-fallback-notfound",
     /// R8: a replica that is filling counts towards `r`.
-    CountFilling = "count-filling",
+    CountRebuilding = "count-filling",
     /// R8: a replica that recovers its data considers itself complete after a comparison with one other primary.
-    FillFromOne = "fill-from-one",
+    RebuildFromOne = "fill-from-one",
     /// R15: an acceptor forgets its promises.
     ForgetfulAcceptor = "forgetful-acceptor",
     /// R16: reads use a new layout before its primaries have copied their data.
@@ -106,9 +106,9 @@ faults! {
     /// R10: confirmations by the primaries of an old ring still count in a new one.
     ConfirmByOldRing = "confirm-by-old-ring",
     /// R11: tombstones are deleted by age, and other members are not asked.
-    ReapByAge = "reap-by-age",
+    GcByAge = "reap-by-age",
     /// R11: a primary agrees to the deletion of a tombstone that it does not have.
-    ReapWhilePrimaryLacks = "reap-while-primary-lacks",
+    GcWhilePrimaryLacks = "reap-while-primary-lacks",
     /// R11: a member forgets that it has agreed to a round.
     ForgetBindingAnswer = "forget-binding-answer",
     /// R11: an object that was read before the end of a round is merged after it.
@@ -172,10 +172,6 @@ pub fn switch_on(fault: Fault) {
     }
     SWITCHED_ON.store(fault as u8, Ordering::SeqCst);
 }
-
-/// Whether this build has deliberate faults: its name in the first release.
-#[doc(hidden)]
-pub const ARE_POSSIBLE: bool = cfg!(debug_assertions);
 
 /// Whether this process makes that mistake.
 pub fn is_on(fault: Fault) -> bool {

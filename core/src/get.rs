@@ -26,7 +26,8 @@ use crate::attempt::{Attempt, Attempts, tally};
 use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
-use crate::object::{Object, SiblingMode};
+use crate::kind::ValueKind;
+use crate::object::Object;
 use crate::preference::LayoutQuorum;
 use crate::quorum::{Quorum, Tally};
 use crate::report::{Failure, Outcome, Repair, ReplicaReport, Role};
@@ -40,9 +41,9 @@ const FALLBACKS_PER_PRIMARY: usize = 2;
 
 /// What the coordinator knows at the start of a read. All times are counted from there.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct GetPlan {
     /// The primaries in all layouts that are written. Those that are not primaries in the layout that reads use reply
-    /// as [`ReplicaState::Filling`].
+    /// as [`ReplicaState::Rebuilding`].
     pub primaries: Vec<Candidate>,
     pub fallbacks: Vec<Candidate>,
     /// Primaries for which another node holds hints.
@@ -60,10 +61,6 @@ pub struct Plan {
     pub give_up_after: Duration,
 }
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub type Hinted = HintHolder;
-
 /// A primary that lacks writes, and a node that holds hints for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HintHolder {
@@ -71,17 +68,13 @@ pub struct HintHolder {
     pub holder: NodeId,
 }
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::ReplicaState as Standing;
-
 /// Whether a replica has all acknowledged writes (R8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
     Complete,
     /// It may lack acknowledged writes: its directory is new, part of its data was quarantined, or it becomes a primary
     /// with the next layout.
-    Filling,
+    Rebuilding,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,8 +141,8 @@ enum Phase {
 }
 
 #[derive(Debug, Clone)]
-pub struct Get {
-    plan: Plan,
+pub struct GetMachine {
+    plan: GetPlan,
     attempts: Attempts,
     replies: Vec<Reply>,
     merged: Object,
@@ -158,11 +151,11 @@ pub struct Get {
     last_step: Duration,
 }
 
-impl Get {
-    pub fn start(mut plan: Plan) -> (Get, Vec<Action>) {
+impl GetMachine {
+    pub fn start(mut plan: GetPlan) -> (GetMachine, Vec<Action>) {
         plan.wait_for_repair &= !fault::is_on(Fault::NeverWaitForRepair);
         let attempts = Attempts::new(&plan.fallbacks);
-        let mut get = Get {
+        let mut get = GetMachine {
             plan,
             attempts,
             replies: Vec::new(),
@@ -233,7 +226,7 @@ impl Get {
         actions: &mut Vec<Action>,
     ) {
         let outcome = match &object {
-            Some(object) => Outcome::Found { siblings: object.present(SiblingMode::Keep, self.plan.wall).len() },
+            Some(object) => Outcome::Found { siblings: object.present(ValueKind::Siblings, self.plan.wall).len() },
             None => Outcome::NotFound,
         };
         if !self.attempts.end(now, from, outcome) {
@@ -420,7 +413,7 @@ impl Get {
     /// The attempts that count towards the quorum.
     fn counting(&self) -> impl Iterator<Item = &Attempt> {
         self.attempts.iter().filter(|attempt| {
-            let counts = |standing| standing == ReplicaState::Complete || fault::is_on(Fault::CountFilling);
+            let counts = |standing| standing == ReplicaState::Complete || fault::is_on(Fault::CountRebuilding);
             let complete = self.replies.iter().any(|r| r.from == attempt.node && counts(r.standing));
             let counts_without = attempt.is_primary() || fault::is_on(Fault::CountFallbackNotFound);
             match attempt.outcome {

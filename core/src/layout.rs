@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ids::{ClusterId, DirectoryId, NodeId};
+use crate::kind::SiblingMode;
 use crate::name::{BucketName, NodeName, ObjectKey, Zone};
-use crate::object::SiblingMode;
 use crate::preference::PreferenceList;
 use crate::quorum::ReplicaCount;
 use crate::token::{Partition, PartitionCount, Token};

@@ -13,6 +13,7 @@
 //! - a write: [`put`] → [`coordinate`] → [`replica`]; a read: [`agreement`] and [`get`]; when they succeed: [`quorum`];
 //!   who coordinates a write: [`write_routing`];
 //! - versions: [`clock`] → [`object`], with [`context`], [`dot_generator`], [`request`] and [`condition`] beside them;
+//! - how a write applies and what a reader sees, for each kind of value: [`kind`];
 //! - where a key lives: [`token`] → [`layout`] → [`preference`] (placement: `placement.rs`);
 //! - changes of the ring: [`change`] → [`ring`] → [`transition`]; the members agree on them with [`paxos`];
 //! - anti-entropy: [`tree`]; recovery of a lost disk: [`replacement`] → [`rebuild`], and of a whole cluster from copies:
@@ -29,17 +30,18 @@ mod attempt;
 pub mod change;
 pub mod clock;
 pub mod codec;
+mod compat;
 pub mod condition;
 pub mod context;
 pub mod coordinate;
 pub mod dot_generator;
 pub mod expiry;
 pub mod fault;
-mod former_names;
 pub mod get;
 pub mod hlc;
 pub mod ids;
 pub mod keyring;
+pub mod kind;
 pub mod layout;
 pub mod metadata;
 pub mod name;
@@ -68,4 +70,4 @@ pub mod wall;
 pub mod write_routing;
 
 #[doc(hidden)]
-pub use former_names::{choice, filling, mark, reaping, stamp};
+pub use compat::{reaping, stamp};

@@ -13,7 +13,7 @@
 //! is stored changes, so replicas whose wall clocks differ hold the same objects. Once all siblings have expired, the
 //! object is deleted like a tombstone ([`crate::tombstone_gc`]).
 
-mod borrowed;
+mod encoding;
 mod value;
 
 use std::sync::Arc;
@@ -21,14 +21,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
-pub use self::borrowed::BorrowedObject;
-pub use self::value::Value;
+pub use self::encoding::BorrowedObject;
+pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
 use crate::expiry::ExpiryTime;
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
+pub use crate::kind::SiblingMode;
+use crate::kind::ValueKind;
 use crate::metadata::InvalidMetadata;
+use crate::options::InvalidOption;
 use crate::request::{RequestRing, RequestTrace, ValueHash};
 use crate::wall::WallTime;
 
@@ -57,21 +60,6 @@ impl Sibling {
     }
 }
 
-/// What readers see of an object with several siblings, and what a write without a context supersedes (R6).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum SiblingMode {
-    /// Readers see all siblings, and the application resolves them.
-    #[default]
-    Keep,
-    /// Readers see the sibling with the greatest (timestamp, dot). The others are lost, by choice. A retried write
-    /// counts with its earliest timestamp.
-    LastWriteWins,
-}
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::GcReason as Passing;
-
 /// Why an object can be deleted for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GcReason {
@@ -80,10 +68,6 @@ pub enum GcReason {
     /// Its last value expires at this time.
     Expires { at: WallTime },
 }
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub type Seen = CausalContext;
 
 /// What a reader has seen of an object. Its next write supersedes this.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -138,6 +122,8 @@ pub enum InvalidObject {
     Uncovered(Dot),
     #[error(transparent)]
     Metadata(#[from] InvalidMetadata),
+    #[error(transparent)]
+    Option(#[from] InvalidOption),
 }
 
 impl TryFrom<ObjectParts> for Object {
@@ -176,7 +162,7 @@ impl Object {
         self.siblings().iter().map(|sibling| sibling.value.size()).sum()
     }
 
-    /// Whether any sibling has metadata. Earlier releases cannot decode such an object.
+    /// Whether any sibling has metadata.
     pub fn has_metadata(&self) -> bool {
         self.siblings().iter().any(|sibling| sibling.value.metadata().is_some())
     }
@@ -243,17 +229,14 @@ impl Object {
 
     /// The siblings that a reader sees at time `now`, by dot. Empty if the key was never written, was deleted, or has
     /// expired.
-    pub fn present(&self, mode: SiblingMode, now: WallTime) -> Vec<&Sibling> {
-        match mode {
-            SiblingMode::Keep => self.distinct_live(now).collect(),
-            SiblingMode::LastWriteWins => self.live_winner(now).into_iter().collect(),
-        }
+    pub fn present(&self, kind: ValueKind, now: WallTime) -> Vec<&Sibling> {
+        kind.visible(self, now)
     }
 
     /// Whether the key was written and has no value now. A reader gets a context then, which its next write should
     /// carry.
-    pub fn is_deleted(&self, mode: SiblingMode, now: WallTime) -> bool {
-        !self.is_unwritten() && self.present(mode, now).is_empty()
+    pub fn is_deleted(&self, kind: ValueKind, now: WallTime) -> bool {
+        !self.is_unwritten() && self.present(kind, now).is_empty()
     }
 
     /// Whether all siblings are tombstones.
@@ -286,44 +269,16 @@ impl Object {
         self.siblings().iter().any(|sibling| sibling.is_live(now))
     }
 
-    /// Live siblings without duplicates of retried writes.
-    fn distinct_live(&self, now: WallTime) -> impl Iterator<Item = &Sibling> {
-        let live = self.siblings().iter().filter(move |sibling| sibling.is_live(now));
-        live.filter(move |sibling| fault::is_on(Fault::ForgetRequests) || !self.is_duplicate(sibling))
-    }
-
-    /// Whether another attempt of the same write is shown instead, or the ring of superseded requests contains the
-    /// write: then a later writer has seen it and replaced it.
-    ///
-    /// Only the same value counts as the same write, because a client that uses a request id twice must not hide the
-    /// other write.
-    fn is_duplicate(&self, sibling: &Sibling) -> bool {
-        let mut superseded = self.0.requests.traces_of(sibling.request);
-        superseded.any(|trace| trace.value_hash == sibling.value_hash)
-            || self.longest_lived_attempt(sibling).dot != sibling.dot
+    /// The most recent requests whose siblings were superseded.
+    pub(crate) fn superseded_requests(&self) -> &RequestRing {
+        &self.0.requests
     }
 
     /// The attempt of the same write that expires last.
-    fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
+    pub(crate) fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
         let is_attempt = |s: &&Sibling| (s.request, s.value_hash) == (of.request, of.value_hash);
         let lifetime = |s: &Sibling| (s.value.until().is_none(), s.value.until());
         self.siblings().iter().filter(is_attempt).max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
-    }
-
-    /// The sibling that wins in last-write-wins mode. A retried write counts with its first timestamp, even if only the
-    /// retry is still a sibling. Otherwise a late retry would win over a write that had superseded the first attempt.
-    fn winner(&self) -> Option<&Sibling> {
-        self.siblings().iter().max_by_key(|sibling| (self.first_stamp(sibling), sibling.dot))
-    }
-
-    fn live_winner(&self, now: WallTime) -> Option<&Sibling> {
-        self.winner().map(|winner| self.longest_lived_attempt(winner)).filter(|sibling| sibling.is_live(now))
-    }
-
-    /// The earliest known timestamp of the write that made this sibling.
-    fn first_stamp(&self, sibling: &Sibling) -> Hlc {
-        let attempts = self.traces_of(sibling.request).filter(|trace| trace.value_hash == sibling.value_hash);
-        attempts.map(|trace| trace.stamp).min().unwrap_or(sibling.stamp)
     }
 
     /// The object as it is sent to another replica: a copy of it.
@@ -358,7 +313,7 @@ mod tests {
 
     fn sibling(counter: u64) -> Sibling {
         let history = History { directory: DirectoryId(1), birth: Birth(1) };
-        let value = Value::Live("v".into());
+        let value = Value::live("v".into());
         let dot = Dot { history, counter };
         Sibling { dot, stamp: Hlc(1), request: RequestId(counter.into()), value_hash: value.hash(), value }
     }

@@ -15,9 +15,9 @@ use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use crate::codec;
+use crate::codec::{self, ByteSlice};
 
 /// Declares a struct of [options](mod@crate::options). The type of each field implements `Default` and `PartialEq`.
 ///
@@ -105,6 +105,36 @@ options! {
     pub struct NoOptions {}
 }
 
+/// Options that are not decoded yet. Unlike a serde error, the error of [`EncodedOptions::decode`] tells an unknown required
+/// field from damage.
+#[derive(Deserialize, Default)]
+pub struct EncodedOptions<'a>(#[serde(borrow)] Vec<(u32, &'a [u8])>);
+
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidOption {
+    #[error("it requires option {number} of {options}, which this build does not know")]
+    Unknown { options: &'static str, number: u32 },
+    #[error("option {number} of {options}: {error}: {}", error.reason())]
+    Damaged { options: &'static str, number: u32, error: codec::DecodeError },
+}
+
+impl EncodedOptions<'_> {
+    /// # Errors
+    /// [`InvalidOption`] for the first field that is damaged, or required and unknown.
+    pub fn decode<O: Options>(&self) -> Result<O, InvalidOption> {
+        let mut options = O::default();
+        self.0.iter().try_for_each(|(tag, bytes)| decode_tagged(&mut options, *tag, bytes))?;
+        Ok(options)
+    }
+}
+
+fn decode_tagged<O: Options>(into: &mut O, tag: u32, bytes: &[u8]) -> Result<(), InvalidOption> {
+    let (options, number, is_required) = (O::NAME, tag >> 1, tag & 1 == 1);
+    let is_known =
+        into.decode_field(number, bytes).map_err(|error| InvalidOption::Damaged { options, number, error })?;
+    if is_required && !is_known { Err(InvalidOption::Unknown { options, number }) } else { Ok(()) }
+}
+
 #[doc(hidden)]
 pub fn is_set<T: Default + PartialEq>(field: &T) -> bool {
     *field != T::default()
@@ -119,16 +149,7 @@ where
     if !is_set(field) {
         return Ok(());
     }
-    list.serialize_element(&(number << 1 | u32::from(is_required), Encoded(&codec::encode_short(field))))
-}
-
-/// serde would write a slice one byte at a time.
-struct Encoded<'a>(&'a [u8]);
-
-impl Serialize for Encoded<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(self.0)
-    }
+    list.serialize_element(&(number << 1 | u32::from(is_required), ByteSlice(&codec::encode_short(field))))
 }
 
 #[doc(hidden)]
@@ -152,16 +173,7 @@ impl<'de, O: Options> Visitor<'de> for Decoder<O> {
 
     fn visit_seq<S: SeqAccess<'de>>(mut self, mut list: S) -> Result<O, S::Error> {
         while let Some((tag, bytes)) = list.next_element::<(u32, &[u8])>()? {
-            let (number, is_required) = (tag >> 1, tag & 1 == 1);
-            let is_known = self.0.decode_field(number, bytes).map_err(|error| {
-                de::Error::custom(format_args!("option {number} of {}: {error}: {}", O::NAME, error.reason()))
-            })?;
-            if is_required && !is_known {
-                return Err(de::Error::custom(format_args!(
-                    "it requires option {number} of {}, which this build does not know",
-                    O::NAME
-                )));
-            }
+            decode_tagged(&mut self.0, tag, bytes).map_err(de::Error::custom)?;
         }
         Ok(self.0)
     }

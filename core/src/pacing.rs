@@ -30,10 +30,6 @@ const WINDOWS_TO_RISE: f64 = 25.0;
 const PERIOD: Duration = Duration::from_secs(60);
 const PERIODS: usize = 10;
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::LocalWork as Part;
-
 /// The local work of a node for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalWork {

@@ -30,7 +30,7 @@ pub use crate::attempt::Candidate;
 
 /// What the coordinator knows at the start of a write. All times are counted from there.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct PutPlan {
     pub coordinator: NodeId,
     /// The primaries in all layouts that are written, in order of preference. Includes the coordinator if it is one.
     pub primaries: Vec<Candidate>,
@@ -91,8 +91,8 @@ pub struct Answer {
 }
 
 #[derive(Debug, Clone)]
-pub struct Put {
-    plan: Plan,
+pub struct PutMachine {
+    plan: PutPlan,
     attempts: Attempts,
     /// The object has left the coordinator.
     is_sent: bool,
@@ -100,11 +100,11 @@ pub struct Put {
     last_step: Duration,
 }
 
-impl Put {
-    pub fn start(mut plan: Plan) -> (Put, Vec<Action>) {
+impl PutMachine {
+    pub fn start(mut plan: PutPlan) -> (PutMachine, Vec<Action>) {
         let (mut attempts, fallbacks) = (Attempts::new(&[]), std::mem::take(&mut plan.fallbacks));
         attempts.ask_own_store(plan.coordinator, own_role(&plan));
-        let mut put = Put { plan, attempts, is_sent: false, answered: false, last_step: Duration::ZERO };
+        let mut put = PutMachine { plan, attempts, is_sent: false, answered: false, last_step: Duration::ZERO };
         put.set_fallbacks(fallbacks);
         (put, vec![Action::Coordinate])
     }
@@ -117,7 +117,7 @@ impl Put {
         !is_success || now >= self.plan.give_up_after || self.plan.primaries.iter().any(is_doubtful)
     }
 
-    /// Replaces [`Plan::fallbacks`]. No fallback may have been asked yet.
+    /// Replaces [`PutPlan::fallbacks`]. No fallback may have been asked yet.
     pub fn set_fallbacks(&mut self, mut fallbacks: Vec<Candidate>) {
         fallbacks.retain(|candidate| candidate.node != self.plan.coordinator);
         self.attempts.set_fallbacks(fallbacks);
@@ -293,7 +293,7 @@ impl Put {
     }
 }
 
-fn own_role(plan: &Plan) -> Role {
+fn own_role(plan: &PutPlan) -> Role {
     let is_primary = plan.primaries.iter().any(|primary| primary.node == plan.coordinator);
     match plan.primaries.first() {
         Some(first) if !is_primary => Role::Fallback { stands_in_for: first.node },

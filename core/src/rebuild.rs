@@ -73,7 +73,7 @@ impl Rebuild {
     pub fn take_complete(&mut self, ring: &Ring, node: NodeId) -> Vec<Partition> {
         let is_full = |partition: &Partition, compared: &BTreeSet<NodeId>| {
             let others = others(ring, node, *partition).unwrap_or_default();
-            others.is_subset(compared) || (!compared.is_empty() && fault::is_on(Fault::FillFromOne))
+            others.is_subset(compared) || (!compared.is_empty() && fault::is_on(Fault::RebuildFromOne))
         };
         let full = self.0.iter().filter(|(partition, compared)| is_full(partition, compared));
         let full: Vec<Partition> = full.map(|(partition, _)| *partition).collect();

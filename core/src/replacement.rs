@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::ids::{DirectoryId, NodeId};
 use crate::layout::Member;
 use crate::name::Zone;
-use crate::ring::{Decree, Entry, Epoch, Ring};
+use crate::ring::{Epoch, LogDecree, LogEntry, Ring};
 
 /// On what grounds a directory asks for a member's place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,8 +74,8 @@ pub fn difference(member: &Member, zone: &Zone, address: &str) -> Option<String>
 
 /// The other members that have kept their directory since before this epoch. Each of them knows of every later round of
 /// tombstone GC.
-pub fn witnesses_since(log: &[Entry], epoch: Epoch, node: NodeId) -> BTreeSet<NodeId> {
-    let before: Vec<Entry> = log.iter().filter(|entry| entry.epoch < epoch).cloned().collect();
+pub fn witnesses_since(log: &[LogEntry], epoch: Epoch, node: NodeId) -> BTreeSet<NodeId> {
+    let before: Vec<LogEntry> = log.iter().filter(|entry| entry.epoch < epoch).cloned().collect();
     let (Ok(before), Ok(now)) = (Ring::of_log(&before), Ring::of_log(log)) else { return BTreeSet::new() };
     let others = now.members().into_keys().filter(|other| *other != node && !now.is_dead(*other));
     others.filter(|other| before.directory_of(*other) == now.directory_of(*other)).collect()
@@ -83,9 +83,9 @@ pub fn witnesses_since(log: &[Entry], epoch: Epoch, node: NodeId) -> BTreeSet<No
 
 /// The epoch in which another directory replaced a member's `directory`; none if that was its `successor`. From then on
 /// tombstone GC continued without `directory`, so it may hold values whose tombstones are gone.
-pub fn replaced_in(log: &[Entry], node: NodeId, directory: DirectoryId, successor: DirectoryId) -> Option<Epoch> {
+pub fn replaced_in(log: &[LogEntry], node: NodeId, directory: DirectoryId, successor: DirectoryId) -> Option<Epoch> {
     let registered = log.iter().filter_map(|entry| match &entry.decree {
-        Decree::Register { node: of, directory } if *of == node => Some((entry.epoch, *directory)),
+        LogDecree::Register { node: of, directory } if *of == node => Some((entry.epoch, *directory)),
         _ => None,
     });
     let registered: Vec<(Epoch, DirectoryId)> = registered.collect();

@@ -20,16 +20,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::clock::Clock;
-use crate::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused, coordinate};
+use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, coordinate};
 use crate::dot_generator::{DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::layout::Layout;
 use crate::name::ObjectKey;
-use crate::object::{GcReason, Object, Sibling, SiblingMode, Value};
+use crate::object::{GcReason, Object, Sibling, Value};
+use crate::options::Options as _;
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
 use crate::token::Partition;
@@ -38,8 +37,8 @@ use crate::tombstone_gc::{
 };
 use crate::tree::{Fingerprint, ReplicationClass};
 
-/// What is stored under a key. Encoded by position: the order of the fields is part of the disk format.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// What a node stores under a key.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
     pub object: Object,
     /// What this replica remembers of its own writes of the key (R2). Never sent, and deleted with the record.
@@ -49,17 +48,28 @@ pub struct Record {
     /// Primaries that have confirmed it.
     pub confirmed_by: BTreeSet<NodeId>,
     /// The ring to which the two sets above refer; none while both are empty.
-    #[serde(skip)]
     pub hinted_in: Option<Epoch>,
     /// Under which class the record has its leaf in the hash tree of its partition; none if it has no leaf.
-    #[serde(skip)]
     pub class: Option<ReplicationClass>,
     /// The round that has marked the record for deletion (R11). It has no leaf then.
-    #[serde(skip)]
     pub marked_by: Option<RoundId>,
+    pub options: RecordOptions,
+}
+
+crate::options! {
+    /// Further fields of a record. They are local to one replica and are never sent.
+    ///
+    /// A build that does not know an optional field drops it when it rewrites the record. A build that does not know a
+    /// required field neither reads nor changes the record.
+    pub struct RecordOptions {}
 }
 
 impl Record {
+    /// Whether the record or one of its values has options.
+    pub fn has_options(&self) -> bool {
+        !self.options.is_empty() || self.object.siblings().iter().any(|sibling| sibling.value.options().is_some())
+    }
+
     /// The entries that lead to this record from the store's indexes.
     fn index_entries(&self) -> IndexEntries {
         IndexEntries {
@@ -274,10 +284,10 @@ impl Replica {
     /// - A conditional write may not: after a crash, the condition would hold for a second writer.
     /// - A last-write-wins write may only if its timestamp is the wall clock's. The next write would repeat any other (R6).
     /// - A hint may not, and neither may a copy that tombstone GC has marked or guards. Their rules rely on synced state.
-    pub fn may_send_before_sync(&self, write: &Write) -> bool {
+    pub fn may_send_before_sync(&self, write: &Mutation) -> bool {
         let is_plain_copy = self.owners.confirmers.is_empty() && !self.is_guard && self.record.marked_by.is_none();
         let seen = self.record.object.greatest_stamp().max(write.seen.requests.greatest_stamp());
-        let keeps_order = write.mode == SiblingMode::Keep || seen < Some(write.wall);
+        let keeps_order = !write.kind.orders_by_time() || seen < Some(write.wall);
         is_plain_copy && !self.has_changed && write.condition.is_none() && keeps_order
     }
 
@@ -288,7 +298,7 @@ impl Replica {
     pub fn coordinate(
         &mut self,
         batch: &mut BatchContext,
-        write: Write,
+        write: Mutation,
         limits: &ObjectLimits,
     ) -> Result<Minted, Rejected> {
         if self.is_guard && !can_write(&self.record.object, &write) {
@@ -431,7 +441,7 @@ impl Replica {
                 if may_go && self.record.marked_by != Some(*id) {
                     (self.record.marked_by, self.has_changed) = (Some(*id), true);
                 }
-                may_go || fault::is_on(Fault::ReapWhilePrimaryLacks)
+                may_go || fault::is_on(Fault::GcWhilePrimaryLacks)
             }
             GcStep::Delete { id } => {
                 let is_marked = self.record.marked_by == Some(*id) && self.record.hints_for.is_empty();

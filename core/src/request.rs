@@ -8,7 +8,7 @@
 //!    sibling, and loses nothing.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
-//! contexts carry traces too ([`crate::object::Seen`]). Thus the ring depends on the clock alone: it contains the
+//! contexts carry traces too ([`crate::object::CausalContext`]). Thus the ring depends on the clock alone: it contains the
 //! youngest traces of all dots that the clock covers and no sibling has. Replicas with equal clocks are equal.
 
 use std::collections::BTreeSet;
@@ -16,9 +16,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::codec;
 use crate::hlc::Hlc;
 use crate::ids::RequestId;
 use crate::metadata::Metadata;
+use crate::object::ValueOptions;
+use crate::options::Options as _;
 
 /// Number of superseded requests that an object remembers.
 pub const RING_SIZE: usize = 8;
@@ -32,9 +35,13 @@ impl ValueHash {
         Self::tagged(1, &[value])
     }
 
-    pub fn of_annotated(value: &[u8], metadata: &Metadata) -> ValueHash {
-        // Metadata contains no zero byte.
-        Self::tagged(2, &[metadata.as_bytes(), &[0], value])
+    pub(crate) fn of_annotated(value: &[u8], metadata: &Metadata, options: &ValueOptions) -> ValueHash {
+        // A zero byte separates the parts, because metadata contains none.
+        if options.is_empty() {
+            Self::tagged(2, &[metadata.as_bytes(), &[0], value])
+        } else {
+            Self::tagged(3, &[metadata.as_bytes(), &[0], &codec::encode_short(options), value])
+        }
     }
 
     pub fn of_tombstone() -> ValueHash {

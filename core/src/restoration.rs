@@ -15,7 +15,7 @@ use crate::change::{Change, ChangeError};
 use crate::ids::{ClusterId, DirectoryId, NodeId};
 use crate::layout::Member;
 use crate::name::NodeName;
-use crate::ring::{Decree, Entry, Ring};
+use crate::ring::{LogDecree, LogEntry, Ring};
 
 /// Whether a member can use its directory, as it reports itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,12 +101,12 @@ pub fn log_of_copies(
     ring: &Ring,
     cluster: ClusterId,
     directories: &BTreeMap<NodeId, DirectoryId>,
-) -> Result<Vec<Entry>, ChangeError> {
+) -> Result<Vec<LogEntry>, ChangeError> {
     let first = ring.read().refounded(cluster, |node| ring.directory_of(node));
     let mut log = vec![Ring::first_entry(first.clone())];
     let mut restored = Ring::first(first)?;
     for (node, directory) in directories {
-        let entry = restored.entry(Decree::Register { node: *node, directory: *directory });
+        let entry = restored.entry(LogDecree::Register { node: *node, directory: *directory });
         restored = restored.after(&entry)?;
         log.push(entry);
     }

@@ -1,17 +1,17 @@
 //! The ring: the layouts that reads and writes use now, and how they change (R15, R16).
 //!
-//! The ring is a fold over a log of [`Decree`]s. The members choose each entry with Paxos ([`crate::paxos`]), so every
+//! The ring is a fold over a log of [`LogDecree`]s. The members choose each entry with Paxos ([`crate::paxos`]), so every
 //! node that has the same log has the same [`Ring`]. The number of entries is the [`Epoch`]. Every request between
 //! nodes carries it, and is served only by a node of the same epoch.
 //!
 //! A new layout replaces the old one in three steps:
 //!
-//! 1. [`Decree::Begin`] starts phase **dual**. Writes need a quorum in both layouts, and reads use the old one. Each
+//! 1. [`LogDecree::Begin`] starts phase **dual**. Writes need a quorum in both layouts, and reads use the old one. Each
 //!    new primary copies its data from the old primaries. These serve copies only in the new epoch, in which they
 //!    accept no more writes for the old layout alone.
-//! 2. [`Decree::Switch`] starts phase **switch**, once all copies are complete. Writes still need a quorum in both
+//! 2. [`LogDecree::Switch`] starts phase **switch**, once all copies are complete. Writes still need a quorum in both
 //!    layouts, and reads use the new one.
-//! 3. [`Decree::End`] removes the old layout, once no old primary serves reads of it.
+//! 3. [`LogDecree::End`] removes the old layout, once no old primary serves reads of it.
 //!
 //! [`crate::transition`] checks the conditions of steps 2 and 3.
 //!
@@ -27,7 +27,7 @@
 //!
 //! # Without a majority
 //!
-//! If a majority of the acceptors is lost for good, the survivors can only continue with [`Decree::Force`]: a `Begin`
+//! If a majority of the acceptors is lost for good, the survivors can only continue with [`LogDecree::Force`]: a `Begin`
 //! that all survivors have agreed to. The lost members may be alive after all, and choose something else for the same
 //! entry. So the survivors take a new cluster id, and the two clusters ignore each other from then on.
 
@@ -39,6 +39,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
+pub use crate::compat::{Decree, Entry};
 use crate::fault::{self, Fault};
 use crate::ids::{ClusterId, DirectoryId, NodeId};
 use crate::layout::{Layout, LayoutVersion, Member};
@@ -67,9 +68,10 @@ impl fmt::Display for EntryChecksum {
     }
 }
 
-/// A change of the ring.
+/// What an entry of the layout log decides. The position of a variant is its tag, so add new variants at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Decree {
+#[non_exhaustive]
+pub enum LogDecree {
     /// Starts the change to a new layout. The members in `dead` are lost with their disks, and nobody waits for them.
     Begin { layout: Layout, dead: BTreeSet<NodeId> },
     /// The new layout has all its copies, and reads use it.
@@ -80,35 +82,45 @@ pub enum Decree {
     Register { node: NodeId, directory: DirectoryId },
     /// A node that has left holds no copies any more (R11).
     Emptied(NodeId),
-    /// Like [`Decree::Begin`], but agreed to by all survivors after a majority was lost. The layout has a new cluster
+    /// Like [`LogDecree::Begin`], but agreed to by all survivors after a majority was lost. The layout has a new cluster
     /// id, so a lost member that comes back is not taken for a member.
     Force { layout: Layout, dead: BTreeSet<NodeId> },
 }
 
-impl Exclusion for Decree {
+impl LogDecree {
+    /// The new layout, if the decree starts a change to one.
+    pub fn layout(&self) -> Option<&Layout> {
+        match self {
+            LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } => Some(layout),
+            LogDecree::Switch(_) | LogDecree::End(_) | LogDecree::Register { .. } | LogDecree::Emptied(_) => None,
+        }
+    }
+}
+
+impl Exclusion for LogDecree {
     fn excluded(&self) -> Option<&BTreeSet<NodeId>> {
         match self {
-            Decree::Force { dead, .. } => Some(dead),
-            Decree::Begin { .. }
-            | Decree::Switch(_)
-            | Decree::End(_)
-            | Decree::Register { .. }
-            | Decree::Emptied(_) => None,
+            LogDecree::Force { dead, .. } => Some(dead),
+            LogDecree::Begin { .. }
+            | LogDecree::Switch(_)
+            | LogDecree::End(_)
+            | LogDecree::Register { .. }
+            | LogDecree::Emptied(_) => None,
         }
     }
 }
 
 /// A decree and its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct LogEntry {
     /// The epoch that begins with it.
     pub epoch: Epoch,
     /// The checksum of the previous entry; none for the first.
     pub parent: Option<EntryChecksum>,
-    pub decree: Decree,
+    pub decree: LogDecree,
 }
 
-impl Entry {
+impl LogEntry {
     pub fn checksum(&self) -> EntryChecksum {
         EntryChecksum(xxh3_64(&codec::encode(self)))
     }
@@ -256,28 +268,28 @@ impl Ring {
     ///
     /// # Errors
     /// [`InvalidDecree`] if the log does not begin with the first layout of a cluster, or contradicts itself.
-    pub fn of_log(log: &[Entry]) -> Result<Ring, InvalidDecree> {
-        let Some((Entry { decree: Decree::Begin { layout, .. }, .. }, rest)) = log.split_first() else {
+    pub fn of_log(log: &[LogEntry]) -> Result<Ring, InvalidDecree> {
+        let Some((LogEntry { decree: LogDecree::Begin { layout, .. }, .. }, rest)) = log.split_first() else {
             return Err(InvalidDecree::NotTheFirst);
         };
         rest.iter().try_fold(Ring::first(layout.clone())?, |ring, entry| ring.after(entry))
     }
 
     /// The first entry of the log of a cluster with this layout.
-    pub fn first_entry(layout: Layout) -> Entry {
-        Entry { epoch: Epoch(1), parent: None, decree: Decree::Begin { layout, dead: BTreeSet::new() } }
+    pub fn first_entry(layout: Layout) -> LogEntry {
+        LogEntry { epoch: Epoch(1), parent: None, decree: LogDecree::Begin { layout, dead: BTreeSet::new() } }
     }
 
     /// The next entry of the log, with this decree.
-    pub fn entry(&self, decree: Decree) -> Entry {
-        Entry { epoch: Epoch(self.epoch.0 + 1), parent: Some(self.tip), decree }
+    pub fn entry(&self, decree: LogDecree) -> LogEntry {
+        LogEntry { epoch: Epoch(self.epoch.0 + 1), parent: Some(self.tip), decree }
     }
 
     /// The ring after one more entry.
     ///
     /// # Errors
     /// [`InvalidDecree`] if the entry cannot be the next.
-    pub fn after(&self, entry: &Entry) -> Result<Ring, InvalidDecree> {
+    pub fn after(&self, entry: &LogEntry) -> Result<Ring, InvalidDecree> {
         if entry.epoch.0 != self.epoch.0 + 1 {
             return Err(InvalidDecree::OutOfOrder { at: self.epoch, found: entry.epoch });
         }
@@ -286,15 +298,15 @@ impl Ring {
         }
         let mut next = Ring { epoch: entry.epoch, tip: entry.checksum(), ..self.clone() };
         match &entry.decree {
-            Decree::Begin { layout, dead } => {
+            LogDecree::Begin { layout, dead } => {
                 next.check_cluster(layout)?;
                 next.begin(layout, dead)?;
             }
-            Decree::Force { layout, dead } => next.force(layout, dead)?,
-            Decree::Switch(version) => next.switch(*version)?,
-            Decree::End(version) => next.end(*version)?,
-            Decree::Register { node, directory } => next.register(*node, *directory)?,
-            Decree::Emptied(node) => next.emptied(*node)?,
+            LogDecree::Force { layout, dead } => next.force(layout, dead)?,
+            LogDecree::Switch(version) => next.switch(*version)?,
+            LogDecree::End(version) => next.end(*version)?,
+            LogDecree::Register { node, directory } => next.register(*node, *directory)?,
+            LogDecree::Emptied(node) => next.emptied(*node)?,
         }
         Ok(next)
     }
@@ -410,7 +422,7 @@ impl Ring {
     }
 
     /// Whether tombstones may be deleted: every node that may hold a copy is a member, so a round can ask it.
-    pub fn may_reap(&self) -> bool {
+    pub fn allows_tombstone_gc(&self) -> bool {
         let is_settled = self.phase() == Phase::Settled;
         is_settled && (self.handing_off.is_empty() || fault::is_on(Fault::ReviveDeparted))
     }

@@ -14,6 +14,8 @@
 //! Names and values are kept as text, so a node passes on settings that only a newer build knows. A cleared setting
 //! keeps its register for ever. Otherwise a merge could bring the old value back.
 
+mod any_setting;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -22,6 +24,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::any_setting::{AnySetting, SettingError};
 use crate::codec;
 use crate::coordinate::{MAX_OBJECT_BYTES, ObjectLimits};
 use crate::fault::{self, Fault};
@@ -38,7 +41,7 @@ pub const MAX_REMEMBERED: usize = 10_000;
 /// Upper limit of `max_siblings`.
 pub const MAX_SIBLINGS: usize = 10_000;
 
-/// A setting of a bucket.
+/// A default for the requests of a bucket, or a limit. This enum is frozen: add new settings to [`AnySetting`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Setting {
     /// Default read quorum.
@@ -89,7 +92,7 @@ pub enum InvalidSetting {
 }
 
 impl Setting {
-    /// The settings of the first release, which `starling bucket set` changes.
+    /// The settings that `starling bucket set` changes.
     pub const ALL: [Setting; 5] = [Setting::R, Setting::W, Setting::Ttl, Setting::MaxSiblings, Setting::MaxObjectSize];
     /// Riak's further properties of a bucket, which are changed over HTTP.
     pub const OF_RIAK: [Setting; 7] = [
@@ -314,18 +317,29 @@ impl Settings {
     /// Makes a change that is later than everything these settings contain.
     ///
     /// # Errors
-    /// [`InvalidSetting`], with nothing changed.
-    pub fn change(
+    /// [`SettingError`], with nothing changed.
+    pub fn apply(
+        &mut self,
+        bucket: &BucketName,
+        changes: &Changes,
+        now: WallTime,
+        by: DirectoryId,
+    ) -> Result<(), SettingError> {
+        for (name, text) in changes {
+            let setting: AnySetting = name.parse()?;
+            text.as_deref().map_or(Ok(()), |text| setting.check(text))?;
+        }
+        Ok(self.write_registers(bucket, changes, now, by)?)
+    }
+
+    /// The caller has checked the names and values of `changes`.
+    pub(crate) fn write_registers(
         &mut self,
         bucket: &BucketName,
         changes: &Changes,
         now: WallTime,
         by: DirectoryId,
     ) -> Result<(), InvalidSetting> {
-        for (name, text) in changes {
-            let setting: Setting = name.parse()?;
-            text.as_deref().map_or(Ok(()), |text| setting.check(text))?;
-        }
         // To clear a setting that was never set changes nothing.
         let known = |name| self.0.get(bucket).is_some_and(|registers| registers.contains_key(name));
         let changes: Vec<_> = changes.iter().filter(|(name, text)| text.is_some() || known(*name)).collect();

@@ -33,7 +33,7 @@
 //! others have deleted theirs, since all members had agreed.
 //!
 //! A node that has left may hold copies until it has handed them off, and no round can bind it. So there are no rounds
-//! until it is known to be empty, or declared dead ([`crate::ring::Ring::may_reap`]).
+//! until it is known to be empty, or declared dead ([`crate::ring::Ring::allows_tombstone_gc`]).
 //!
 //! # Expired objects
 //!
@@ -53,11 +53,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::coordinate::Write;
+use crate::coordinate::Mutation;
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::name::ObjectKey;
-use crate::object::{GcReason, Object, SiblingMode};
+use crate::object::{GcReason, Object};
 use crate::report::Refusal;
 use crate::ring::Epoch;
 use crate::token::Partition;
@@ -166,7 +166,7 @@ impl GcPromise {
 pub enum GcRole {
     Primary,
     /// It recovers its data, and may lack a version of the key (R8).
-    FillingPrimary,
+    RebuildingPrimary,
     Other,
 }
 
@@ -180,10 +180,10 @@ pub fn may_mark(held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> boo
 pub fn agrees(standing: GcRole, held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> bool {
     match standing {
         GcRole::Primary => {
-            let holds_it = holds_exactly(held, tombstone) || fault::is_on(Fault::ReapWhilePrimaryLacks);
+            let holds_it = holds_exactly(held, tombstone) || fault::is_on(Fault::GcWhilePrimaryLacks);
             holds_it && believes_gone(tombstone, expired)
         }
-        GcRole::FillingPrimary => false,
+        GcRole::RebuildingPrimary => false,
         GcRole::Other => held.is_unwritten(),
     }
 }
@@ -238,11 +238,8 @@ pub fn takes_in(guard: &Object, coming: &Object) -> Option<Object> {
 
 /// Whether a node without a record that is bound by `guard` can coordinate a write. It cannot if values would remain
 /// beside the new one, because it does not have them.
-pub fn can_write(guard: &Object, write: &Write) -> bool {
-    let covers = match write.mode {
-        SiblingMode::Keep => write.seen.clock.covers_all(guard.clock()),
-        SiblingMode::LastWriteWins => true,
-    };
+pub fn can_write(guard: &Object, write: &Mutation) -> bool {
+    let covers = write.kind.superseded(guard, write.seen.clone()).clock.covers_all(guard.clock());
     let is_repeated = guard.traces_of(write.request).next().is_some();
     guard.is_tombstone() || (covers && !is_repeated) || fault::is_on(Fault::MergeWithoutValues)
 }
@@ -290,7 +287,7 @@ impl GcLeader {
     ) -> GcLeader {
         let keys: BTreeSet<ObjectKey> = bound.round.tombstones.keys().cloned().collect();
         let asked = |nodes: BTreeSet<NodeId>| {
-            if fault::is_on(Fault::ReapByAge) { BTreeSet::from([leader]) } else { nodes }
+            if fault::is_on(Fault::GcByAge) { BTreeSet::from([leader]) } else { nodes }
         };
         let primaries = keys.iter().map(|key| (key.clone(), asked(primaries(key)))).collect();
         let (stage, left) = match &bound.ending {

@@ -24,12 +24,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::Lack;
 use crate::fault::{self, Fault};
 use crate::ids::{DirectoryId, NodeId};
 use crate::layout::{Layout, LayoutVersion};
 use crate::name::{BucketName, ObjectKey};
 use crate::quorum::ReplicaCount;
-use crate::ring::{Decree, Epoch, Phase, Ring};
+use crate::ring::{Epoch, LogDecree, Phase, Ring};
 use crate::token::Partition;
 
 /// Part of the data that a new primary has to copy.
@@ -48,10 +50,6 @@ pub struct Progress {
     /// The newest layout for which it has copied everything.
     pub copied: Option<LayoutVersion>,
 }
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::WaitReason as Lack;
 
 /// Why the ring waits for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,12 +120,12 @@ impl Ring {
     ///
     /// # Errors
     /// [`Waiting`] names the members that are not ready.
-    pub fn next_decree(&self, progress: &BTreeMap<NodeId, Progress>) -> Result<Option<Decree>, Waiting> {
+    pub fn next_decree(&self, progress: &BTreeMap<NodeId, Progress>) -> Result<Option<LogDecree>, Waiting> {
         let version = self.newest().version();
         match self.phase() {
             Phase::Settled => Ok(None),
-            Phase::Dual => self.may_switch(progress).map(|()| Some(Decree::Switch(version))),
-            Phase::Switch => self.may_end(progress).map(|()| Some(Decree::End(version))),
+            Phase::Dual => self.may_switch(progress).map(|()| Some(LogDecree::Switch(version))),
+            Phase::Switch => self.may_end(progress).map(|()| Some(LogDecree::End(version))),
         }
     }
 

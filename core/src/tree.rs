@@ -153,10 +153,6 @@ impl Sum {
     }
 }
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub use self::ReplicationClass as Breadth;
-
 /// The number of replicas that a bucket asks for. Keys of a bucket with two replicas are left out when a node is
 /// compared with the third primary. Most buckets ask for as many replicas as the cluster keeps, whatever their number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

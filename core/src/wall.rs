@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::Apart;
+
 /// The time that some wall clock shows, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
@@ -64,10 +67,6 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Its name in the first release.
-#[doc(hidden)]
-pub type Apart = ClockSkew;
-
 /// How far this node's clock is from the others. At least one of the two is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClockSkew {
@@ -92,10 +91,6 @@ impl ClockSkew {
         Some(ClockSkew { ahead: millis(median.saturating_neg()), behind: millis(median) })
     }
 }
-
-/// Its name in the first release.
-#[doc(hidden)]
-pub type WallWatch = ClockStepDetector;
 
 /// Detects that the wall clock was set, by comparing it with a clock that nobody can set.
 #[derive(Debug, Clone)]

@@ -29,7 +29,7 @@ pub struct Primary {
 
 /// What a node knows when it routes a write by one ring.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct RoutingPlan {
     /// In order of preference, without this node.
     pub primaries: Vec<Primary>,
     /// This node's place among the primaries, if it is one and has all data of the partition.
@@ -39,13 +39,13 @@ pub struct Plan {
     pub replica_timeout: Duration,
 }
 
-impl Plan {
+impl RoutingPlan {
     /// For a write that another node forwarded to this one. It is never forwarded a second time.
-    pub fn forwarded_here() -> Plan {
-        Plan { own_place: Some(0), ..Plan::default() }
+    pub fn forwarded_here() -> RoutingPlan {
+        RoutingPlan { own_place: Some(0), ..RoutingPlan::default() }
     }
 
-    /// Whether the routing depends on [`Plan::primaries`].
+    /// Whether the routing depends on [`RoutingPlan::primaries`].
     pub fn may_forward(&self) -> bool {
         self.own_place.is_none() || self.is_conditional
     }
@@ -128,7 +128,7 @@ pub struct WriteRouting {
 
 impl WriteRouting {
     /// Routes the write by a ring. To be called again when a newer ring is in effect.
-    pub fn begin(&mut self, plan: &Plan, time_left: Duration) -> Coordinator {
+    pub fn begin(&mut self, plan: &RoutingPlan, time_left: Duration) -> Coordinator {
         self.is_conditional = plan.is_conditional;
         self.replica_timeout = plan.replica_timeout;
         self.to_ask = plan.to_ask_first();

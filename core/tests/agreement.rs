@@ -7,7 +7,7 @@ use crate::support::versions::{rival, version};
 use crate::support::{NOW, cases, read_quorum};
 use proptest::prelude::*;
 use starling_core::agreement::{PrimaryReply, agreed};
-use starling_core::get::{Action, Answer, Event, Get, ReplicaState};
+use starling_core::get::{Action, Answer, Event, GetMachine, ReplicaState};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::quorum::Quorum;
@@ -38,7 +38,7 @@ fn agreement_of(replies: Vec<Reply>, quorum: Quorum) -> Option<Answer> {
 
 /// What the get machine answers, if it does so after exactly these replies.
 fn answer_of_machine(replies: &[Reply], quorum: Quorum) -> Option<Answer> {
-    let (mut machine, _) = Get::start(read_plan(quorum));
+    let (mut machine, _) = GetMachine::start(read_plan(quorum));
     let mut actions = Vec::new();
     for Reply { node, state, object } in replies.iter().cloned() {
         actions = machine.step(TOOK, Event::Reply { from: node, standing: state, object });
@@ -54,7 +54,7 @@ fn objects() -> impl Strategy<Value = Option<Object>> {
 }
 
 fn replies() -> impl Strategy<Value = Vec<Reply>> {
-    let state = prop_oneof![5 => Just(ReplicaState::Complete), 1 => Just(ReplicaState::Filling)];
+    let state = prop_oneof![5 => Just(ReplicaState::Complete), 1 => Just(ReplicaState::Rebuilding)];
     prop::collection::vec((state, objects()), 1..=3)
         .prop_map(|all| (1..).zip(all).map(|(node, (state, object))| reply(node, state, object)).collect())
 }
@@ -84,5 +84,5 @@ fn replicas_agree_only_if_they_are_enough_and_complete_and_hold_the_same() {
     assert_eq!(of(vec![complete(1, v1())]), None);
     assert_eq!(of(vec![complete(1, v1()), complete(2, Some(version(2)))]), None);
     assert_eq!(of(vec![complete(1, v1()), complete(2, None)]), None);
-    assert_eq!(of(vec![complete(1, v1()), reply(2, ReplicaState::Filling, v1())]), None);
+    assert_eq!(of(vec![complete(1, v1()), reply(2, ReplicaState::Rebuilding, v1())]), None);
 }

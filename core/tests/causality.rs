@@ -5,10 +5,10 @@
 use crate::support::cases;
 use crate::support::causality_model::{CausalityModel, PRIMARIES, REPLICAS, Sabotage, Step, Stop, What};
 use proptest::prelude::*;
-use starling_core::object::SiblingMode;
+use starling_core::kind::ValueKind;
 
-fn mode() -> impl Strategy<Value = SiblingMode> {
-    prop_oneof![Just(SiblingMode::Keep), Just(SiblingMode::LastWriteWins)]
+fn kind() -> impl Strategy<Value = ValueKind> {
+    prop_oneof![Just(ValueKind::Siblings), Just(ValueKind::LastWriteWins)]
 }
 
 fn replica() -> impl Strategy<Value = usize> {
@@ -60,16 +60,16 @@ proptest! {
 
     #[test]
     fn replicas_that_keep_their_disks_match_the_exact_history(
-        steps in prop::collection::vec(step_without_disk_loss(), 1..60), mode in mode()
+        steps in prop::collection::vec(step_without_disk_loss(), 1..60), kind in kind()
     ) {
-        CausalityModel::run(&steps, mode, None).map_err(TestCaseError::fail)?;
+        CausalityModel::run(&steps, kind, None).map_err(TestCaseError::fail)?;
     }
 
     #[test]
     fn replicas_that_lose_or_restore_disks_never_claim_writes_that_they_lack(
-        steps in prop::collection::vec(any_step(), 1..60), mode in mode()
+        steps in prop::collection::vec(any_step(), 1..60), kind in kind()
     ) {
-        CausalityModel::run(&steps, mode, None).map_err(TestCaseError::fail)?;
+        CausalityModel::run(&steps, kind, None).map_err(TestCaseError::fail)?;
     }
 
     #[test]
@@ -80,7 +80,7 @@ proptest! {
             steps.push(Step::Write { at: write, context: Some(round), what: What::Put, wall: 0 });
             steps.push(Step::Exchange { from: write, to: (write + copy) % PRIMARIES });
         }
-        let model = CausalityModel::run(&steps, SiblingMode::Keep, None).map_err(TestCaseError::fail)?;
+        let model = CausalityModel::run(&steps, ValueKind::Siblings, None).map_err(TestCaseError::fail)?;
         prop_assert_eq!(model.object(0).siblings().len(), 1);
     }
 }
@@ -96,14 +96,14 @@ fn write_after(at: usize, context: usize) -> Step {
 
 #[track_caller]
 fn run(steps: &[Step]) -> CausalityModel {
-    CausalityModel::run(steps, SiblingMode::Keep, None).unwrap_or_else(|violation| panic!("{violation}"))
+    CausalityModel::run(steps, ValueKind::Siblings, None).unwrap_or_else(|violation| panic!("{violation}"))
 }
 
 /// Checks that the steps pass with the rule, and that the checks notice when it is broken.
 #[track_caller]
 fn needs_the_rule(steps: &[Step], broken: Sabotage, noticed: &str) {
     run(steps);
-    let violation = CausalityModel::run(steps, SiblingMode::Keep, Some(broken))
+    let violation = CausalityModel::run(steps, ValueKind::Siblings, Some(broken))
         .expect_err("the checks did not notice the broken rule");
     assert!(violation.contains(noticed), "{violation}");
 }
@@ -187,7 +187,7 @@ fn an_old_copy_is_detected_by_its_run_and_starts_empty() {
         Step::Exchange { from: 0, to: 1 },
         Step::RollBack { at: 0 },
     ];
-    let mut model = CausalityModel::new(SiblingMode::Keep, None);
+    let mut model = CausalityModel::new(ValueKind::Siblings, None);
     for step in &steps {
         model.step(step).unwrap();
     }

@@ -10,7 +10,7 @@ use starling_core::layout::{BucketRules, Layout, LayoutError, Member};
 use starling_core::name::{BucketName, NodeName};
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
-use starling_core::ring::{Decree, InvalidDecree, Ring};
+use starling_core::ring::{InvalidDecree, LogDecree, Ring};
 
 use crate::support::copies;
 use crate::support::rings::{member, ring_of};
@@ -27,7 +27,7 @@ fn ring() -> Ring {
 fn decree(ring: &Ring, changes: &[Change]) -> Result<(Layout, BTreeSet<NodeId>), ChangeError> {
     let joining = [4, 5].map(|number| (name(number), member(number))).into();
     match ring.decree_of(changes, &joining)? {
-        Decree::Begin { layout, dead } => Ok((layout, dead)),
+        LogDecree::Begin { layout, dead } => Ok((layout, dead)),
         other => panic!("{other:?}"),
     }
 }
@@ -94,7 +94,7 @@ fn a_bucket_gets_its_rules_with_the_next_layout() {
 fn dead_members_can_be_removed_during_a_change() {
     let ring = ring();
     let (layout, dead) = decree(&ring, &[join(4), Change::Leave(name(3))]).unwrap();
-    let dual = ring.after(&ring.entry(Decree::Begin { layout, dead })).unwrap();
+    let dual = ring.after(&ring.entry(LogDecree::Begin { layout, dead })).unwrap();
     assert!(matches!(decree(&dual, &[join(5)]), Err(ChangeError::Decree(InvalidDecree::UnderWay(_)))));
     let (layout, dead) = decree(&dual, &[Change::Remove(name(3))]).unwrap();
     assert_eq!((members(&layout), dead), (vec![1, 2, 4], [NodeId(3)].into()));
@@ -105,7 +105,7 @@ fn dead_members_can_be_removed_during_a_change() {
 #[test]
 fn the_next_layout_has_the_registered_directories() {
     let ring = ring();
-    let register = Decree::Register { node: NodeId(2), directory: DirectoryId(202) };
+    let register = LogDecree::Register { node: NodeId(2), directory: DirectoryId(202) };
     let registered = ring.after(&ring.entry(register)).unwrap();
     let (layout, _) = decree(&registered, &[join(4)]).unwrap();
     assert_eq!(layout.members()[1].directory, DirectoryId(202));
@@ -146,7 +146,7 @@ fn a_node_that_has_left_and_is_lost_can_be_removed_by_name() {
     let ring = ring();
     let (layout, dead) = decree(&ring, &[Change::Leave(name(3))]).unwrap();
     let version = layout.version();
-    let decrees = [Decree::Begin { layout, dead }, Decree::Switch(version), Decree::End(version)];
+    let decrees = [LogDecree::Begin { layout, dead }, LogDecree::Switch(version), LogDecree::End(version)];
     let left = decrees.into_iter().fold(ring, |ring, decree| ring.after(&ring.entry(decree)).unwrap());
     assert_eq!(decree(&left, &[Change::Remove(name(3))]).unwrap().1, BTreeSet::from([NodeId(3)]));
     let joining = [(name(3), Member { node: NodeId(33), directory: DirectoryId(133), ..member(3) })].into();
@@ -154,15 +154,15 @@ fn a_node_that_has_left_and_is_lost_can_be_removed_by_name() {
     assert_eq!(again, Err(ChangeError::BringsHome(name(3))), "otherwise a removal by name would be ambiguous");
     let renamed = decree(&left, &[Change::Rename { name: name(1), to: name(3) }]);
     assert_eq!(renamed, Err(ChangeError::BringsHome(name(3))));
-    let emptied = left.after(&left.entry(Decree::Emptied(NodeId(3)))).unwrap();
+    let emptied = left.after(&left.entry(LogDecree::Emptied(NodeId(3)))).unwrap();
     assert_eq!(decree(&emptied, &[Change::Remove(name(3))]), Err(ChangeError::NoMember(name(3))));
 }
 
 #[test]
 fn a_plan_does_not_depend_on_the_end_of_a_handoff() {
     let settle = |ring: &Ring, layout: &Layout, dead: &BTreeSet<NodeId>| {
-        let begin = Decree::Begin { layout: layout.clone(), dead: dead.clone() };
-        [begin, Decree::Switch(layout.version()), Decree::End(layout.version())]
+        let begin = LogDecree::Begin { layout: layout.clone(), dead: dead.clone() };
+        [begin, LogDecree::Switch(layout.version()), LogDecree::End(layout.version())]
             .into_iter()
             .fold(ring.clone(), |ring, decree| ring.after(&ring.entry(decree)).unwrap())
     };
@@ -170,7 +170,7 @@ fn a_plan_does_not_depend_on_the_end_of_a_handoff() {
     let four = settle(&ring(), &four, &none);
     let (three, none) = decree(&four, &[Change::Leave(name(4))]).unwrap();
     let left = settle(&four, &three, &none);
-    let emptied = left.after(&left.entry(Decree::Emptied(NodeId(4)))).unwrap();
+    let emptied = left.after(&left.entry(LogDecree::Emptied(NodeId(4)))).unwrap();
     let weigh = [Change::Weigh { name: name(1), weight: 2 }];
     assert_eq!(decree(&left, &weigh), decree(&emptied, &weigh));
 }
@@ -179,7 +179,7 @@ fn a_plan_does_not_depend_on_the_end_of_a_handoff() {
 fn a_forced_removal_makes_the_survivors_a_new_cluster() {
     let dead = |numbers: &[u64]| numbers.iter().copied().map(name).collect::<BTreeSet<_>>();
     let ring = ring();
-    let Decree::Force { layout, dead: gone } = ring.force_of(&dead(&[2, 3]), ClusterId(8)).unwrap() else {
+    let LogDecree::Force { layout, dead: gone } = ring.force_of(&dead(&[2, 3]), ClusterId(8)).unwrap() else {
         panic!("not a forced decree")
     };
     assert_eq!((members(&layout), layout.cluster()), (vec![1], ClusterId(8)));
@@ -190,10 +190,10 @@ fn a_forced_removal_makes_the_survivors_a_new_cluster() {
     assert_eq!(ring.force_of(&dead(&[]), ClusterId(8)), Err(ChangeError::Nothing));
     assert_eq!(ring.force_of(&dead(&[1, 2, 3]), ClusterId(8)), Err(ChangeError::Layout(LayoutError::NoMembers)));
 
-    let entry = ring.entry(Decree::Force { layout: layout.clone(), dead: gone });
+    let entry = ring.entry(LogDecree::Force { layout: layout.clone(), dead: gone });
     assert_eq!(ring.layout_of_survivors(&dead(&[2, 3]), &entry), Some(&layout));
     assert_eq!(ring.layout_of_survivors(&dead(&[2]), &entry), None, "more members were removed");
     let (without, gone) = decree(&ring, &[Change::Remove(name(2))]).unwrap();
-    let removed = ring.entry(Decree::Begin { layout: without, dead: gone });
+    let removed = ring.entry(LogDecree::Begin { layout: without, dead: gone });
     assert_eq!(ring.layout_of_survivors(&dead(&[2]), &removed), None, "this was a regular removal");
 }

@@ -6,7 +6,7 @@ mod support;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 use starling_core::fault::{Fault, switch_on};
-use starling_core::object::SiblingMode;
+use starling_core::kind::ValueKind;
 use support::causality_model::{CausalityModel, Step, What};
 use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_model, routing_model};
 
@@ -30,7 +30,7 @@ fn violation<W: std::fmt::Debug>(
 /// A single test, because a fault is switched on for the whole process.
 #[test]
 fn the_models_notice_deliberate_faults() {
-    for fault in [Fault::CountFilling, Fault::CountFallbackNotFound] {
+    for fault in [Fault::CountRebuilding, Fault::CountFallbackNotFound] {
         println!("{fault}: {}", violation(fault, get_model::scenarios(), get_model::Scenario::run));
     }
     let fault = Fault::FallbackCountsAsPrimary;
@@ -40,7 +40,7 @@ fn the_models_notice_deliberate_faults() {
         Step::Write { at: 0, context: None, what: What::Put, wall: 0 },
         Step::SendAndCrash { at: 0, context: None, wall: 0 },
     ];
-    let run = |steps: &[Step; 2]| CausalityModel::run(steps, SiblingMode::Keep, None).map(drop);
+    let run = |steps: &[Step; 2]| CausalityModel::run(steps, ValueKind::Siblings, None).map(drop);
     assert!(violation(fault, Just(steps), run).contains("was never rolled back"));
     let fault = Fault::ForgetSilentForward;
     println!("{fault}: {}", violation(fault, routing_model::scenarios(), routing_model::Scenario::run));
@@ -50,8 +50,8 @@ fn the_models_notice_deliberate_faults() {
         Fault::SwitchBeforeCopied,
         Fault::WriteToOneLayout,
         Fault::PullTooEarly,
-        Fault::CountFilling,
-        Fault::FillFromOne,
+        Fault::CountRebuilding,
+        Fault::RebuildFromOne,
         Fault::DropMarkerUnseen,
         Fault::ConfirmByOldRing,
     ];
@@ -61,8 +61,8 @@ fn the_models_notice_deliberate_faults() {
     let fault = Fault::HideByOwnClock;
     println!("{fault}: {}", violation(fault, expiry_model::scenarios(), expiry_model::Scenario::run));
     let gc_faults = [
-        Fault::ReapByAge,
-        Fault::ReapWhilePrimaryLacks,
+        Fault::GcByAge,
+        Fault::GcWhilePrimaryLacks,
         Fault::ForgetBindingAnswer,
         Fault::ForgetRoundsOver,
         Fault::ReviveDeparted,

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use starling_core::coordinate::{Write, coordinate};
+use starling_core::coordinate::{Mutation, coordinate};
 use starling_core::dot_generator::OwnCounter;
 use starling_core::expiry::{CLOCK_PRECISION, ExpiryTime, KnownClocks};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, RequestId};
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{CausalContext, Object, Value};
 use starling_core::wall::WallTime;
 
 use crate::support::reachable::{minter, states, steps};
@@ -32,7 +33,7 @@ proptest! {
 
     #[test]
     fn a_context_covers_everything_unless_the_node_has_only_its_own_clock(steps in steps(), now in 0..3_000_u64) {
-        for object in states(&steps, SiblingMode::Keep) {
+        for object in states(&steps, ValueKind::Siblings) {
             prop_assert_eq!(object.seen_at(&ExpiryTime::agreed(WallTime(now))), object.seen());
         }
     }
@@ -40,7 +41,7 @@ proptest! {
     #[test]
     fn a_node_that_has_only_its_own_clock_doubts_nothing_but_expired_values(steps in steps(), now in 0..3_000_u64) {
         let time = alone(WallTime(now), Duration::ZERO);
-        for object in states(&steps, SiblingMode::Keep) {
+        for object in states(&steps, ValueKind::Siblings) {
             for sibling in object.siblings().iter().filter(|sibling| time.doubts(sibling)) {
                 prop_assert!(sibling.value.until().is_some_and(|until| until <= time.now));
             }
@@ -55,12 +56,12 @@ fn alone(own: WallTime, uptime: Duration) -> ExpiryTime {
 
 /// A write by the node that holds this object. `own` is its counter, which is none after a restart without peers (R3).
 fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: WallTime, seen: CausalContext) {
-    let write = Write {
-        value: Value::Expiring { bytes: format!("v{number}").into(), until: now.after(DAY) },
+    let write = Mutation {
+        value: Value::live(format!("v{number}").into()).expiring_at(now.after(DAY)),
         seen,
         request: RequestId(number.into()),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(now.0),
         fresh_birth: Birth(number),
     };
@@ -69,7 +70,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
 
 fn values(object: &Object, now: WallTime) -> Vec<&[u8]> {
     object
-        .present(SiblingMode::Keep, now)
+        .present(ValueKind::Siblings, now)
         .iter()
         .filter_map(|sibling| sibling.value.bytes())
         .map(AsRef::as_ref)

@@ -10,20 +10,20 @@ use crate::support::transcript::{DEADLINE, GIVEN_UP, SLOW, candidate, describe, 
 use crate::support::versions::{name_of, rival, version};
 use crate::support::{cases, ms, read_quorum};
 use proptest::prelude::*;
-use starling_core::get::{Action, Answer, Event, Get, HintHolder, Plan, ReplicaState};
+use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder, ReplicaState};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::preference::LayoutQuorum;
 use starling_core::quorum::Quorum;
 use starling_core::report::{Failure, Refusal, Role};
 
-fn waiting(quorum: Quorum) -> Plan {
-    Plan { wait_for_repair: true, ..read_plan(quorum) }
+fn waiting(quorum: Quorum) -> GetPlan {
+    GetPlan { wait_for_repair: true, ..read_plan(quorum) }
 }
 
-fn hinted(primary: u64, holder: u64) -> Plan {
+fn hinted(primary: u64, holder: u64) -> GetPlan {
     let hinted = vec![HintHolder { primary: NodeId(primary), holder: NodeId(holder) }];
-    Plan { hinted, ..read_plan(r("2")) }
+    GetPlan { hinted, ..read_plan(r("2")) }
 }
 
 fn r(r: &str) -> Quorum {
@@ -32,18 +32,18 @@ fn r(r: &str) -> Quorum {
 
 /// A read, step by step.
 #[derive(Clone)]
-struct Transcript(Get);
+struct Transcript(GetMachine);
 
 impl Transcript {
     #[track_caller]
-    fn of(plan: Plan, expected: &str) -> Transcript {
-        let (get, actions) = Get::start(plan);
+    fn of(plan: GetPlan, expected: &str) -> Transcript {
+        let (get, actions) = GetMachine::start(plan);
         assert_eq!(describe(&actions, describe_action), expected);
         Transcript(get)
     }
 
     /// A read that starts by asking all primaries.
-    fn plain(plan: Plan) -> Transcript {
+    fn plain(plan: GetPlan) -> Transcript {
         Transcript::of(plan, "ask n1, ask n2, ask n3")
     }
 
@@ -67,7 +67,7 @@ fn not_found(node: u64) -> Event {
 }
 
 fn filling(node: u64, object: Option<Object>) -> Event {
-    Event::Reply { from: NodeId(node), standing: ReplicaState::Filling, object }
+    Event::Reply { from: NodeId(node), standing: ReplicaState::Rebuilding, object }
 }
 
 fn unreachable(node: u64) -> Event {
@@ -113,7 +113,7 @@ fn a_read_is_answered_by_its_quorum_and_ends_when_all_have_answered() {
 
 #[test]
 fn a_single_node_serves_reads() {
-    let alone = Plan { primaries: vec![candidate(1)], fallbacks: vec![], ..read_plan(read_quorum("all", "all", 1)) };
+    let alone = GetPlan { primaries: vec![candidate(1)], fallbacks: vec![], ..read_plan(read_quorum("all", "all", 1)) };
     let mut read = Transcript::of(alone, "ask n1");
     read.at(1, not_found(1), "answer nothing by 1+0 (n1 not found)");
     assert!(read.0.is_done());
@@ -255,7 +255,7 @@ fn after_the_answer_no_further_fallback_is_asked() {
 
 #[test]
 fn a_read_asks_at_most_two_fallbacks_for_each_primary() {
-    let alone = Plan { primaries: vec![candidate(1)], ..read_plan(read_quorum("1", "default", 1)) };
+    let alone = GetPlan { primaries: vec![candidate(1)], ..read_plan(read_quorum("1", "default", 1)) };
     let mut read = Transcript::of(alone, "ask n1");
     read.at(1, unreachable(1), "ask n4");
     read.at(2, not_found(4), "ask n5");
@@ -318,7 +318,7 @@ fn a_primary_that_lacks_writes_counts_when_the_others_are_overdue() {
 
 #[test]
 fn a_primary_that_lacks_writes_counts_at_the_deadline() {
-    let plan = Plan { deadline: ms(SLOW / 2), ..hinted(1, 6) };
+    let plan = GetPlan { deadline: ms(SLOW / 2), ..hinted(1, 6) };
     let mut read = Transcript::of(plan, "ask n1, ask n2, ask n3, ask n6");
     read.at(1, found(1, version(1)), "");
     read.at(2, found(2, version(1)), "");
@@ -364,7 +364,7 @@ fn a_fallback_is_asked_when_all_primaries_have_replied_and_none_counts() {
 
 #[test]
 fn a_replica_that_does_not_count_is_not_replaced_at_the_deadline() {
-    let mut read = Transcript::plain(Plan { deadline: ms(SLOW / 2), ..read_plan(r("2")) });
+    let mut read = Transcript::plain(GetPlan { deadline: ms(SLOW / 2), ..read_plan(r("2")) });
     read.at(1, filling(1, None), "");
     read.at(SLOW / 2, filling(2, None), "no quorum for nothing by 0+0 (n1 not found, n2 not found, n3 pending)");
 }
@@ -467,7 +467,8 @@ fn a_stale_fallback_counts_only_after_its_repair() {
 fn after_a_failed_repair_a_late_reply_or_the_next_fallback_completes_the_quorum_of_another_layout() {
     let both = LayoutQuorum { primaries: vec![NodeId(1), NodeId(2)], quorum: r("2") };
     let primaries = vec![candidate(1), candidate(2)];
-    let mut read = Transcript::of(Plan { primaries, repair_quorums: vec![both], ..waiting(r("1")) }, "ask n1, ask n2");
+    let mut read =
+        Transcript::of(GetPlan { primaries, repair_quorums: vec![both], ..waiting(r("1")) }, "ask n1, ask n2");
     read.at(1, found(1, version(2)), "");
     read.at(GIVEN_UP, Event::Tick, "ask n4");
     read.at(GIVEN_UP + 1, found(4, version(1)), "repair n4 with v2 for n2");
@@ -482,7 +483,8 @@ fn after_a_failed_repair_a_late_reply_or_the_next_fallback_completes_the_quorum_
 fn while_no_replica_needs_a_repair_a_further_reply_becomes_part_of_the_result() {
     let both = LayoutQuorum { primaries: vec![NodeId(1), NodeId(2)], quorum: r("2") };
     let primaries = vec![candidate(1), candidate(2)];
-    let mut read = Transcript::of(Plan { primaries, repair_quorums: vec![both], ..waiting(r("1")) }, "ask n1, ask n2");
+    let mut read =
+        Transcript::of(GetPlan { primaries, repair_quorums: vec![both], ..waiting(r("1")) }, "ask n1, ask n2");
     read.at(1, found(1, version(1)), "");
     read.at(2, Event::Tick, "");
     read.at(3, found(2, version(2)), "repair n1 with v2");
@@ -501,7 +503,7 @@ fn a_read_does_not_repair_a_fallback_without_a_copy() {
 
 #[test]
 fn waiting_for_repair_fails_at_the_deadline_if_the_quorum_lacks_the_result() {
-    let mut read = Transcript::plain(Plan { deadline: ms(SLOW / 2), ..waiting(r("2")) });
+    let mut read = Transcript::plain(GetPlan { deadline: ms(SLOW / 2), ..waiting(r("2")) });
     read.at(1, found(1, version(2)), "");
     read.at(SLOW / 2 - 1, found(2, version(1)), "");
     read.at(SLOW / 2, Event::Tick, "repair n2 with v2, no quorum for v2 by 1+0 (n1 found, n2 found, n3 pending)");
@@ -509,7 +511,7 @@ fn waiting_for_repair_fails_at_the_deadline_if_the_quorum_lacks_the_result() {
 
 #[test]
 fn a_read_fails_at_the_deadline() {
-    let mut read = Transcript::plain(Plan { deadline: ms(50), ..read_plan(r("2")) });
+    let mut read = Transcript::plain(GetPlan { deadline: ms(50), ..read_plan(r("2")) });
     read.at(1, found(1, version(1)), "");
     read.at(SLOW, Event::Tick, "ask n4, ask n5");
     read.at(40, Event::Tick, "ask n6");
@@ -536,7 +538,7 @@ fn repeated_events_change_nothing() {
 
 #[test]
 fn infinite_timeouts_are_possible() {
-    let mut plan = Plan { give_up_after: Duration::MAX, ..read_plan(r("all")) };
+    let mut plan = GetPlan { give_up_after: Duration::MAX, ..read_plan(r("all")) };
     plan.primaries[1].slow_after = Duration::MAX;
     let mut read = Transcript::plain(plan);
     read.wakes(1, Some(SLOW));

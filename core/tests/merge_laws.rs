@@ -6,28 +6,29 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::condition::{Condition, ConditionNotMet, RequestIdentity};
-use starling_core::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused, coordinate};
+use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, coordinate};
 use starling_core::dot_generator::OwnCounter;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, RequestId};
-use starling_core::object::{CausalContext, GcReason, Object, Sibling, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{CausalContext, GcReason, Object, Sibling, Value};
 use starling_core::request::RING_SIZE;
 use starling_core::wall::WallTime;
 
 use crate::support::reachable::{minter, states, steps};
 use crate::support::{NOW, UNLIMITED, cases, includes};
 
-fn mode() -> impl Strategy<Value = SiblingMode> {
-    prop_oneof![Just(SiblingMode::Keep), Just(SiblingMode::LastWriteWins)]
+fn kind() -> impl Strategy<Value = ValueKind> {
+    prop_oneof![Just(ValueKind::Siblings), Just(ValueKind::LastWriteWins)]
 }
 
 /// All states of one history.
 fn history() -> impl Strategy<Value = Vec<Object>> {
-    (steps(), mode()).prop_map(|(steps, mode)| states(&steps, mode))
+    (steps(), kind()).prop_map(|(steps, kind)| states(&steps, kind))
 }
 
 fn last_write_wins_history() -> impl Strategy<Value = Vec<Object>> {
-    steps().prop_map(|steps| states(&steps, SiblingMode::LastWriteWins))
+    steps().prop_map(|steps| states(&steps, ValueKind::LastWriteWins))
 }
 
 fn merged(one: &Object, other: &Object) -> Object {
@@ -40,40 +41,40 @@ fn merged(one: &Object, other: &Object) -> Object {
 const NEW: u64 = 1_000_000;
 
 /// A write by a node whose clock is behind. It starts a history named after the request.
-fn write(request: u64, value: &[u8], seen: &CausalContext, mode: SiblingMode) -> Write {
-    Write {
-        value: Value::Live(value.to_vec().into()),
+fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> Mutation {
+    Mutation {
+        value: Value::live(value.to_vec().into()),
         seen: seen.clone(),
         request: RequestId(request.into()),
         condition: None,
-        mode,
+        kind,
         wall: Hlc::from_millis(0),
         fresh_birth: Birth(NEW + request),
     }
 }
 
-fn write_after(request: u64, value: &[u8], seen: &CausalContext) -> Write {
-    write(request, value, seen, SiblingMode::Keep)
+fn write_after(request: u64, value: &[u8], seen: &CausalContext) -> Mutation {
+    write(request, value, seen, ValueKind::Siblings)
 }
 
-fn blind_write(request: u64, value: &[u8]) -> Write {
+fn blind_write(request: u64, value: &[u8]) -> Mutation {
     write_after(request, value, &CausalContext::default())
 }
 
 /// A last-write-wins write without a context.
-fn lww(request: u64, value: &[u8], wall: u64) -> Write {
-    Write {
+fn lww(request: u64, value: &[u8], wall: u64) -> Mutation {
+    Mutation {
         wall: Hlc::from_millis(wall),
-        ..write(request, value, &CausalContext::default(), SiblingMode::LastWriteWins)
+        ..write(request, value, &CausalContext::default(), ValueKind::LastWriteWins)
     }
 }
 
-fn at(replica: usize, object: &mut Object, write: Write) -> Result<Coordinated, WriteRefused> {
+fn at(replica: usize, object: &mut Object, write: Mutation) -> Result<Coordinated, WriteRefused> {
     coordinate(object, &mut None, write, &minter(replica), &UNLIMITED)
 }
 
 /// The merge of writes that were coordinated by different replicas at the same time.
-fn concurrent(writes: impl IntoIterator<Item = Write>) -> Object {
+fn concurrent(writes: impl IntoIterator<Item = Mutation>) -> Object {
     let mut all = Object::default();
     for (replica, write) in writes.into_iter().enumerate() {
         let mut copy = Object::default();
@@ -84,26 +85,21 @@ fn concurrent(writes: impl IntoIterator<Item = Write>) -> Object {
 }
 
 fn expiring(until: u64) -> Value {
-    Value::Expiring { bytes: "v".into(), until: WallTime(until) }
+    Value::live("v".into()).expiring_at(WallTime(until))
 }
 
 fn shown(object: &Object) -> Vec<String> {
-    let mut values: Vec<String> = object.present(SiblingMode::Keep, NOW).into_iter().map(text).collect();
+    let mut values: Vec<String> = object.present(ValueKind::Siblings, NOW).into_iter().map(text).collect();
     values.sort();
     values
 }
 
 fn winner(object: &Object) -> Vec<String> {
-    object.present(SiblingMode::LastWriteWins, NOW).into_iter().map(text).collect()
+    object.present(ValueKind::LastWriteWins, NOW).into_iter().map(text).collect()
 }
 
 fn text(sibling: &Sibling) -> String {
-    match &sibling.value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
-            String::from_utf8_lossy(bytes).into_owned()
-        }
-        Value::Tombstone => "deleted".to_owned(),
-    }
+    sibling.value.bytes().map_or("deleted".into(), |bytes| String::from_utf8_lossy(bytes)).into_owned()
 }
 
 proptest! {
@@ -160,7 +156,7 @@ proptest! {
             let mut by_age: Vec<&Sibling> = state.siblings().iter().collect();
             by_age.sort_by_key(|sibling| (first_try(sibling), sibling.dot));
             let winner = by_age.pop().filter(|sibling| sibling.is_live(NOW));
-            prop_assert_eq!(state.present(SiblingMode::LastWriteWins, NOW), Vec::from_iter(winner));
+            prop_assert_eq!(state.present(ValueKind::LastWriteWins, NOW), Vec::from_iter(winner));
         }
     }
 
@@ -170,26 +166,26 @@ proptest! {
     ) {
         let before = pick.get(&states);
         let mut after = before.clone();
-        let last = write(NEW, b"the last", &CausalContext::default(), SiblingMode::LastWriteWins);
-        let last = Write { wall: Hlc::from_millis(wall), ..last };
+        let last = write(NEW, b"the last", &CausalContext::default(), ValueKind::LastWriteWins);
+        let last = Mutation { wall: Hlc::from_millis(wall), ..last };
         prop_assert_eq!(at(0, &mut after, last), Ok(Coordinated::Minted));
         prop_assert_eq!(after.siblings().len(), 1, "it covers all that was held");
-        let shown = after.present(SiblingMode::LastWriteWins, NOW);
+        let shown = after.present(ValueKind::LastWriteWins, NOW);
         prop_assert_eq!(shown.len(), 1);
-        prop_assert_eq!(&shown[0].value, &Value::Live("the last".into()));
+        prop_assert_eq!(&shown[0].value, &Value::live("the last".into()));
         prop_assert!(before.greatest_stamp().is_none_or(|greatest| shown[0].stamp > greatest));
         prop_assert!(before.siblings().iter().all(|superseded| shown[0].stamp > superseded.stamp));
         for earlier in &states {
             if includes(before, earlier) {
                 let both = merged(&after, earlier);
-                prop_assert_eq!(both.present(SiblingMode::LastWriteWins, NOW), shown.clone());
+                prop_assert_eq!(both.present(ValueKind::LastWriteWins, NOW), shown.clone());
             }
         }
     }
 
     #[test]
     fn a_write_with_a_context_removes_exactly_what_the_context_covers(
-        states in steps().prop_map(|steps| states(&steps, SiblingMode::Keep)), picks in any::<[Index; 2]>()
+        states in steps().prop_map(|steps| states(&steps, ValueKind::Siblings)), picks in any::<[Index; 2]>()
     ) {
         let (before, context) = (picks[0].get(&states), picks[1].get(&states).seen());
         let mut after = before.clone();
@@ -204,12 +200,12 @@ proptest! {
     #[test]
     fn limits_refuse_only_writes_that_add_siblings_or_bytes(
         states in history(), pick in any::<Index>(), context in any::<Option<Index>>(),
-        siblings in 0usize..6, bytes in 0usize..80, size in 0usize..40, mode in mode()
+        siblings in 0usize..6, bytes in 0usize..80, size in 0usize..40, kind in kind()
     ) {
         let before = pick.get(&states);
         let limits = ObjectLimits { siblings, bytes };
         let seen = context.map(|context| context.get(&states).seen()).unwrap_or_default();
-        let write = write(NEW, &vec![b'n'; size], &seen, mode);
+        let write = write(NEW, &vec![b'n'; size], &seen, kind);
         let (mut after, mut own_counter) = (before.clone(), None);
         let (mut unlimited, mut unlimited_counter) = (before.clone(), None);
         coordinate(&mut unlimited, &mut unlimited_counter, write.clone(), &minter(0), &UNLIMITED)
@@ -245,19 +241,19 @@ proptest! {
         prop_assert_eq!(resolved.siblings().len(), 1);
 
         let mut deleted = crowded.clone();
-        let deletion = Write { value: Value::Tombstone, ..write_after(NEW, b"", &crowded.seen()) };
+        let deletion = Mutation { value: Value::Tombstone, ..write_after(NEW, b"", &crowded.seen()) };
         prop_assert_eq!(coordinate(&mut deleted, &mut None, deletion, &minter(0), &limits), Ok(Coordinated::Minted));
-        prop_assert!(deleted.is_deleted(SiblingMode::Keep, NOW));
+        prop_assert!(deleted.is_deleted(ValueKind::Siblings, NOW));
     }
 
     #[test]
     fn a_retry_changes_nothing(
-        states in history(), pick in any::<Index>(), mode in mode()
+        states in history(), pick in any::<Index>(), kind in kind()
     ) {
         let state = pick.get(&states);
         for sibling in state.siblings() {
             let (value, request) = (sibling.value.clone(), sibling.request);
-            let repeated = Write { value, request, ..write(NEW, b"", &CausalContext::default(), mode) };
+            let repeated = Mutation { value, request, ..write(NEW, b"", &CausalContext::default(), kind) };
             let mut after = state.clone();
             prop_assert_eq!(at(0, &mut after, repeated), Ok(Coordinated::Repeated));
             prop_assert_eq!(&after, state);
@@ -266,16 +262,16 @@ proptest! {
 
     #[test]
     fn a_conditional_write_succeeds_exactly_if_its_condition_holds(
-        states in history(), picks in any::<[Index; 2]>(), mode in mode()
+        states in history(), picks in any::<[Index; 2]>(), kind in kind()
     ) {
         let (before, read) = (picks[0].get(&states), picks[1].get(&states));
         let conditions =
-            [(Condition::Absent, before.present(mode, NOW).is_empty()), (Condition::Unchanged, includes(read, before))];
+            [(Condition::Absent, before.present(kind, NOW).is_empty()), (Condition::Unchanged, includes(read, before))];
         for (condition, met) in conditions {
-            let write = write(NEW, b"new", &read.seen(), mode);
-            let write = Write { condition: Some(condition), wall: Hlc::from_millis(NOW.0), ..write };
+            let write = write(NEW, b"new", &read.seen(), kind);
+            let write = Mutation { condition: Some(condition), wall: Hlc::from_millis(NOW.0), ..write };
             let asked = RequestIdentity { request: write.request, value_hash: write.value.hash() };
-            let after_read = condition.before_write(asked, before, &write.seen, mode, NOW);
+            let after_read = condition.before_write(asked, before, &write.seen, kind, NOW);
             prop_assert_eq!(after_read, if met { Ok(Some(condition)) } else { Err(ConditionNotMet { condition }) });
             let (mut after, mut own_counter) = (before.clone(), None);
             let written = coordinate(&mut after, &mut own_counter, write.clone(), &minter(0), &UNLIMITED);
@@ -291,7 +287,7 @@ proptest! {
 
     #[test]
     fn a_retry_of_a_conditional_write_succeeds_if_another_replica_has_carried_it_out(
-        states in history(), picks in any::<[Index; 2]>(), mode in mode()
+        states in history(), picks in any::<[Index; 2]>(), kind in kind()
     ) {
         let (own, elsewhere) = (picks[0].get(&states), picks[1].get(&states));
         let found = merged(own, elsewhere);
@@ -299,9 +295,9 @@ proptest! {
         for sibling in elsewhere.siblings().iter().filter(is_remembered) {
             let asked = RequestIdentity { request: sibling.request, value_hash: sibling.value_hash };
             for condition in [Condition::Absent, Condition::Unchanged] {
-                let left = condition.before_write(asked, &found, &CausalContext::default(), mode, NOW);
+                let left = condition.before_write(asked, &found, &CausalContext::default(), kind, NOW);
                 let (value, request) = (sibling.value.clone(), sibling.request);
-                let again = Write { condition: left.unwrap(), value, request, ..write(NEW, b"", &CausalContext::default(), mode) };
+                let again = Mutation { condition: left.unwrap(), value, request, ..write(NEW, b"", &CausalContext::default(), kind) };
                 let mut after = own.clone();
                 prop_assert!(at(0, &mut after, again).is_ok());
             }
@@ -379,7 +375,7 @@ fn a_late_retry_of_a_superseded_write_stays_hidden_until_the_next_write_removes_
 fn a_context_carries_the_requests_that_it_supersedes() {
     let (mut here, mut there, mut elsewhere) = (Object::default(), Object::default(), Object::default());
     at(0, &mut here, blind_write(1, b"x")).unwrap();
-    let delete = Write { value: Value::Tombstone, ..write_after(2, b"", &here.seen()) };
+    let delete = Mutation { value: Value::Tombstone, ..write_after(2, b"", &here.seen()) };
     at(1, &mut there, delete).unwrap();
     // The third replica learns everything from the second, which never had `x`.
     elsewhere.merge(&there);
@@ -409,14 +405,14 @@ fn a_retry_that_the_ring_has_forgotten_adds_one_sibling() {
         at(0, &mut object, next).unwrap();
     }
     assert_eq!(at(0, &mut object.clone(), blind_write(1, b"v")), Ok(Coordinated::Repeated), "the oldest in the ring");
-    let forgotten = Write { fresh_birth: Birth(1), ..blind_write(0, b"v") };
+    let forgotten = Mutation { fresh_birth: Birth(1), ..blind_write(0, b"v") };
     assert_eq!(at(0, &mut object, forgotten), Ok(Coordinated::Minted));
     assert_eq!(shown(&object), ["v", "v"]);
 }
 
 #[test]
 fn the_timestamp_of_a_write_is_greater_than_all_that_it_supersedes() {
-    let by_a_fast_clock = Write { wall: Hlc::from_millis(1000), ..blind_write(1, b"x") };
+    let by_a_fast_clock = Mutation { wall: Hlc::from_millis(1000), ..blind_write(1, b"x") };
     let (mut here, mut there) = (Object::default(), Object::default());
     at(0, &mut here, by_a_fast_clock).unwrap();
     at(1, &mut there, write_after(2, b"y", &here.seen())).unwrap();
@@ -459,13 +455,13 @@ fn with_last_write_wins_another_value_with_the_same_request_id_does_not_make_a_w
 #[test]
 fn a_key_is_deleted_if_it_has_only_tombstones() {
     let mut object = Object::default();
-    assert!(!object.is_deleted(SiblingMode::Keep, NOW), "the key was never written");
+    assert!(!object.is_deleted(ValueKind::Siblings, NOW), "the key was never written");
     assert!(!object.is_tombstone() && !object.may_be_present(NOW));
-    at(0, &mut object, Write { value: Value::Tombstone, ..blind_write(1, b"") }).unwrap();
-    assert!(object.is_deleted(SiblingMode::Keep, NOW));
+    at(0, &mut object, Mutation { value: Value::Tombstone, ..blind_write(1, b"") }).unwrap();
+    assert!(object.is_deleted(ValueKind::Siblings, NOW));
     assert!(object.is_tombstone() && !object.may_be_present(NOW));
     at(0, &mut object, blind_write(2, b"v")).unwrap();
-    assert!(!object.is_deleted(SiblingMode::Keep, NOW));
+    assert!(!object.is_deleted(ValueKind::Siblings, NOW));
     assert!(!object.is_tombstone() && object.may_be_present(NOW));
     assert_eq!(shown(&object), ["v"]);
 }
@@ -512,10 +508,10 @@ fn removing_a_dot_also_removes_the_later_dots_of_its_history() {
 #[test]
 fn a_retried_write_expires_with_its_last_attempt() {
     for attempts in [[500, 2_000], [2_000, 500]] {
-        let object = concurrent(attempts.map(|until| Write { value: expiring(until), ..blind_write(1, b"") }));
-        for mode in [SiblingMode::Keep, SiblingMode::LastWriteWins] {
-            let shown = |now| object.present(mode, WallTime(now)).len();
-            assert_eq!([499, 500, 1_999, 2_000].map(shown), [1, 1, 1, 0], "{mode:?}");
+        let object = concurrent(attempts.map(|until| Mutation { value: expiring(until), ..blind_write(1, b"") }));
+        for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+            let shown = |now| object.present(kind, WallTime(now)).len();
+            assert_eq!([499, 500, 1_999, 2_000].map(shown), [1, 1, 1, 0], "{kind:?}");
         }
         assert_eq!(object.gc_reason(), Some(GcReason::Expires { at: WallTime(2_000) }));
     }
@@ -523,12 +519,12 @@ fn a_retried_write_expires_with_its_last_attempt() {
 
 #[test]
 fn a_retried_write_does_not_expire_if_one_of_its_attempts_does_not() {
-    let expires = Write { value: expiring(500), ..blind_write(1, b"") };
+    let expires = Mutation { value: expiring(500), ..blind_write(1, b"") };
     let stays = blind_write(1, b"v");
     for attempts in [[expires.clone(), stays.clone()], [stays, expires]] {
         let object = concurrent(attempts);
-        for mode in [SiblingMode::Keep, SiblingMode::LastWriteWins] {
-            assert_eq!([499, 500].map(|now| object.present(mode, WallTime(now)).len()), [1, 1], "{mode:?}");
+        for kind in [ValueKind::Siblings, ValueKind::LastWriteWins] {
+            assert_eq!([499, 500].map(|now| object.present(kind, WallTime(now)).len()), [1, 1], "{kind:?}");
         }
     }
 }
@@ -538,10 +534,10 @@ fn an_expired_winner_still_hides_older_values() {
     let mut object = Object::default();
     at(0, &mut object, blind_write(1, b"older")).unwrap();
     let mut there = Object::default();
-    at(1, &mut there, Write { value: expiring(500), wall: Hlc(u64::MAX / 2), ..blind_write(2, b"") }).unwrap();
+    at(1, &mut there, Mutation { value: expiring(500), wall: Hlc(u64::MAX / 2), ..blind_write(2, b"") }).unwrap();
     object.merge(&there);
-    assert!(object.present(SiblingMode::LastWriteWins, NOW).is_empty());
-    assert!(object.is_deleted(SiblingMode::LastWriteWins, NOW));
+    assert!(object.present(ValueKind::LastWriteWins, NOW).is_empty());
+    assert!(object.is_deleted(ValueKind::LastWriteWins, NOW));
     assert_eq!(shown(&object), ["older"], "with siblings, the other value is shown");
     assert_eq!(object.gc_reason(), None, "the key still has a value");
 }

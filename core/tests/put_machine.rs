@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use starling_core::ids::NodeId;
 use starling_core::preference::LayoutQuorum;
-use starling_core::put::{Action, Answer, Event, Plan, Put, Verdict};
+use starling_core::put::{Action, Answer, Event, PutMachine, PutPlan, Verdict};
 use starling_core::quorum::Quorum;
 use starling_core::report::{Failure, Refusal, Role};
 
@@ -17,8 +17,8 @@ use crate::support::transcript::{
 };
 use crate::support::{cases, ms, write_quorum};
 
-fn plan(quorum: Quorum) -> Plan {
-    Plan {
+fn plan(quorum: Quorum) -> PutPlan {
+    PutPlan {
         coordinator: NodeId(1),
         primaries: primaries(),
         fallbacks: fallbacks(),
@@ -30,11 +30,11 @@ fn plan(quorum: Quorum) -> Plan {
 
 /// A write, step by step.
 #[derive(Clone)]
-struct Transcript(Put);
+struct Transcript(PutMachine);
 
 impl Transcript {
-    fn of(plan: Plan) -> Transcript {
-        let (put, actions) = Put::start(plan);
+    fn of(plan: PutPlan) -> Transcript {
+        let (put, actions) = PutMachine::start(plan);
         assert_eq!(describe(&actions, describe_action), "coordinate");
         Transcript(put)
     }
@@ -106,7 +106,7 @@ fn a_write_is_acknowledged_by_its_quorum_and_ends_when_all_have_answered() {
 
 #[test]
 fn a_single_node_serves_writes() {
-    let alone = Plan { primaries: vec![candidate(1)], fallbacks: vec![], ..plan(write_quorum("all", "all", 1)) };
+    let alone = PutPlan { primaries: vec![candidate(1)], fallbacks: vec![], ..plan(write_quorum("all", "all", 1)) };
     let mut write = Transcript::of(alone);
     write.at(1, Event::Coordinated, "acknowledged by 1+0 (n1 stored)");
     assert!(write.0.is_done());
@@ -264,7 +264,7 @@ fn an_impossible_write_does_not_wait_for_slow_nodes() {
 
 #[test]
 fn after_the_deadline_a_failed_fallback_is_not_replaced() {
-    let mut write = Transcript::of(Plan { deadline: ms(10), ..plan(write_quorum("2", "default", 3)) });
+    let mut write = Transcript::of(PutPlan { deadline: ms(10), ..plan(write_quorum("2", "default", 3)) });
     write.at(0, Event::Coordinated, "store n2, store n3");
     write.at(1, stored(2), "acknowledged by 2+0 (n1 stored, n2 stored, n3 pending)");
     let mut impatient = write.clone();
@@ -289,7 +289,7 @@ fn fallbacks_do_not_count_towards_pw() {
 
 #[test]
 fn a_coordinator_that_is_a_fallback_holds_the_first_primarys_hint_itself() {
-    let mut write = Transcript::of(Plan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) });
+    let mut write = Transcript::of(PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) });
     write.at(0, Event::Coordinated, "store n1, store n2, store n3");
     write.at(1, unreachable(1), "");
     write.at(2, unreachable(2), "hint n4 for n2");
@@ -304,7 +304,7 @@ fn a_coordinator_that_is_a_fallback_holds_the_first_primarys_hint_itself() {
 
 #[test]
 fn a_fallback_coordinator_holds_the_hint_for_a_slow_or_dead_first_primary() {
-    let mut plan = Plan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) };
+    let mut plan = PutPlan { coordinator: NodeId(5), ..plan(write_quorum("2", "default", 3)) };
     plan.primaries[0].believed_down = true;
     let mut write = Transcript::of(plan);
     write.at(0, Event::Coordinated, "store n1, store n2, store n3");
@@ -313,7 +313,7 @@ fn a_fallback_coordinator_holds_the_hint_for_a_slow_or_dead_first_primary() {
 
 #[test]
 fn a_write_without_its_quorum_is_unknown_at_the_deadline() {
-    let patient = Plan { deadline: ms(90), ..plan(write_quorum("all", "default", 3)) };
+    let patient = PutPlan { deadline: ms(90), ..plan(write_quorum("all", "default", 3)) };
     let mut write = Transcript::of(patient);
     write.at(0, Event::Coordinated, "store n2, store n3");
     write.at(1, stored(2), "");
@@ -411,7 +411,7 @@ fn repeated_events_change_nothing() {
 
 #[test]
 fn infinite_timeouts_are_possible() {
-    let mut plan = Plan { give_up_after: Duration::MAX, ..plan(write_quorum("all", "default", 3)) };
+    let mut plan = PutPlan { give_up_after: Duration::MAX, ..plan(write_quorum("all", "default", 3)) };
     plan.primaries[1].slow_after = Duration::MAX;
     let mut write = Transcript::of(plan);
     write.at(1, Event::Coordinated, "store n2, store n3");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use starling_core::ids::NodeId;
 use starling_core::rebuild::Rebuild;
-use starling_core::ring::{Decree, Ring};
+use starling_core::ring::{LogDecree, Ring};
 use starling_core::token::Partition;
 
 use crate::support::rings::{ring_of, successor};
@@ -39,7 +39,7 @@ fn a_rebuild_does_not_wait_for_a_member_that_is_declared_dead() {
     let mut rebuild = Rebuild::begin(&ring, WIPED);
     let layout = successor(&ring, 1..=3);
     let dead = BTreeSet::from([NodeId(4)]);
-    let ring = ring.after(&ring.entry(Decree::Begin { layout, dead: dead.clone() })).unwrap();
+    let ring = ring.after(&ring.entry(LogDecree::Begin { layout, dead: dead.clone() })).unwrap();
     let left = rebuild.left(&ring, WIPED);
     assert!(left.values().all(|others| others.is_disjoint(&dead)));
     for (partition, others) in left {
@@ -55,8 +55,8 @@ fn a_rebuild_ends_for_partitions_that_have_moved_away() {
     let mut rebuild = Rebuild::begin(&ring, WIPED);
     let layout = successor(&ring, 2..=4);
     let version = layout.version();
-    let ring = ring.after(&ring.entry(Decree::Begin { layout, dead: BTreeSet::new() })).unwrap();
+    let ring = ring.after(&ring.entry(LogDecree::Begin { layout, dead: BTreeSet::new() })).unwrap();
     assert_eq!(rebuild.take_complete(&ring, WIPED), [], "reads still use the old layout");
-    let ring = ring.after(&ring.entry(Decree::Switch(version))).unwrap();
+    let ring = ring.after(&ring.entry(LogDecree::Switch(version))).unwrap();
     assert_eq!(rebuild.take_complete(&ring, WIPED).len(), 8);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::replacement::{Claim, Holder, NotNow, difference, replaced_in, witnesses_since};
-use starling_core::ring::{Decree, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, Ring};
 
 use crate::support::rings::{member, ring_of, successor};
 
@@ -53,7 +53,7 @@ fn the_log_tells_since_when_another_directory_had_the_place() {
     let mut ring = ring_of([1, 2, 3]);
     let mut log = vec![Ring::first_entry((**ring.read()).clone())];
     for (of, directory) in [(3, 203), (2, 202), (2, 302), (2, 402)] {
-        let entry = ring.entry(Decree::Register { node: NodeId(of), directory: DirectoryId(directory) });
+        let entry = ring.entry(LogDecree::Register { node: NodeId(of), directory: DirectoryId(directory) });
         ring = ring.after(&entry).unwrap();
         log.push(entry);
     }
@@ -68,8 +68,8 @@ fn the_log_tells_since_when_another_directory_had_the_place() {
 fn only_living_members_that_kept_their_directory_know_of_all_rounds_since() {
     let mut ring = ring_of([1, 2, 3, 4]);
     let mut log = vec![Ring::first_entry((**ring.read()).clone())];
-    let register = |node, directory| Decree::Register { node: NodeId(node), directory: DirectoryId(directory) };
-    let without_n4 = Decree::Begin { layout: successor(&ring, [1, 2, 3]), dead: [NodeId(4)].into() };
+    let register = |node, directory| LogDecree::Register { node: NodeId(node), directory: DirectoryId(directory) };
+    let without_n4 = LogDecree::Begin { layout: successor(&ring, [1, 2, 3]), dead: [NodeId(4)].into() };
     for decree in [without_n4, register(2, 202), register(3, 203)] {
         let entry = ring.entry(decree);
         ring = ring.after(&entry).unwrap();

@@ -8,7 +8,7 @@ use starling_core::name::NodeName;
 use starling_core::rebuild::Rebuild;
 use starling_core::restoration::CopyState::{Excluded, Serving, Unavailable};
 use starling_core::restoration::{CopyState, NotRestorable, check_copies, log_of_copies};
-use starling_core::ring::{Decree, Phase, Ring};
+use starling_core::ring::{LogDecree, Phase, Ring};
 use starling_core::token::Partition;
 
 use crate::support::rings::{ring_of, successor};
@@ -57,7 +57,7 @@ fn an_operator_is_told_which_copies_are_missing() {
 #[test]
 fn the_restored_cluster_has_the_primaries_that_were_read_and_new_ids() {
     let ring = ring_of([1, 2, 3]);
-    let registered = Decree::Register { node: NodeId(2), directory: DirectoryId(202) };
+    let registered = LogDecree::Register { node: NodeId(2), directory: DirectoryId(202) };
     let ring = ring.after(&ring.entry(registered)).unwrap();
     let copied: BTreeMap<NodeId, DirectoryId> = (1..=3).map(|n| (NodeId(n), DirectoryId(900 + n))).collect();
     let log = log_of_copies(&ring, ClusterId(8), &copied).unwrap();
@@ -74,7 +74,7 @@ fn the_restored_cluster_has_the_primaries_that_were_read_and_new_ids() {
     }
     let joining = successor(&ring_of([1, 2, 3]), 1..=4);
     let dual = ring_of([1, 2, 3]);
-    let dual = dual.after(&dual.entry(Decree::Begin { layout: joining, dead: BTreeSet::new() })).unwrap();
+    let dual = dual.after(&dual.entry(LogDecree::Begin { layout: joining, dead: BTreeSet::new() })).unwrap();
     let restored = Ring::of_log(&log_of_copies(&dual, ClusterId(8), &copied).unwrap()).unwrap();
     assert!(!restored.is_member(NodeId(4)), "it had no complete copy yet");
 }

@@ -9,7 +9,7 @@ use starling_core::layout::{BucketRules, Layout, LayoutVersion, Member, NextLayo
 use starling_core::name::ObjectKey;
 use starling_core::paxos::{Ballot, Vote};
 use starling_core::quorum::ReplicaCount;
-use starling_core::ring::{Decree, Departure, Entry, Epoch, InvalidDecree, Membership, Phase, Ring};
+use starling_core::ring::{Departure, Epoch, InvalidDecree, LogDecree, LogEntry, Membership, Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::transition::{Progress, Pull, WaitReason, Waiting};
 
@@ -19,20 +19,20 @@ fn nodes(numbers: &[u64]) -> BTreeSet<NodeId> {
     numbers.iter().copied().map(NodeId).collect()
 }
 
-fn decreed(ring: &Ring, decree: Decree) -> Result<Ring, InvalidDecree> {
+fn decreed(ring: &Ring, decree: LogDecree) -> Result<Ring, InvalidDecree> {
     ring.after(&ring.entry(decree))
 }
 
 fn begun(ring: &Ring, numbers: &[u64], dead: &[u64]) -> Result<Ring, InvalidDecree> {
-    decreed(ring, Decree::Begin { layout: successor(ring, numbers.iter().copied()), dead: nodes(dead) })
+    decreed(ring, LogDecree::Begin { layout: successor(ring, numbers.iter().copied()), dead: nodes(dead) })
 }
 
 fn switched(ring: &Ring) -> Ring {
-    decreed(ring, Decree::Switch(ring.newest().version())).unwrap()
+    decreed(ring, LogDecree::Switch(ring.newest().version())).unwrap()
 }
 
 fn ended(ring: &Ring) -> Ring {
-    decreed(ring, Decree::End(ring.newest().version())).unwrap()
+    decreed(ring, LogDecree::End(ring.newest().version())).unwrap()
 }
 
 fn versions<'a>(layouts: impl IntoIterator<Item = &'a std::sync::Arc<Layout>>) -> Vec<u64> {
@@ -59,7 +59,7 @@ fn a_member_may_run_under_its_name_or_a_former_one_that_no_other_member_has_had_
         let members = members.iter().map(named).collect();
         let next = NextLayout { replicas: ReplicaCount::DEFAULT, members, buckets: BTreeMap::new() };
         let layout = ring.newest().successor(next).unwrap();
-        ended(&switched(&decreed(ring, Decree::Begin { layout, dead: nodes(&[]) }).unwrap()))
+        ended(&switched(&decreed(ring, LogDecree::Begin { layout, dead: nodes(&[]) }).unwrap()))
     };
     let allowed = |ring: &Ring, node| -> Vec<&str> {
         let names = ["a", "b", "c", "d", "stranger"].into_iter();
@@ -78,34 +78,34 @@ fn a_member_may_run_under_its_name_or_a_former_one_that_no_other_member_has_had_
 #[test]
 fn a_decree_is_valid_only_at_its_place_in_the_log() {
     let ring = ring_of([1, 2, 3]);
-    let entry = ring.entry(Decree::Begin { layout: successor(&ring, [1, 2, 3, 4]), dead: nodes(&[]) });
-    let late = Entry { epoch: Epoch(3), ..entry.clone() };
+    let entry = ring.entry(LogDecree::Begin { layout: successor(&ring, [1, 2, 3, 4]), dead: nodes(&[]) });
+    let late = LogEntry { epoch: Epoch(3), ..entry.clone() };
     assert_eq!(ring.after(&late), Err(InvalidDecree::OutOfOrder { at: Epoch(1), found: Epoch(3) }));
-    let foreign = Entry { parent: None, ..entry };
+    let foreign = LogEntry { parent: None, ..entry };
     assert_eq!(ring.after(&foreign), Err(InvalidDecree::OtherLog(Epoch(2))));
     let version = LayoutVersion(2);
-    assert_eq!(decreed(&ring, Decree::Switch(version)), Err(InvalidDecree::NotComing(version)));
-    assert_eq!(decreed(&ring, Decree::End(LayoutVersion(1))), Err(InvalidDecree::NothingToEnd(LayoutVersion(1))));
+    assert_eq!(decreed(&ring, LogDecree::Switch(version)), Err(InvalidDecree::NotComing(version)));
+    assert_eq!(decreed(&ring, LogDecree::End(LayoutVersion(1))), Err(InvalidDecree::NothingToEnd(LayoutVersion(1))));
     let dual = begun(&ring, &[1, 2, 3, 4], &[]).unwrap();
     assert_eq!(
-        decreed(&dual, Decree::End(version)),
+        decreed(&dual, LogDecree::End(version)),
         Err(InvalidDecree::NothingToEnd(version)),
         "reads do not use it yet"
     );
     let skipped = successor(&dual, [1, 2]);
-    let refused = decreed(&ring, Decree::Begin { layout: skipped, dead: nodes(&[]) });
+    let refused = decreed(&ring, LogDecree::Begin { layout: skipped, dead: nodes(&[]) });
     assert_eq!(refused, Err(InvalidDecree::NotASuccessor { newest: LayoutVersion(1), found: LayoutVersion(3) }));
     let unrelated = successor(&ring_of([1, 2]), [1, 2, 3]);
-    let refused = decreed(&ring, Decree::Begin { layout: unrelated, dead: nodes(&[]) });
+    let refused = decreed(&ring, LogDecree::Begin { layout: unrelated, dead: nodes(&[]) });
     assert_eq!(refused, Err(InvalidDecree::NotASuccessor { newest: LayoutVersion(1), found: version }));
-    let switch = decreed(&dual, Decree::Switch(version)).unwrap();
-    assert_eq!(decreed(&switch, Decree::Switch(version)), Err(InvalidDecree::NotComing(version)), "once");
+    let switch = decreed(&dual, LogDecree::Switch(version)).unwrap();
+    assert_eq!(decreed(&switch, LogDecree::Switch(version)), Err(InvalidDecree::NotComing(version)), "once");
 }
 
 #[test]
 fn a_log_results_in_the_ring_that_wrote_it() {
     let first = ring_of([1, 2, 3]);
-    let begin = first.entry(Decree::Begin { layout: successor(&first, [1, 2, 3, 4]), dead: BTreeSet::new() });
+    let begin = first.entry(LogDecree::Begin { layout: successor(&first, [1, 2, 3, 4]), dead: BTreeSet::new() });
     let ring = first.after(&begin).unwrap();
     let log = [Ring::first_entry((**first.read()).clone()), begin];
     assert_eq!(Ring::of_log(&log), Ok(ring));
@@ -135,7 +135,7 @@ fn a_majority_counts_acceptors_only() {
 #[test]
 fn only_a_living_member_can_register_a_directory() {
     let dual = begun(&ring_of([1, 2, 3]), &[2, 3], &[1]).unwrap();
-    let register = |node| decreed(&dual, Decree::Register { node: NodeId(node), directory: DirectoryId(201) });
+    let register = |node| decreed(&dual, LogDecree::Register { node: NodeId(node), directory: DirectoryId(201) });
     assert_eq!(register(1), Err(InvalidDecree::DeclaredDead(NodeId(1))));
     assert_eq!(register(4), Err(InvalidDecree::NoMember(NodeId(4))));
 }
@@ -170,7 +170,7 @@ fn joining_and_dead_members_are_no_acceptors() {
 
 fn forced(ring: &Ring, numbers: &[u64], dead: &[u64], cluster: u64) -> Result<Ring, InvalidDecree> {
     let layout = successor(ring, numbers.iter().copied()).in_cluster(ClusterId(cluster));
-    decreed(ring, Decree::Force { layout, dead: nodes(dead) })
+    decreed(ring, LogDecree::Force { layout, dead: nodes(dead) })
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn survivors_without_a_majority_continue_as_a_new_cluster() {
     assert!(dual.in_transition().is_subset(&nodes(&[1, 2])), "nobody waits for the dead");
     let settled = ended(&switched(&dual));
     assert_eq!(settled.departure_of(NodeId(4)), Some(Departure::Removed));
-    assert!(settled.may_reap());
+    assert!(settled.allows_tombstone_gc());
     let joined = begun(&settled, &[1, 2, 6], &[]).unwrap();
     assert_eq!(joined.cluster(), ClusterId(8));
 }
@@ -202,7 +202,7 @@ fn a_forced_decree_needs_a_new_cluster_id_and_a_dead_member() {
     assert_eq!(forced(&first, &[1, 2, 3], &[], 8), Err(InvalidDecree::NobodyDead));
     let again = forced(&first, &[1, 2], &[3], 8).unwrap();
     assert_eq!(forced(&again, &[1], &[2], 7), Err(InvalidDecree::KnownCluster(ClusterId(7))), "this was its first id");
-    let regular = Decree::Begin { layout: successor(&first, [1, 2]).in_cluster(ClusterId(8)), dead: nodes(&[3]) };
+    let regular = LogDecree::Begin { layout: successor(&first, [1, 2]).in_cluster(ClusterId(8)), dead: nodes(&[3]) };
     let refused = InvalidDecree::OtherCluster { ours: ClusterId(7), found: ClusterId(8) };
     assert_eq!(decreed(&first, regular), Err(refused));
 }
@@ -226,7 +226,7 @@ fn a_node_that_has_left_cannot_join_again() {
     let settled = ended(&switched(&dual));
     assert_eq!(settled.departure_of(NodeId(3)), Some(Departure::Left));
     assert_eq!(begun(&settled, &[1, 2, 3, 4], &[]), Err(InvalidDecree::Departed("n3".parse().unwrap())));
-    let emptied = decreed(&settled, Decree::Emptied(NodeId(3))).unwrap();
+    let emptied = decreed(&settled, LogDecree::Emptied(NodeId(3))).unwrap();
     assert_eq!(begun(&emptied, &[1, 2, 4], &[3]), Err(InvalidDecree::NoMember(NodeId(3))));
     assert_eq!(begun(&settled, &[1, 2, 4], &[4]), Err(InvalidDecree::DeadMember("n4".parse().unwrap())));
 }
@@ -234,19 +234,19 @@ fn a_node_that_has_left_cannot_join_again() {
 #[test]
 fn tombstones_stay_until_a_node_that_has_left_is_empty() {
     let ring = ring_of([1, 2, 3]);
-    assert!(ring.may_reap());
+    assert!(ring.allows_tombstone_gc());
     let dual = begun(&ring, &[1, 2, 4], &[]).unwrap();
-    assert!(!dual.may_reap() && !switched(&dual).may_reap(), "the ring changes");
+    assert!(!dual.allows_tombstone_gc() && !switched(&dual).allows_tombstone_gc(), "the ring changes");
     let settled = ended(&switched(&dual));
     assert_eq!(settled.handing_off().values().map(ToString::to_string).collect::<Vec<_>>(), ["n3"]);
-    assert!(!settled.may_reap());
-    let emptied = decreed(&settled, Decree::Emptied(NodeId(3))).unwrap();
-    assert!(emptied.may_reap());
+    assert!(!settled.allows_tombstone_gc());
+    let emptied = decreed(&settled, LogDecree::Emptied(NodeId(3))).unwrap();
+    assert!(emptied.allows_tombstone_gc());
     assert_eq!(emptied.departure_of(NodeId(3)), Some(Departure::Left));
     let again = InvalidDecree::NothingToBringHome(NodeId(3));
-    assert_eq!(decreed(&emptied, Decree::Emptied(NodeId(3))), Err(again));
+    assert_eq!(decreed(&emptied, LogDecree::Emptied(NodeId(3))), Err(again));
     let member = InvalidDecree::NothingToBringHome(NodeId(1));
-    assert_eq!(decreed(&emptied, Decree::Emptied(NodeId(1))), Err(member));
+    assert_eq!(decreed(&emptied, LogDecree::Emptied(NodeId(1))), Err(member));
 }
 
 #[test]
@@ -254,14 +254,15 @@ fn a_node_that_has_left_can_be_declared_dead() {
     let settled = ended(&switched(&begun(&ring_of([1, 2, 3]), &[1, 2, 4], &[]).unwrap()));
     let without = begun(&settled, &[1, 2, 4], &[3]).unwrap();
     assert_eq!(without.departure_of(NodeId(3)), Some(Departure::Removed));
-    assert!(ended(&switched(&without)).may_reap());
+    assert!(ended(&switched(&without)).allows_tombstone_gc());
 }
 
 #[test]
 fn a_member_can_register_a_new_directory_and_never_the_old_one_again() {
     let ring = ring_of([1, 2, 3]);
-    let register =
-        |ring: &Ring, directory| decreed(ring, Decree::Register { node: NodeId(2), directory: DirectoryId(directory) });
+    let register = |ring: &Ring, directory| {
+        decreed(ring, LogDecree::Register { node: NodeId(2), directory: DirectoryId(directory) })
+    };
     let registered = register(&ring, 202).unwrap();
     assert_eq!(registered.directory_of(NodeId(2)), Some(DirectoryId(202)));
     assert!(registered.is_retired(DirectoryId(102)));
@@ -290,7 +291,7 @@ fn with_fewer_replicas_the_remaining_primaries_copy_from_each_other() {
     let members = [1, 2, 3].map(member).to_vec();
     let next = NextLayout { replicas: ReplicaCount::try_from(2).unwrap(), members, buckets: BTreeMap::new() };
     let layout = ring.newest().successor(next).unwrap();
-    let dual = decreed(&ring, Decree::Begin { layout, dead: nodes(&[]) }).unwrap();
+    let dual = decreed(&ring, LogDecree::Begin { layout, dead: nodes(&[]) }).unwrap();
     let all: usize = [1, 2, 3].iter().map(|node| dual.pulls_of(NodeId(*node)).len()).sum();
     assert_eq!(all, 8 * 2 * 2);
 }
@@ -311,12 +312,12 @@ fn the_ring_waits_for_the_registered_directory_of_each_member() {
     assert_eq!(lack(Some(said(104, 2, None))), Err(WaitReason::NotCopied));
     assert_eq!(lack(Some(said(104, 2, Some(1)))), Err(WaitReason::NotCopied), "the copy is for another layout");
     assert_eq!(lack(Some(said(999, 2, Some(2)))), Err(WaitReason::OtherDirectory));
-    assert_eq!(lack(Some(said(104, 2, Some(2)))), Ok(Some(Decree::Switch(LayoutVersion(2)))));
+    assert_eq!(lack(Some(said(104, 2, Some(2)))), Ok(Some(LogDecree::Switch(LayoutVersion(2)))));
 
     let switch = switched(&dual);
     let all = |third| (1..=3).map(|n| (NodeId(n), said(100 + n, if n == 3 { third } else { 3 }, None))).collect();
     assert_eq!(switch.next_decree(&all(2)), Err(Waiting([(NodeId(3), WaitReason::NotAdopted)].into())));
-    assert_eq!(switch.next_decree(&all(3)), Ok(Some(Decree::End(LayoutVersion(2)))));
+    assert_eq!(switch.next_decree(&all(3)), Ok(Some(LogDecree::End(LayoutVersion(2)))));
     assert_eq!(ended(&switch).next_decree(&all(3)), Ok(None));
 }
 
@@ -344,7 +345,7 @@ fn the_primaries_of_a_whole_partition_hold_even_buckets_with_few_replicas() {
     let members = [1, 2, 4].map(member).to_vec();
     let buckets = BTreeMap::from([("two".parse().unwrap(), rules)]);
     let layout = ring.newest().successor(NextLayout { replicas: ReplicaCount::DEFAULT, members, buckets }).unwrap();
-    let dual = decreed(&ring, Decree::Begin { layout, dead: nodes(&[]) }).unwrap();
+    let dual = decreed(&ring, LogDecree::Begin { layout, dead: nodes(&[]) }).unwrap();
     for number in 0..20_u8 {
         let key = ObjectKey::new("two".parse().unwrap(), vec![number]).unwrap();
         let (partition, primaries) = (dual.read().partition_of(&key), dual.primaries(&key));
@@ -365,16 +366,16 @@ fn entries_of_the_log_are_frozen() {
     let ring = ring_of([1]);
     assert_eq!(ring.tip().to_string(), "ea3af909be084e69");
     let entry = |decree| hex(&ring.entry(decree));
-    assert_eq!(entry(Decree::Switch(LayoutVersion(3))), "0201fd694e08be09f93aea0103");
-    assert_eq!(entry(Decree::End(LayoutVersion(3))), "0201fd694e08be09f93aea0203");
-    let register = Decree::Register { node: NodeId(5), directory: DirectoryId(6) };
+    assert_eq!(entry(LogDecree::Switch(LayoutVersion(3))), "0201fd694e08be09f93aea0103");
+    assert_eq!(entry(LogDecree::End(LayoutVersion(3))), "0201fd694e08be09f93aea0203");
+    let register = LogDecree::Register { node: NodeId(5), directory: DirectoryId(6) };
     assert_eq!(entry(register), "0201fd694e08be09f93aea030506");
     // The encoding of a layout is frozen in `layout.rs`.
     let layout = successor(&ring, [1]);
-    let begin = Decree::Begin { layout: layout.clone(), dead: nodes(&[9]) };
+    let begin = LogDecree::Begin { layout: layout.clone(), dead: nodes(&[9]) };
     assert_eq!(entry(begin), format!("0201fd694e08be09f93aea00{}0109", hex(&layout)));
-    assert_eq!(entry(Decree::Emptied(NodeId(5))), "0201fd694e08be09f93aea0405");
-    let force = Decree::Force { layout: layout.clone(), dead: nodes(&[9]) };
+    assert_eq!(entry(LogDecree::Emptied(NodeId(5))), "0201fd694e08be09f93aea0405");
+    let force = LogDecree::Force { layout: layout.clone(), dead: nodes(&[9]) };
     assert_eq!(entry(force), format!("0201fd694e08be09f93aea05{}0109", hex(&layout)));
 }
 

@@ -59,7 +59,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn change(settings: &mut Settings, at: &str, name: &str, text: Option<&str>, clock: u64, node: usize) {
     let by = DirectoryId(node as u64 + 1);
-    settings.change(&bucket(at), &to(name, text), WallTime(clock), by).unwrap();
+    settings.apply(&bucket(at), &to(name, text), WallTime(clock), by).unwrap();
 }
 
 fn text_in(settings: &Settings, at: &str, name: &str) -> Option<String> {
@@ -171,8 +171,8 @@ fn settings_of_a_newer_build_are_passed_on_and_ignored() {
     let newer = Settings::from_parts([(bucket("carts"), registers)]);
     let both = merged(&Settings::default(), &newer);
     assert_eq!((both.of(&bucket("carts")), both.checksum()), (BucketSettings::default(), newer.checksum()));
-    let changed = both.clone().change(&bucket("carts"), &to("colour", None), WallTime(9), DirectoryId(1));
-    assert_eq!(changed, Err(InvalidSetting::Unknown("colour".to_owned())));
+    let changed = both.clone().apply(&bucket("carts"), &to("colour", None), WallTime(9), DirectoryId(1));
+    assert_eq!(changed, Err(InvalidSetting::Unknown("colour".to_owned()).into()));
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn an_invalid_change_is_rejected_with_the_limits_and_changes_nothing() {
     let mut refused = |name: &str, text: &str| {
         let mut changes = to(name, Some(text));
         changes.insert("w".to_owned(), Some("one".to_owned()));
-        let refused = settings.change(&bucket("carts"), &changes, WallTime(1), DirectoryId(1)).unwrap_err();
+        let refused = settings.apply(&bucket("carts"), &changes, WallTime(1), DirectoryId(1)).unwrap_err();
         assert_eq!(settings, Settings::default());
         refused.to_string()
     };
@@ -207,18 +207,18 @@ fn the_number_of_buckets_with_settings_is_limited() {
         change(&mut settings, &format!("bucket {number}"), "r", Some("one"), 1, 0);
     }
     let one_more = |settings: &mut Settings| {
-        settings.change(&bucket("one more"), &to("r", Some("one")), WallTime(2), DirectoryId(1))
+        settings.apply(&bucket("one more"), &to("r", Some("one")), WallTime(2), DirectoryId(1))
     };
-    assert_eq!(one_more(&mut settings), Err(InvalidSetting::TooManyBuckets));
+    assert_eq!(one_more(&mut settings), Err(InvalidSetting::TooManyBuckets.into()));
     change(&mut settings, "bucket 7", "w", Some("one"), 2, 0);
     change(&mut settings, "bucket 7", "r", None, 3, 0);
-    assert_eq!(one_more(&mut settings), Err(InvalidSetting::TooManyBuckets), "bucket 7 still has a setting");
+    assert_eq!(one_more(&mut settings), Err(InvalidSetting::TooManyBuckets.into()), "bucket 7 still has a setting");
     change(&mut settings, "bucket 7", "w", None, 3, 0);
     assert_eq!(one_more(&mut settings), Ok(()));
     let mut changes = to("r", Some("one"));
     changes.extend(to("w", None));
-    let again = settings.change(&bucket("bucket 7"), &changes, WallTime(4), DirectoryId(1));
-    assert_eq!(again, Err(InvalidSetting::TooManyBuckets));
+    let again = settings.apply(&bucket("bucket 7"), &changes, WallTime(4), DirectoryId(1));
+    assert_eq!(again, Err(InvalidSetting::TooManyBuckets.into()));
 }
 
 #[test]
@@ -228,16 +228,16 @@ fn the_number_of_buckets_that_ever_had_settings_is_limited() {
     let buckets = (0..MAX_REMEMBERED).map(|number| (bucket(&format!("bucket {number}")), cleared.clone()));
     let mut settings = Settings::from_parts(buckets);
     let one = to("r", Some("one"));
-    let one_more = settings.change(&bucket("one more"), &one, WallTime(2), DirectoryId(1));
-    assert_eq!(one_more, Err(InvalidSetting::TooManyRemembered));
-    assert_eq!(settings.change(&bucket("bucket 7"), &one, WallTime(2), DirectoryId(1)), Ok(()));
+    let one_more = settings.apply(&bucket("one more"), &one, WallTime(2), DirectoryId(1));
+    assert_eq!(one_more, Err(InvalidSetting::TooManyRemembered.into()));
+    assert_eq!(settings.apply(&bucket("bucket 7"), &one, WallTime(2), DirectoryId(1)), Ok(()));
 }
 
 #[test]
 fn clearing_a_setting_that_was_never_set_changes_nothing() {
     let mut settings = Settings::default();
     change(&mut settings, "carts", "r", None, 1, 0);
-    settings.change(&bucket("carts"), &Changes::new(), WallTime(2), DirectoryId(1)).unwrap();
+    settings.apply(&bucket("carts"), &Changes::new(), WallTime(2), DirectoryId(1)).unwrap();
     assert_eq!(settings, Settings::default());
 }
 

@@ -8,7 +8,7 @@ use crate::support::rings::{ring_of, successor};
 use proptest::prelude::*;
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
-use starling_core::ring::Decree;
+use starling_core::ring::LogDecree;
 
 proptest! {
     #![proptest_config(cases(3000))]
@@ -22,7 +22,7 @@ proptest! {
 #[test]
 fn the_ring_does_not_wait_for_a_member_whose_sources_are_all_dead() {
     let ring = ring_of([1, 2]);
-    let without = Decree::Begin { layout: successor(&ring, [1]), dead: [NodeId(2)].into() };
+    let without = LogDecree::Begin { layout: successor(&ring, [1]), dead: [NodeId(2)].into() };
     let dual = ring.after(&ring.entry(without)).expect("a dead member can be removed");
-    assert_eq!(dual.next_decree(&BTreeMap::new()), Ok(Some(Decree::Switch(LayoutVersion(2)))));
+    assert_eq!(dual.next_decree(&BTreeMap::new()), Ok(Some(LogDecree::Switch(LayoutVersion(2)))));
 }

@@ -15,12 +15,13 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use starling_client::{Bucket, Client, ClientOptions, ControlClient};
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, SiblingMode, Value};
+use starling_core::object::{CausalContext, Value};
 use starling_core::quorum::ReplicaCount;
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
@@ -498,12 +499,12 @@ async fn histories_after_an_unrecorded_restart() -> usize {
     tokio::time::timeout(TIMEOUT, cluster.init(2, &members)).await.unwrap();
     let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
     let histories_after_write = async |member: &Started, number: u64| {
-        let write = Write {
-            value: Value::Live("apples".into()),
+        let write = Mutation {
+            value: Value::live("apples".into()),
             seen: CausalContext::default(),
             request: RequestId(number.into()),
             condition: None,
-            mode: SiblingMode::Keep,
+            kind: ValueKind::Siblings,
             wall: Hlc::from_millis(number),
             fresh_birth: Birth(number),
         };

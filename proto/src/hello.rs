@@ -98,7 +98,7 @@ impl Features {
     pub const DISPLACED_NODES: Features = Features(1 << 17);
     /// Answers a read with the clock of its copy alone.
     pub const DIGEST_READS: Features = Features(1 << 18);
-    /// Stores values with metadata ([`Value::Annotated`](starling_core::object::Value::Annotated)), and returns it.
+    /// Stores values with metadata, and returns it.
     pub const METADATA: Features = Features(1 << 19);
     /// Reports its HTTP address, its busiest keys, and the spans of traces.
     pub const TELEMETRY: Features = Features(1 << 20);

@@ -11,7 +11,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
 use starling_core::report::{Refusal, Role};
-use starling_core::ring::{Decree, Epoch};
+use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
@@ -37,7 +37,7 @@ pub trait PeerService {
     async fn clock() -> u64;
     /// Paxos, phase 1, for an entry of the layout log: promises to ignore earlier ballots. Returns what the node has
     /// already accepted.
-    async fn prepare(request: Prepare) -> Result<Option<(Ballot, Decree)>, VoteRefused>;
+    async fn prepare(request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused>;
     /// Paxos, phase 2: accepts an entry of the layout log. The node answers after the sync.
     async fn accept(request: Accept) -> Result<(), VoteRefused>;
     /// What the node has completed of the current layout change, and synced.
@@ -171,7 +171,7 @@ pub struct Accept {
     /// The epoch that the new entry begins.
     pub epoch: Epoch,
     pub ballot: Ballot,
-    pub decree: Decree,
+    pub decree: LogDecree,
 }
 
 /// Why a node does not vote. Nothing was done.

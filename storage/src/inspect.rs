@@ -9,7 +9,7 @@ use bytes::Bytes;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::ObjectKey;
 use starling_core::replica::Record;
-use starling_core::ring::{Entry as LogEntry, Epoch as LogEpoch};
+use starling_core::ring::{Epoch as LogEpoch, LogEntry};
 use starling_core::token::{Partition, PartitionCount};
 
 use crate::engine::{Batch, Engine, EngineError, Space};

@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `identity`, `run`, `retired`, `successor` | this directory; `identity` has format 2 once a record has had metadata |
+//! | `identity`, `run`, `retired`, `successor` | this directory; the format of `identity` is the [`StoreFormat`] |
 //! | `restored-log`, `left-out` | what its successor begins with, and does not get |
 //! | `peer-run/`, `forked/` + directory | the last known start of another directory, and which ones were copied |
 //! | `addresses` | where the members were last reached |
@@ -12,7 +12,7 @@
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `settings/` + bucket | the settings of a bucket |
-//! | `trees`, `tombstones` | the indexes exist; `trees` has format 2 while the saved sums are outdated |
+//! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
 //!
 //! Numbers in keys are big-endian. Each value begins with a format byte.
 
@@ -29,13 +29,14 @@ use starling_core::layout::{Layout, LayoutVersion, MAX_LAYOUT_BYTES};
 use starling_core::name::BucketName;
 use starling_core::paxos::Vote;
 use starling_core::rebuild::Rebuild;
-use starling_core::ring::{Decree, Entry, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcPromise, RoundId};
 use starling_core::transition::Pull;
 use starling_core::tree::ReplicationClass;
 
+use crate::compat::StoreFormat;
 use crate::directory::Identity;
 use crate::engine::{Batch, Engine, EngineError, Space};
 use crate::key_range::KeyRange;
@@ -43,7 +44,6 @@ use crate::store::Pulled;
 
 const FORMAT: u8 = 1;
 const SUMS_OUTDATED: u8 = 2;
-const HAS_METADATA: u8 = 2;
 const IDENTITY: &[u8] = b"identity";
 const RUN: &[u8] = b"run";
 const RETIRED: &[u8] = b"retired";
@@ -65,8 +65,7 @@ const GC_PROMISE: &[u8] = b"bound/";
 const ROUNDS_OVER: &[u8] = b"rounds-over/";
 const ENDED_ROUND: &[u8] = b"last-round/";
 const SETTINGS: &[u8] = b"settings/";
-const HAS_TREES: &[u8] = b"trees";
-const HAS_GC_INDEX: &[u8] = b"tombstones";
+const TREES: &[u8] = b"trees";
 
 /// A vote can contain a layout, and little else.
 const MAX_VALUE_BYTES: usize = MAX_LAYOUT_BYTES + (1 << 16);
@@ -94,27 +93,20 @@ impl OwnRun {
     }
 }
 
-/// The owner of the store. It shows when a store was moved into another data directory.
+/// The owner of the store. It reveals a store that was moved into another data directory.
 pub(crate) fn read_identity(engine: &dyn Engine) -> Result<Option<(NodeId, DirectoryId)>, EngineError> {
-    let decode_either = |bytes: Bytes| match bytes.split_first() {
-        Some((&HAS_METADATA, body)) => decode(&[&[FORMAT], body].concat()),
-        Some(_) | None => decode(&bytes),
-    };
-    engine.get(Space::Meta, IDENTITY)?.map(decode_either).transpose()
+    let decode_owner = |entry: Bytes| split_format(&entry, StoreFormat::after).and_then(|(_, body)| decode_body(body));
+    engine.get(Space::Meta, IDENTITY)?.map(decode_owner).transpose()
 }
 
-/// Earlier releases would take a record with metadata for damage, and drop it. They refuse the format of this entry, which
-/// they read before any record.
-pub(crate) fn write_has_metadata(batch: &mut Batch, owner: &Identity) {
-    batch.put(Space::Meta, IDENTITY, codec::encode(&(HAS_METADATA, owner.node, owner.directory)));
+/// The format in which the store's identity has to be written from now on.
+pub(crate) fn read_store_format(engine: &dyn Engine) -> Result<StoreFormat, EngineError> {
+    let Some(entry) = engine.get(Space::Meta, IDENTITY)? else { return Ok(StoreFormat::WithoutOptions) };
+    Ok(split_format(&entry, StoreFormat::after)?.0)
 }
 
-pub(crate) fn read_has_metadata(engine: &dyn Engine) -> Result<bool, EngineError> {
-    Ok(engine.get(Space::Meta, IDENTITY)?.is_some_and(|entry| entry.starts_with(&[HAS_METADATA])))
-}
-
-pub(crate) fn write_identity(batch: &mut Batch, node: NodeId, directory: DirectoryId) {
-    write(batch, IDENTITY, &(node, directory));
+pub(crate) fn write_identity(batch: &mut Batch, format: StoreFormat, owner: &Identity) {
+    batch.put(Space::Meta, IDENTITY, codec::encode(&(format as u8, owner.node, owner.directory)));
 }
 
 pub(crate) fn read_run(engine: &dyn Engine) -> Result<Option<OwnRun>, EngineError> {
@@ -148,11 +140,11 @@ pub(crate) fn write_successor(batch: &mut Batch, directory: DirectoryId) {
 }
 
 /// The layout log of the cluster in which the copies of all members continue.
-pub(crate) fn read_restored_log(engine: &dyn Engine) -> Result<Option<Vec<Entry>>, EngineError> {
+pub(crate) fn read_restored_log(engine: &dyn Engine) -> Result<Option<Vec<LogEntry>>, EngineError> {
     read(engine, RESTORED_LOG)
 }
 
-pub(crate) fn write_restored_log(batch: &mut Batch, log: &[Entry]) {
+pub(crate) fn write_restored_log(batch: &mut Batch, log: &[LogEntry]) {
     write(batch, RESTORED_LOG, &log);
 }
 
@@ -165,20 +157,17 @@ pub(crate) fn write_left_out(batch: &mut Batch, partitions: &BTreeSet<Partition>
     write(batch, LEFT_OUT, partitions);
 }
 
-/// Notes that the store has hash trees with saved sums, and an index for tombstone GC. The first release builds them if the
-/// notes are missing.
-pub(crate) fn write_has_trees(batch: &mut Batch) {
-    write(batch, HAS_TREES, &());
-    write(batch, HAS_GC_INDEX, &());
+/// Notes that the saved sums of the hash trees match their leaves.
+pub(crate) fn write_sums_saved(batch: &mut Batch) {
+    write(batch, TREES, &());
 }
 
-/// The first release would trust the saved sums. It refuses the format of this note.
 pub(crate) fn write_sums_outdated(batch: &mut Batch) {
-    batch.put(Space::Meta, HAS_TREES, vec![SUMS_OUTDATED]);
+    batch.put(Space::Meta, TREES, vec![SUMS_OUTDATED]);
 }
 
 pub(crate) fn read_sums_saved(engine: &dyn Engine) -> Result<bool, EngineError> {
-    Ok(engine.get(Space::Meta, HAS_TREES)?.is_some_and(|note| *note == [FORMAT]))
+    Ok(engine.get(Space::Meta, TREES)?.is_some_and(|note| *note == [FORMAT]))
 }
 
 pub(crate) fn read_peer_runs(engine: &dyn Engine) -> Result<BTreeMap<DirectoryId, Run>, EngineError> {
@@ -216,24 +205,24 @@ pub(crate) fn write_first_layout(batch: &mut Batch, layout: &Layout) {
 }
 
 /// The whole log of a store that has none yet, and the rebuild that the store begins with.
-pub(crate) fn write_log(batch: &mut Batch, first: &Layout, rest: &[Entry], rebuild: &Rebuild) {
+pub(crate) fn write_log(batch: &mut Batch, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
     write_first_layout(batch, first);
     rest.iter().for_each(|entry| write_entry(batch, entry));
     rebuild.partitions().for_each(|at| write_rebuild(batch, at, rebuild.compared(at)));
 }
 
 /// Up to `limit` entries of the layout log after an epoch, without the first layout.
-pub(crate) fn read_entries(engine: &dyn Engine, after: Epoch, limit: usize) -> Result<Vec<Entry>, EngineError> {
+pub(crate) fn read_entries(engine: &dyn Engine, after: Epoch, limit: usize) -> Result<Vec<LogEntry>, EngineError> {
     let range = KeyRange::with_prefix(DECREE).after(Some(numbered(DECREE, after.0)));
     range.first(engine, Space::Meta, limit)?.iter().map(|(_, value)| decode(value)).collect()
 }
 
-pub(crate) fn write_entry(batch: &mut Batch, entry: &Entry) {
+pub(crate) fn write_entry(batch: &mut Batch, entry: &LogEntry) {
     write(batch, &numbered(DECREE, entry.epoch.0), entry);
 }
 
 /// The entry of the layout log that is stored under a key; none if the key belongs to something else.
-pub(crate) fn decode_log_entry(key: &[u8], value: &[u8]) -> Result<Option<Entry>, EngineError> {
+pub(crate) fn decode_log_entry(key: &[u8], value: &[u8]) -> Result<Option<LogEntry>, EngineError> {
     if key.starts_with(LAYOUT) {
         return decode(value).map(Ring::first_entry).map(Some);
     }
@@ -241,11 +230,11 @@ pub(crate) fn decode_log_entry(key: &[u8], value: &[u8]) -> Result<Option<Entry>
 }
 
 /// This node's vote on the entry of an epoch.
-pub(crate) fn read_vote(engine: &dyn Engine, epoch: Epoch) -> Result<Vote<Decree>, EngineError> {
+pub(crate) fn read_vote(engine: &dyn Engine, epoch: Epoch) -> Result<Vote<LogDecree>, EngineError> {
     Ok(read(engine, &numbered(VOTE, epoch.0))?.unwrap_or_default())
 }
 
-pub(crate) fn write_vote(batch: &mut Batch, epoch: Epoch, vote: &Vote<Decree>) {
+pub(crate) fn write_vote(batch: &mut Batch, epoch: Epoch, vote: &Vote<LogDecree>) {
     write(batch, &numbered(VOTE, epoch.0), vote);
 }
 
@@ -380,12 +369,19 @@ fn write<T: Serialize>(batch: &mut Batch, key: &[u8], value: &T) {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
-    match bytes.split_first() {
-        Some((&FORMAT, body)) => codec::decode(body, MAX_VALUE_BYTES, "a meta value")
-            .map_err(|error| EngineError::Damaged(error.to_string())),
-        Some((newer, _)) => Err(EngineError::Newer(format!("a meta value has format {newer}, newer than this build"))),
-        None => Err(EngineError::Damaged("a meta value is empty".to_owned())),
-    }
+    decode_body(split_format(bytes, |format| (format == FORMAT).then_some(()))?.1)
+}
+
+/// Splits a value into its format and its body. `known` returns none for a format that this build cannot read.
+fn split_format<F>(bytes: &[u8], known: impl Fn(u8) -> Option<F>) -> Result<(F, &[u8]), EngineError> {
+    let (&format, body) =
+        bytes.split_first().ok_or_else(|| EngineError::Damaged("a meta value is empty".to_owned()))?;
+    let newer = || EngineError::Newer(format!("a meta value has format {format}, newer than this build"));
+    Ok((known(format).ok_or_else(newer)?, body))
+}
+
+fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, EngineError> {
+    codec::decode(body, MAX_VALUE_BYTES, "a meta value").map_err(|error| EngineError::Damaged(error.to_string()))
 }
 
 #[cfg(test)]

@@ -1,64 +1,71 @@
 //! How a record is encoded on disk.
 //!
-//! The first byte names the format. There are several, so that a record takes no room for parts that it does not have.
-//! A format never changes; a new one gets a new byte.
+//! | part | |
+//! | --- | --- |
+//! | format | one byte: 7 if the record or one of its values has options, and 6 otherwise |
+//! | class, round, epoch | [`Record::class`], [`Record::marked_by`] and [`Record::hinted_in`], each optional |
+//! | object, own counter, hints, confirmations | the other fields of [`Record`] |
+//! | options | [`Record::options`], only in format 7 |
 //!
-//! Records of the formats [`PLAIN`] and [`HINTED`] have no leaf in a hash tree. A salvage writes them if the damaged
-//! store had no layout any more, and they keep their format until the next write of the key.
+//! A new field is an option, and needs no new format. `compat.rs` reads the formats 1 to 5.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use starling_core::codec;
+use starling_core::codec::{self, DecodeError};
 use starling_core::dot_generator::OwnCounter;
 use starling_core::ids::NodeId;
-use starling_core::object::{BorrowedObject, Object};
+use starling_core::object::{BorrowedObject, InvalidObject, Object};
+use starling_core::options::{EncodedOptions, InvalidOption};
 use starling_core::replica::Record;
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::RoundId;
 use starling_core::tree::ReplicationClass;
 
+use crate::compat;
 use crate::error::StoreError;
 
-/// Far above the size that an object can reach: it only guards against a damaged length.
+/// Far above the size that an object can reach. The limit only guards against a damaged length.
 const MAX_RECORD_BYTES: usize = 1 << 30;
-/// Only the record.
-const PLAIN: u8 = 1;
-/// The epoch of the hints, then the record.
-const HINTED: u8 = 2;
-/// The replication class of the leaf, the epoch of the hints if there are any, then the record.
-const WITH_LEAF: u8 = 3;
-/// The round that has marked the record for deletion, the epoch of the hints if there are any, then the record.
-const MARKED: u8 = 4;
-/// For every object with a value that expires: class, round and epoch, each if there is one, then the record.
-const EXPIRING: u8 = 5;
-/// For every object with metadata: like [`EXPIRING`].
-const ANNOTATED: u8 = 6;
+const WITHOUT_OPTIONS: u8 = 6;
+const WITH_OPTIONS: u8 = 7;
+
+/// The parts of a record between its format and its options.
+pub(crate) type Body<'a> = (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Fields<'a>);
+type Fields<'a> = (BorrowedObject<'a>, Option<OwnCounter>, BTreeSet<NodeId>, BTreeSet<NodeId>);
 
 /// A record that this build cannot read.
 #[derive(Debug, thiserror::Error)]
 pub enum UnreadableRecord {
     #[error("it has format {0}, newer than this build")]
     NewerFormat(u8),
+    /// The record is intact, and a newer build can read it.
+    #[error("{0}; start the newer version of starling-node that wrote it")]
+    UnknownOption(InvalidOption),
     #[error("it is empty")]
     Empty,
     #[error(transparent)]
-    Damaged(#[from] codec::DecodeError),
+    Damaged(#[from] DecodeError),
+}
+
+impl From<InvalidObject> for UnreadableRecord {
+    fn from(invalid: InvalidObject) -> UnreadableRecord {
+        match invalid {
+            InvalidObject::Option(unknown @ InvalidOption::Unknown { .. }) => UnreadableRecord::UnknownOption(unknown),
+            damaged => DecodeError::invalid("a record", damaged).into(),
+        }
+    }
 }
 
 pub(crate) fn encode(record: &Record) -> Bytes {
-    let Record { class, marked_by, hinted_in, .. } = record;
-    let expires = record.object.siblings().iter().any(|sibling| sibling.value.until().is_some());
-    let bytes = match (marked_by, class, hinted_in) {
-        _ if record.object.has_metadata() => codec::encode(&(ANNOTATED, class, marked_by, hinted_in, record)),
-        _ if expires => codec::encode(&(EXPIRING, class, marked_by, hinted_in, record)),
-        (Some(round), _, _) => codec::encode(&(MARKED, round, hinted_in, record)),
-        (None, Some(class), _) => codec::encode(&(WITH_LEAF, class, hinted_in, record)),
-        (None, None, Some(epoch)) => codec::encode(&(HINTED, epoch, record)),
-        (None, None, None) => codec::encode(&(PLAIN, record)),
-    };
-    bytes.into()
+    let Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options } = record;
+    let body = (class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by));
+    if record.has_options() {
+        codec::encode(&(WITH_OPTIONS, body, options)).into()
+    } else {
+        codec::encode(&(WITHOUT_OPTIONS, body)).into()
+    }
 }
 
 /// A record that was read from the store. Its values share the memory of `bytes`.
@@ -75,35 +82,23 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Record, UnreadableRecord> {
     decode_with(bytes, Bytes::copy_from_slice)
 }
 
-/// The encoded fields of a [`Record`].
-type Fields<'a> = (BorrowedObject<'a>, Option<OwnCounter>, BTreeSet<NodeId>, BTreeSet<NodeId>);
-
 fn decode_with(bytes: &[u8], own: impl Fn(&[u8]) -> Bytes) -> Result<Record, UnreadableRecord> {
-    let (&format, body) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
-    let (class, marked_by, hinted_in, fields): (Option<ReplicationClass>, Option<RoundId>, Option<Epoch>, Fields) =
-        match format {
-            PLAIN => (None, None, None, decode_body(body)?),
-            HINTED => {
-                let (epoch, fields) = decode_body(body)?;
-                (None, None, Some(epoch), fields)
-            }
-            WITH_LEAF => {
-                let (class, hinted_in, fields) = decode_body(body)?;
-                (Some(class), None, hinted_in, fields)
-            }
-            MARKED => {
-                let (round, hinted_in, fields) = decode_body(body)?;
-                (None, Some(round), hinted_in, fields)
-            }
-            EXPIRING | ANNOTATED => decode_body(body)?,
-            newer => return Err(UnreadableRecord::NewerFormat(newer)),
-        };
-    let (object, own_counter, hints_for, confirmed_by) = fields;
-    let object = object.into_object(own).map_err(|invalid| codec::DecodeError::invalid("a record", invalid))?;
-    Ok(Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by })
+    let (&format, rest) = bytes.split_first().ok_or(UnreadableRecord::Empty)?;
+    let (body, options): (Body, EncodedOptions) = match format {
+        WITHOUT_OPTIONS => (decode_body(rest)?, EncodedOptions::default()),
+        WITH_OPTIONS => decode_body(rest)?,
+        _ => {
+            let body = compat::decode_old_record(format, rest).ok_or(UnreadableRecord::NewerFormat(format))?;
+            (body?, EncodedOptions::default())
+        }
+    };
+    let (class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by)) = body;
+    let options = options.decode().map_err(InvalidObject::Option)?;
+    let object = object.into_object(own)?;
+    Ok(Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options })
 }
 
-fn decode_body<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, codec::DecodeError> {
+pub(crate) fn decode_body<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, DecodeError> {
     codec::decode(body, MAX_RECORD_BYTES, "a record")
 }
 
@@ -113,12 +108,13 @@ fn damaged(error: UnreadableRecord) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use starling_core::coordinate::{ObjectLimits, Write, coordinate};
+    use starling_core::coordinate::{Mutation, ObjectLimits, coordinate};
     use starling_core::dot_generator::{DotGenerator, TrustedCounters};
     use starling_core::hlc::Hlc;
     use starling_core::ids::{Birth, DirectoryId, RequestId};
+    use starling_core::kind::ValueKind;
     use starling_core::metadata::Metadata;
-    use starling_core::object::{CausalContext, SiblingMode, Value};
+    use starling_core::object::{CausalContext, Value};
     use starling_core::token::Partition;
     use starling_core::wall::WallTime;
 
@@ -126,12 +122,12 @@ mod tests {
 
     fn record_of(value: Value) -> Record {
         let minter = DotGenerator { directory: DirectoryId(1), run: 1, trusted: TrustedCounters::OfThisRun };
-        let write = Write {
+        let write = Mutation {
             value,
             seen: CausalContext::default(),
             request: RequestId(7),
             condition: None,
-            mode: SiblingMode::Keep,
+            kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
             fresh_birth: Birth(3),
         };
@@ -143,32 +139,34 @@ mod tests {
 
     #[test]
     fn reading_a_record_does_not_copy_its_value() {
-        let bytes = encode(&record_of(Value::Live("apples".into())));
+        let bytes = encode(&record_of(Value::live("apples".into())));
         let record = read(&bytes).unwrap();
         assert!(bytes.as_ptr_range().contains(&record.object.siblings()[0].value.bytes().unwrap().as_ptr()));
     }
 
     #[test]
-    fn a_record_and_its_outline_are_read_from_every_format() {
+    fn a_record_and_its_outline_are_read_as_they_were_written() {
         let (class, epoch) = (Some(ReplicationClass(3)), Some(Epoch(5)));
         let round = Some(RoundId { epoch: Epoch(5), partition: Partition(6), number: 7 });
-        let lives = || record_of(Value::Live("apples".into()));
-        let expires = record_of(Value::Expiring { bytes: "apples".into(), until: WallTime(9_000) });
+        let lives = || record_of(Value::live("apples".into()));
+        let expires = record_of(Value::live("apples".into()).expiring_at(WallTime(9_000)));
         let typed = Metadata::new([("content-type", "text/plain")]).unwrap();
         let records = [
-            (PLAIN, lives()),
-            (HINTED, Record { hinted_in: epoch, ..lives() }),
-            (WITH_LEAF, Record { hinted_in: epoch, class, ..lives() }),
-            (MARKED, Record { marked_by: round, ..record_of(Value::Tombstone) }),
-            (EXPIRING, Record { marked_by: round, hinted_in: epoch, ..expires }),
-            (ANNOTATED, Record { class, ..record_of(Value::new("apples".into(), Some(WallTime(9_000)), typed)) }),
+            lives(),
+            Record { hinted_in: epoch, ..lives() },
+            Record { hinted_in: epoch, class, ..lives() },
+            Record { marked_by: round, ..record_of(Value::Tombstone) },
+            Record { marked_by: round, hinted_in: epoch, ..expires },
+            Record { class, ..record_of(Value::new("apples".into(), Some(WallTime(9_000)), typed)) },
         ];
-        for (format, record) in records {
+        for record in records {
             let bytes = encode(&record);
-            assert_eq!(bytes[0], format);
-            assert_eq!(read_outline(&bytes), Ok(record.object.outline()), "format {format}");
-            assert_eq!(read(&bytes), Ok(record), "format {format}");
+            assert_eq!(bytes[0], WITHOUT_OPTIONS);
+            assert_eq!(read_outline(&bytes), Ok(record.object.outline()));
+            assert_eq!(read(&bytes), Ok(record));
         }
-        assert!(read_outline(&[]).is_err() && read_outline(&[PLAIN]).is_err() && read_outline(&[99, 0]).is_err());
+        assert!(
+            read_outline(&[]).is_err() && read_outline(&[WITHOUT_OPTIONS]).is_err() && read_outline(&[99, 0]).is_err()
+        );
     }
 }

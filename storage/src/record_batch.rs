@@ -6,21 +6,25 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Rejected, Replica};
+use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Record, Rejected, Replica};
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
+use crate::compat::StoreFormat;
+use crate::directory::Identity;
 use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::gc_index;
 use crate::hint_index::{self, HintsChange};
 use crate::keys::RecordKey;
+use crate::meta;
 use crate::record;
 use crate::shared::Shared;
 use crate::store::GcState;
 use crate::trees::{Leaf, TreeChanges};
 
 pub(crate) struct RecordBatch<'a> {
+    owner: &'a Identity,
     ring: &'a Ring,
     context: BatchContext<'a>,
     /// Ascending by key.
@@ -33,8 +37,6 @@ pub(crate) struct Changes {
     pub batch: Batch,
     pub trees: TreeChanges,
     pub hints: BTreeMap<NodeId, HintsChange>,
-    /// A record of the batch has metadata.
-    pub has_metadata: bool,
 }
 
 struct Loaded<'a> {
@@ -47,7 +49,7 @@ struct Loaded<'a> {
 
 impl<'a> RecordBatch<'a> {
     pub fn load(
-        shared: &Shared,
+        shared: &'a Shared,
         ring: &'a Ring,
         gc: &GcState,
         context: BatchContext<'a>,
@@ -89,7 +91,7 @@ impl<'a> RecordBatch<'a> {
                     .collect()
             }
         };
-        RecordBatch { ring, context, records }
+        RecordBatch { owner: &shared.identity, ring, context, records }
     }
 
     /// Applies one request to the record of a key.
@@ -120,11 +122,12 @@ impl<'a> RecordBatch<'a> {
     }
 
     pub fn finish(self) -> Changes {
-        let Changes { mut batch, mut trees, mut hints, mut has_metadata } = Changes::default();
+        let Changes { mut batch, mut trees, mut hints } = Changes::default();
+        let mut has_options = false;
         for Loaded { key, name, bytes, replica } in self.records {
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
-            has_metadata |= record.as_ref().is_some_and(|record| record.object.has_metadata());
+            has_options |= record.as_ref().is_some_and(Record::has_options);
             let encoded = record.as_ref().map(record::encode);
             // An overwrite of similar size is not counted, because its own bytes drive RocksDB's compactions. A full disk
             // takes too few writes for that.
@@ -144,6 +147,9 @@ impl<'a> RecordBatch<'a> {
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
-        Changes { batch, trees, hints, has_metadata }
+        if has_options {
+            meta::write_identity(&mut batch, StoreFormat::WithOptions, self.owner);
+        }
+        Changes { batch, trees, hints }
     }
 }

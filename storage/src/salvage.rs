@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use starling_core::layout::Layout;
 use starling_core::replica::Record;
-use starling_core::ring::{Decree, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::tree::ReplicationClass;
 
 use crate::directory::Identity;
@@ -22,7 +22,7 @@ use crate::hint_index::HintEntry;
 use crate::key_range::{after_prefix, next_after};
 use crate::keys::{self, RecordKey};
 use crate::meta;
-use crate::record;
+use crate::record::{self, UnreadableRecord};
 use crate::store::{read_ring, rebuild_after};
 use crate::trees::{Leaf, TreeChanges};
 
@@ -44,7 +44,7 @@ pub struct Salvaged {
 ///
 /// # Errors
 /// The new store cannot be written, or the layout log of the old one cannot be read, or a read failed for a reason that
-/// can pass, for example too many open files.
+/// can pass, for example too many open files. [`EngineError::Newer`] if a record requires a newer build.
 pub fn salvage(from: &dyn Engine, to: &dyn Engine) -> Result<Salvaged, EngineError> {
     copy_peer_runs(from, to)?;
     copy_settings(from, to)?;
@@ -58,7 +58,7 @@ pub fn salvage(from: &dyn Engine, to: &dyn Engine) -> Result<Salvaged, EngineErr
         next = next_after(last);
         let (mut batch, mut trees) = (Batch::default(), TreeChanges::default());
         for (key, value) in page {
-            match RecordKey::parse(&key).zip(record::decode(&value).ok()) {
+            match RecordKey::parse(&key).zip(decode_unless_damaged(&value)?) {
                 Some((key, _)) if left_out.contains(&key.partition()) => {}
                 Some((key, record)) => {
                     copy_record(&mut batch, &mut trees, &key, record, layout);
@@ -103,13 +103,23 @@ pub fn begin_restored(from: &dyn Engine, to: &dyn Engine, identity: &Identity) -
     let ring = Ring::of_log(&log).map_err(|error| EngineError::Damaged(format!("the new layout log: {error}")))?;
     // The log may be left from a restoration that was given up.
     let is_ours = ring.directory_of(identity.node) == Some(identity.directory);
-    let Decree::Begin { layout, .. } = &first.decree else { return Ok(false) };
+    let LogDecree::Begin { layout, .. } = &first.decree else { return Ok(false) };
     if is_ours {
         let mut batch = Batch::default();
         meta::write_log(&mut batch, layout, rest, &rebuild_after(identity, rest, &ring));
         to.commit(batch)?;
     }
     Ok(is_ours)
+}
+
+/// A record that only a newer build can read is not damaged, so the salvage must not continue without it.
+fn decode_unless_damaged(bytes: &[u8]) -> Result<Option<Record>, EngineError> {
+    match record::decode(bytes) {
+        Err(error @ UnreadableRecord::UnknownOption(_)) => {
+            Err(EngineError::Newer(format!("a record cannot be read: {error}")))
+        }
+        record => Ok(record.ok()),
+    }
 }
 
 /// Without a layout the record gets no leaf: its next write adds one.

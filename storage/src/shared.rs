@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -74,8 +74,6 @@ pub(crate) struct Shared {
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     pub hints: Mutex<HintBacklogs>,
     pub sums: SumCache,
-    /// Earlier releases refuse this store.
-    pub has_metadata: AtomicBool,
     pub metrics: StoreMetrics,
     pub stalls: Mutex<StallWatch>,
     /// See [`Store::answer_on`](crate::Store::answer_on).
@@ -194,17 +192,6 @@ impl Shared {
             self.metrics.write_stalls.inc();
         }
         committed
-    }
-
-    /// Marks the store, so that earlier releases refuse to open it. Call it before a record with metadata is committed.
-    pub fn allow_metadata(&self) -> Result<(), StoreError> {
-        if !self.has_metadata.load(Ordering::Acquire) {
-            let mut batch = Batch::default();
-            meta::write_has_metadata(&mut batch, &self.identity);
-            self.commit(batch)?;
-            self.has_metadata.store(true, Ordering::Release);
-        }
-        Ok(())
     }
 
     pub fn retire(&self, reason: &str) {

@@ -211,10 +211,7 @@ impl Writer {
 
     fn make_durable(&self, work: Work, jobs: usize) -> Result<(), StoreError> {
         match work {
-            Work::Commit(Changes { batch, trees, hints, has_metadata }) => {
-                if has_metadata {
-                    self.shared.allow_metadata()?;
-                }
+            Work::Commit(Changes { batch, trees, hints }) => {
                 if !batch.is_empty() {
                     let began = Instant::now();
                     self.shared.sums.write_through(&trees, || self.shared.commit(batch))?;

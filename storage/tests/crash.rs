@@ -15,10 +15,11 @@ use std::sync::Arc;
 use std::thread;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, RequestId};
-use starling_core::object::{CausalContext, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{CausalContext, Value};
 use starling_storage::{
     Batch, DirectoryError, Engine, EngineError, OpenError, OpenMode, RocksEngine, Space, Store, StoreLimits,
 };
@@ -161,12 +162,12 @@ fn write_until_killed(store: &Store, writer: u64) {
 }
 
 fn write(store: &Store, name: &str, number: u64, seen: &CausalContext) -> CausalContext {
-    let write = Write {
-        value: Value::Live(number.to_string().into()),
+    let write = Mutation {
+        value: Value::live(number.to_string().into()),
         seen: seen.clone(),
         request: RequestId(rand::random()),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
         fresh_birth: Birth(rand::random()),
     };

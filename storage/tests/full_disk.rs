@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::object::Value;
 use starling_core::report::Refusal;
 use starling_storage::{Health, RocksOptions, Store, StoreError, StoreLimits};
@@ -34,7 +34,7 @@ fn open_with_reserve(disk: &Path, disk_reserve: u64) -> Store {
     store
 }
 
-fn write(store: &Store, name: &str, write: Write) -> Result<(), StoreError> {
+fn write(store: &Store, name: &str, write: Mutation) -> Result<(), StoreError> {
     block_on(store.coordinate(EPOCH, key("b", name), write, None)).map(drop)
 }
 
@@ -50,7 +50,7 @@ fn clients_can_fill_a_disk_up_to_the_reserve_without_stopping_the_store() {
     let mut written = Vec::new();
     for n in 0..8_000 {
         let name = format!("k{:x}", rand::random::<u32>());
-        match write(&store, &name, Write { value: Value::Live(incompressible.clone().into()), ..put(n, "") }) {
+        match write(&store, &name, Mutation { value: Value::live(incompressible.clone().into()), ..put(n, "") }) {
             Ok(()) => written.push(name),
             refused => assert_eq!(refused, FULL, "after {} writes", written.len()),
         }
@@ -70,7 +70,7 @@ fn a_store_with_a_small_reserve_keeps_room_for_compactions_and_deletes() {
     let (value, mut written) = (incompressible(), 0);
     wait_until("the disk is full of values", || {
         let refused = loop {
-            match write(&store, &format!("k{written}"), Write { value: value.clone(), ..put(written, "") }) {
+            match write(&store, &format!("k{written}"), Mutation { value: value.clone(), ..put(written, "") }) {
                 Ok(()) => written += 1,
                 refused => break refused,
             }
@@ -92,7 +92,7 @@ fn the_space_of_deleted_values_returns_without_further_writes_also_after_a_resta
     let directory = tempfile::tempdir().unwrap();
     let (store, value) = (open(directory.path()), incompressible());
     for n in 0..200 {
-        write(&store, &format!("k{n}"), Write { value: value.clone(), ..put(n, "") }).unwrap();
+        write(&store, &format!("k{n}"), Mutation { value: value.clone(), ..put(n, "") }).unwrap();
     }
     (10..200).for_each(|n| delete(&store, n).unwrap());
     drop(store);
@@ -102,7 +102,7 @@ fn the_space_of_deleted_values_returns_without_further_writes_also_after_a_resta
 }
 
 fn incompressible() -> Value {
-    Value::Live(rand::random_iter().take(64 << 10).collect::<Vec<u8>>().into())
+    Value::live(rand::random_iter().take(64 << 10).collect::<Vec<u8>>().into())
 }
 
 fn delete(store: &Store, n: u64) -> Result<(), StoreError> {
@@ -162,8 +162,8 @@ fn writes_end_while_something_else_fills_the_disk() {
     thread::scope(|threads| {
         threads.spawn(|| {
             for n in 1.. {
-                let value = Value::Live(vec![7; 512 << 10].into());
-                let outcome = write(&store, &format!("k{}", n % 8), Write { value, ..put(n, "") });
+                let value = Value::live(vec![7; 512 << 10].into());
+                let outcome = write(&store, &format!("k{}", n % 8), Mutation { value, ..put(n, "") });
                 let has_failed = outcome.is_err();
                 sent.send(outcome).unwrap();
                 if has_failed {

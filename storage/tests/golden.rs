@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use starling_core::codec;
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::layout::LayoutVersion;
 use starling_core::metadata::Metadata;
 use starling_core::object::Value;
 use starling_core::paxos::Ballot;
 use starling_core::report::Role;
-use starling_core::ring::{Decree, Epoch};
+use starling_core::ring::{Epoch, LogDecree};
 use starling_core::tombstone_gc::{ExpiryCutoff, Round, RoundId};
 use starling_core::wall::WallTime;
 use starling_storage::inspect::{self, RecordPlace};
@@ -54,9 +54,10 @@ fn the_record_of_a_primary() {
     block_on(store.coordinate(EPOCH, key.clone(), put_after(&first.seen(), 2, "new"), None)).unwrap();
     block_on(store.merge(EPOCH, NONE_OVER, key.clone(), Peer::with(201, 3, "").object, Role::Primary)).unwrap();
     let expected = [
-        "03", // the format
-        "ff", // the class of its leaf: buckets with all replicas
-        "00", // no epoch, because there are no hints
+        "06",   // the format
+        "01ff", // the class of its leaf: buckets with all replicas
+        "00",   // no round has marked it
+        "00",   // no epoch, because there are no hints
         "02",
         "650102",
         "c90301", // the clock: (directory, birth) and counter, by history
@@ -91,7 +92,7 @@ fn an_expiring_record_and_its_index_entry() {
     let [key] = foreign_keys();
     block_on(store.coordinate(EPOCH, key.clone(), put_until(1, "a", WallTime(0x1234)), None)).unwrap();
     let expected = [
-        "05",   // the format
+        "06",   // the format
         "01ff", // the class of its leaf
         "00",   // no round has marked it
         "0101", // the epoch of the hints
@@ -119,12 +120,12 @@ fn an_expiring_record_and_its_index_entry() {
 }
 
 #[test]
-fn a_record_with_metadata_and_the_entry_that_keeps_earlier_releases_out() {
+fn a_record_with_metadata() {
     let engine = engine();
     let store = open(engine.clone());
-    let ([key], before) = (our_keys(), meta(&*engine, b"identity"));
+    let [key] = our_keys();
     let value = Value::new("a".into(), Some(WallTime(0x1234)), Metadata::new([("content-type", "a/b")]).unwrap());
-    block_on(store.coordinate(EPOCH, key.clone(), Write { value: value.clone(), ..put(1, "") }, None)).unwrap();
+    block_on(store.coordinate(EPOCH, key.clone(), Mutation { value: value.clone(), ..put(1, "") }, None)).unwrap();
     let expected = [
         "06",   // the format
         "01ff", // the class of its leaf
@@ -146,7 +147,6 @@ fn a_record_with_metadata_and_the_entry_that_keeps_earlier_releases_out() {
         "0000", // the replica's own counter, no hints, no confirmations
     ];
     assert_eq!(only(&*engine, Space::Objects).1, expected.concat());
-    assert_eq!((&before[..2], meta(&*engine, b"identity")), ("01", format!("02{}", &before[2..])));
     drop(store);
     assert_eq!(open(engine).get(&key).unwrap().unwrap().siblings()[0].value, value);
 }
@@ -163,8 +163,9 @@ fn the_record_of_a_fallback_and_its_hints() {
     let (at, record) = only(&*engine, Space::Objects);
     assert_eq!(at, ["0000", &hex(b"default\0"), &hex(b"b\0"), &hex(b"k7")].concat());
     let expected = [
-        "03",   // the format
-        "ff",   // the class of its leaf
+        "06",   // the format
+        "01ff", // the class of its leaf
+        "00",   // no round has marked it
         "0101", // the epoch of the hints
         "01",
         "650102",
@@ -213,11 +214,11 @@ fn records_that_were_salvaged_without_a_layout() {
 
     let record = |key| hex(&to.get(Space::Objects, &record_key(key)).unwrap().unwrap());
     let object = hex(&codec::encode(&object));
-    // The format; the record: object, no mark, no hints, no confirmations.
-    assert_eq!(record(&ours), ["01", &object, "00", "00", "00"].concat());
-    // The format, epoch 0, from which the hints are retargeted; the record: object, no mark, hints for nodes 3, 4 and 5, no
-    // confirmations.
-    assert_eq!(record(&foreign), ["02", "00", &object, "00", "03030405", "00"].concat());
+    // The format, no class, no round, no epoch; the object, no counter, no hints, no confirmations.
+    assert_eq!(record(&ours), ["06", "000000", &object, "00", "00", "00"].concat());
+    // The format, no class, no round, and epoch 0, from which the hints are retargeted; the object, no counter, hints for
+    // nodes 3, 4 and 5, no confirmations.
+    assert_eq!(record(&foreign), ["06", "0000", "0100", &object, "00", "03030405", "00"].concat());
     assert_eq!(inspect::records(&*to).filter(Result::is_ok).count(), 2);
 }
 
@@ -258,8 +259,8 @@ fn a_tombstone_and_the_round_that_deletes_it() {
     block_on(store.mark_for_gc(id, key.clone(), deleted.clone(), ExpiryCutoff::Unknown)).unwrap();
     let record = engine.get(Space::Objects, &at).unwrap().unwrap();
     let number = format!("{:02x}", id.partition.0);
-    // The format; the round: epoch, partition, number; no epoch of hints.
-    let head = ["04", "01", &number, "04", "00"].concat();
+    // The format; no class; the round: epoch, partition, number; no epoch of hints.
+    let head = ["06", "00", "01", "01", &number, "04", "00"].concat();
     assert!(hex(&record).starts_with(&head), "{}", hex(&record));
     let rest = codec::encode(&(&deleted, Some((1_u64, 2_u64, 1_u64)), 0_u64, 0_u64));
     assert!(hex(&record).ends_with(&hex(&rest)), "{}", hex(&record));
@@ -283,7 +284,7 @@ fn the_state_of_the_node() {
     let store = Store::open_engine(engine.clone(), identity(), StoreLimits::default()).unwrap();
     store.adopt(layout_of(1, 1)).unwrap();
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 4 }).unwrap();
-    assert_eq!(meta(&*engine, b"identity"), "010165");
+    assert_eq!(meta(&*engine, b"identity"), "020165");
     assert_eq!(meta(&*engine, b"peer-run/\0\0\0\0\0\0\x01\x02"), "01fb02010304");
     store.judge_run(&Run { directory: DirectoryId(0x102), counter: 3, nonce: 5 }).unwrap();
     assert_eq!(meta(&*engine, b"forked/\0\0\0\0\0\0\x01\x02"), "01fb0201");
@@ -321,8 +322,7 @@ fn the_state_of_the_node() {
     assert_eq!(meta(&*engine, b"retired"), "01066120636f7079");
     let keys = engine.scan(Space::Meta, b"", None, 99).unwrap();
     assert_eq!(meta(&*engine, b"trees"), "01");
-    assert_eq!(meta(&*engine, b"tombstones"), "01");
-    assert_eq!(keys.len(), 8, "there is nothing else");
+    assert_eq!(keys.len(), 7, "there is nothing else");
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn the_log_and_the_votes() {
     let store = open(engine.clone());
     let layout = successor(&store.ring().unwrap(), 1..=6);
     let ballot = Ballot { round: 3, proposer: NodeId(4), nonce: 5 };
-    let begin = Decree::Begin { layout, dead: BTreeSet::new() };
+    let begin = LogDecree::Begin { layout, dead: BTreeSet::new() };
     store.accept(CLUSTER, Epoch(2), ballot, begin.clone()).unwrap();
     let decree = hex(&codec::encode(&begin));
     assert_eq!(meta(&*engine, b"vote/\0\0\0\0\0\0\0\x02"), ["01", "01030405", "01030405", &decree].concat());
@@ -346,7 +346,7 @@ fn the_log_and_the_votes() {
     );
     store.note_copied(LayoutVersion(2)).unwrap();
     assert_eq!(meta(&*engine, b"copied"), "0102");
-    assert_eq!(hex(&codec::encode(&Decree::Emptied(NodeId(7)))), "0407");
+    assert_eq!(hex(&codec::encode(&LogDecree::Emptied(NodeId(7)))), "0407");
 }
 
 #[test]
@@ -397,10 +397,10 @@ fn a_newer_meta_value_keeps_an_older_build_from_starting() {
     for name in names {
         let before = engine.get(Space::Meta, name).unwrap();
         let mut newer = Batch::default();
-        newer.put(Space::Meta, name, vec![3, 0]);
+        newer.put(Space::Meta, name, vec![4, 0]);
         engine.commit(newer).unwrap();
         let refused = start().err().unwrap().to_string();
-        assert!(refused.contains("format 3, newer than this build"), "{refused}");
+        assert!(refused.contains("format 4, newer than this build"), "{refused}");
 
         let mut restored = Batch::default();
         match before {

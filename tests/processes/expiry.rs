@@ -163,7 +163,7 @@ async fn an_expired_key_can_be_written_again_before_and_after_its_deletion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_cannot_set_the_expiry_time_itself() {
     let cluster = start(1).await;
-    let value = Value::Expiring { bytes: "v".into(), until: now().after(TTL) };
+    let value = Value::live("v".into()).expiring_at(now().after(TTL));
     let put = PutRequest { value, ..put_request(CARTS, "alice", "v", RequestId(1)) };
     let refused = cluster.direct(1).await.put(put).await.unwrap_err();
     assert!(matches!(refused, RequestError::Invalid(_)), "{refused}");

@@ -11,10 +11,10 @@ use clap::ValueEnum;
 use starling_benches::{LIMITS, bytes, key, minter, put_plan, write, written};
 use starling_core::codec;
 use starling_core::context::Context;
-use starling_core::coordinate::{Write, coordinate};
+use starling_core::coordinate::{Mutation, coordinate};
 use starling_core::ids::ClusterId;
 use starling_core::object::BorrowedObject;
-use starling_core::put::{Action, Event, Plan, Put};
+use starling_core::put::{Action, Event, PutMachine, PutPlan};
 use starling_core::token::Token;
 use starling_core::tree::{Fingerprint, Sum};
 
@@ -30,7 +30,7 @@ pub enum Step {
     /// copy an object, and merge a newer one
     Merge,
     /// the state machine of a write to three replicas
-    Put,
+    PutMachine,
     /// encode and decode a context
     Context,
     /// encode an object
@@ -70,7 +70,7 @@ fn count(step: &str, times: u32) -> anyhow::Result<f64> {
 /// Repeats one step. This is the code that runs under callgrind.
 pub fn repeat(step: Step, times: u32) -> anyhow::Result<()> {
     let ((old, counter), key, plan) = (written(1, bytes(VALUE_BYTES)), key(1), put_plan());
-    let next = Write { seen: old.seen(), ..write(2, bytes(VALUE_BYTES)) };
+    let next = Mutation { seen: old.seen(), ..write(2, bytes(VALUE_BYTES)) };
     let apply = || {
         let mut object = black_box(&old).clone();
         coordinate(&mut object, &mut Some(counter), next.clone(), &minter(1), &LIMITS).map(|_| object)
@@ -82,7 +82,7 @@ pub fn repeat(step: Step, times: u32) -> anyhow::Result<()> {
         match step {
             Step::Coordinate => keep(apply()?),
             Step::Merge => black_box(&mut old.clone()).merge(&new),
-            Step::Put => keep(acknowledged(plan.clone())),
+            Step::PutMachine => keep(acknowledged(plan.clone())),
             Step::Context => keep(Context::decode(&black_box(&context).encode())?),
             Step::Encode => keep(codec::encode(black_box(&new))),
             Step::Decode => {
@@ -95,8 +95,8 @@ pub fn repeat(step: Step, times: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn acknowledged(plan: Plan) -> Put {
-    let (mut put, _) = Put::start(plan);
+fn acknowledged(plan: PutPlan) -> PutMachine {
+    let (mut put, _) = PutMachine::start(plan);
     let sent = put.step(Duration::ZERO, Event::Minted);
     keep(put.step(Duration::ZERO, Event::Coordinated));
     for action in sent {

@@ -101,5 +101,5 @@ impl DirectClient {
 
 /// A put without a context and with default levels.
 pub fn put_request(key: ObjectKey, value: &str, request: RequestId) -> PutRequest {
-    PutRequest::new(key, Value::Live(Bytes::copy_from_slice(value.as_bytes())), request)
+    PutRequest::new(key, Value::live(Bytes::copy_from_slice(value.as_bytes())), request)
 }

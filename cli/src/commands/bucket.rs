@@ -171,7 +171,9 @@ async fn current_settings(
 /// Fails if the user may not see the bucket. Errors of `whoami` are ignored, because the node still hides the settings.
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
     match control.whoami(STATUS_LIMIT).await {
-        Ok(Whoami { user: Some(user), grants, .. }) if !Rights::of_user(grants.clone()).sees(bucket) => {
+        Ok(Whoami { user: Some(user), grants, .. })
+            if !Rights::of_user(grants.iter().cloned().map(Into::into)).sees(bucket) =>
+        {
             Err(Failure::denied(format!("permission denied: {user} has no right on `{bucket}`")))
         }
         Ok(_) | Err(_) => Ok(()),
@@ -200,7 +202,7 @@ async fn names_of(MemberConnection { control, names, .. }: MemberConnection) -> 
     if !may_read_metrics(&control).await {
         return names;
     }
-    control.log(STATUS_LIMIT).await.map_or(names, |log| Names::of_log(&log))
+    control.layout_log(STATUS_LIMIT).await.map_or(names, |log| Names::of_log(&log))
 }
 
 impl RulesArgs {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use starling_admin::names::{Names, natural};
 use starling_core::layout::{Layout, Member};
-use starling_core::ring::{Decree, Entry};
+use starling_core::ring::{LogDecree, LogEntry};
 
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
@@ -12,11 +12,11 @@ use crate::report::Report;
 pub struct HistoryReport {
     pub seen_by: String,
     /// Oldest first.
-    pub entries: Vec<LogEntry>,
+    pub entries: Vec<HistoryEntry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct LogEntry {
+pub struct HistoryEntry {
     pub epoch: u64,
     pub decree: &'static str,
     pub version: Option<u64>,
@@ -25,13 +25,13 @@ pub struct LogEntry {
 }
 
 impl HistoryReport {
-    pub fn new(seen_by: String, log: &[Entry]) -> HistoryReport {
+    pub fn new(seen_by: String, log: &[LogEntry]) -> HistoryReport {
         let (mut newest, mut names) = (None, Names::default());
         let mut entries = Vec::with_capacity(log.len());
         for entry in log {
             names.add_decree(&entry.decree);
-            entries.push(LogEntry::new(entry, newest, &names));
-            if let Decree::Begin { layout, .. } | Decree::Force { layout, .. } = &entry.decree {
+            entries.push(HistoryEntry::new(entry, newest, &names));
+            if let LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } = &entry.decree {
                 newest = Some(layout);
             }
         }
@@ -39,31 +39,34 @@ impl HistoryReport {
     }
 }
 
-impl LogEntry {
-    fn new(entry: &Entry, before: Option<&Layout>, names: &Names) -> LogEntry {
+impl HistoryEntry {
+    fn new(entry: &LogEntry, before: Option<&Layout>, names: &Names) -> HistoryEntry {
         let (decree, version, what) = match &entry.decree {
-            Decree::Begin { layout, dead } => {
+            LogDecree::Begin { layout, dead } => {
                 let mut what = before.map_or_else(|| vec![beginning(layout)], |before| differences(before, layout));
                 what.extend(dead.iter().map(|node| format!("{} is declared dead", names.node(*node))));
                 ("begin", Some(layout.version()), what)
             }
-            Decree::Force { layout, dead } => {
+            LogDecree::Force { layout, dead } => {
                 let mut what =
                     vec![format!("removal without a majority: the cluster continues as {}", layout.cluster())];
                 what.extend(dead.iter().map(|node| format!("{} is removed with its data", names.node(*node))));
                 ("force", Some(layout.version()), what)
             }
-            Decree::Switch(version) => ("switch", Some(*version), vec![format!("layout {version} is read")]),
-            Decree::End(version) => ("end", Some(*version), vec![format!("what was before layout {version} is gone")]),
-            Decree::Register { node, directory } => {
+            LogDecree::Switch(version) => ("switch", Some(*version), vec![format!("layout {version} is read")]),
+            LogDecree::End(version) => {
+                ("end", Some(*version), vec![format!("what was before layout {version} is gone")])
+            }
+            LogDecree::Register { node, directory } => {
                 ("register", None, vec![format!("directory {directory} stands for {}", names.node(*node))])
             }
-            Decree::Emptied(node) => {
+            LogDecree::Emptied(node) => {
                 ("emptied", None, vec![format!("{} has left, and holds nothing any more", names.node(*node))])
             }
+            _ => ("other", None, Vec::new()),
         };
         let version = version.map(|version| version.0);
-        LogEntry { epoch: entry.epoch.0, decree, version, what, checksum: entry.checksum().to_string() }
+        HistoryEntry { epoch: entry.epoch.0, decree, version, what, checksum: entry.checksum().to_string() }
     }
 }
 
@@ -99,7 +102,7 @@ fn differences(before: &Layout, after: &Layout) -> Vec<String> {
 
 impl Report for HistoryReport {
     fn show(&self, page: &mut Page) {
-        let tone = |entry: &LogEntry| if entry.decree == "begin" { Tone::Good } else { Tone::Faint };
+        let tone = |entry: &HistoryEntry| if entry.decree == "begin" { Tone::Good } else { Tone::Faint };
         Table::of(&self.entries)
             .right("entry", |entry| Tone::Strong.cell(entry.epoch))
             .right("layout", |entry| entry.version.map(|version| version.to_string()))
@@ -125,15 +128,15 @@ pub mod tests {
             members[0].weight = 2;
         });
         let decrees = [
-            Decree::Begin { layout: second, dead: [NodeId(5)].into() },
-            Decree::Switch(LayoutVersion(2)),
-            Decree::End(LayoutVersion(2)),
-            Decree::Register { node: NodeId(2), directory: DirectoryId(99) },
+            LogDecree::Begin { layout: second, dead: [NodeId(5)].into() },
+            LogDecree::Switch(LayoutVersion(2)),
+            LogDecree::End(LayoutVersion(2)),
+            LogDecree::Register { node: NodeId(2), directory: DirectoryId(99) },
         ];
         HistoryReport::new("n1".to_owned(), &log(decrees))
     }
 
-    fn log(decrees: impl IntoIterator<Item = Decree>) -> Vec<Entry> {
+    fn log(decrees: impl IntoIterator<Item = LogDecree>) -> Vec<LogEntry> {
         let mut log = vec![Ring::first_entry(layout())];
         let mut ring = Ring::first(layout()).unwrap();
         for decree in decrees {
@@ -161,7 +164,7 @@ entry  layout  decree    what
     fn a_removal_by_force_shows_the_new_cluster_id() {
         let layout = next_layout(|members| members.truncate(2)).in_cluster(ClusterId(0xc2));
         let dead = [3, 4, 5].map(NodeId).into();
-        let report = HistoryReport::new("n1".to_owned(), &log([Decree::Force { layout, dead }]));
+        let report = HistoryReport::new("n1".to_owned(), &log([LogDecree::Force { layout, dead }]));
         assert_eq!((report.entries[1].decree, report.entries[1].version), ("force", Some(2)));
         assert_eq!(report.entries[1].what[0], "removal without a majority: the cluster continues as 00000000000000c2");
         assert_eq!(report.entries[1].what[3], "n5 is removed with its data");

@@ -5,13 +5,13 @@ use std::sync::Mutex;
 
 use starling_core::change::Change;
 use starling_core::layout::{Layout, LayoutChecksum};
-use starling_core::ring::{Decree, Entry, Epoch, Phase, Ring};
+use starling_core::ring::{Epoch, LogDecree, LogEntry, Phase, Ring};
 use starling_proto::control::{Committed, ControlError, Plan, Transition};
 
 pub struct MockRing(Mutex<State>);
 
 struct State {
-    log: Vec<Entry>,
+    log: Vec<LogEntry>,
     staged: Vec<Change>,
     /// Chosen before the next plan.
     competing: Option<Change>,
@@ -28,7 +28,7 @@ impl MockRing {
         self.0.lock().unwrap().competing = Some(change);
     }
 
-    pub fn log(&self, after: Epoch) -> Vec<Entry> {
+    pub fn log(&self, after: Epoch) -> Vec<LogEntry> {
         self.0.lock().unwrap().log.iter().filter(|entry| entry.epoch > after).cloned().collect()
     }
 
@@ -50,11 +50,11 @@ impl MockRing {
         assert_eq!(staged.after.checksum(), plan);
         if let Some(change) = state.competing.take() {
             let other = state.plan(&[change])?;
-            state.choose(Decree::Begin { layout: other.after, dead: other.dead });
+            state.choose(LogDecree::Begin { layout: other.after, dead: other.dead });
             return Ok(Committed::Other { epoch: state.ring().epoch() });
         }
         let version = staged.after.version();
-        state.choose(Decree::Begin { layout: staged.after, dead: staged.dead });
+        state.choose(LogDecree::Begin { layout: staged.after, dead: staged.dead });
         state.staged.clear();
         Ok(Committed::Chosen(version))
     }
@@ -65,8 +65,8 @@ impl MockRing {
         let ring = state.ring();
         let (read, newest) = (ring.read().version(), ring.newest().version());
         match ring.phase() {
-            Phase::Dual => state.choose(Decree::Switch(newest)),
-            Phase::Switch => state.choose(Decree::End(read)),
+            Phase::Dual => state.choose(LogDecree::Switch(newest)),
+            Phase::Switch => state.choose(LogDecree::End(read)),
             Phase::Settled => {}
         }
         let (epoch, phase, waiting) = (ring.epoch(), ring.phase(), BTreeMap::new());
@@ -82,7 +82,7 @@ impl State {
     fn plan(&self, changes: &[Change]) -> Result<Plan, ControlError> {
         let ring = self.ring();
         match ring.decree_of(changes, &BTreeMap::new()) {
-            Ok(Decree::Begin { layout, dead }) => {
+            Ok(LogDecree::Begin { layout, dead }) => {
                 Ok(Plan { changes: changes.to_vec(), before: Layout::clone(ring.newest()), after: layout, dead })
             }
             Ok(other) => unreachable!("changes lead to a layout: {other:?}"),
@@ -90,7 +90,7 @@ impl State {
         }
     }
 
-    fn choose(&mut self, decree: Decree) {
+    fn choose(&mut self, decree: LogDecree) {
         let entry = self.ring().entry(decree);
         self.log.push(entry);
     }

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::rights::{built_in_grants, built_in_roles};
-use super::{Access, Grant, TokenId};
+use super::{Access, Grant, Permission, TokenId};
 use crate::name::{RoleName, UserName};
 use crate::wall::WallTime;
 
+/// `P` is [`Permission`], or its frozen view [`Grant`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accounts {
+pub struct Accounts<P: Ord = Grant> {
     /// Root, then the others by name.
     pub users: Vec<UserAccount>,
     /// The built-in ones, then the others by name.
-    pub roles: Vec<RoleAccount>,
+    pub roles: Vec<RoleAccount<P>>,
     /// Those that are not revoked. Some may have expired.
     pub tokens: Vec<TokenAccount>,
 }
@@ -27,9 +28,9 @@ pub struct UserAccount {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleAccount {
+pub struct RoleAccount<P: Ord = Grant> {
     pub name: RoleName,
-    pub grants: BTreeSet<Grant>,
+    pub grants: BTreeSet<P>,
     pub is_built_in: bool,
 }
 
@@ -42,7 +43,7 @@ pub struct TokenAccount {
 }
 
 impl Access {
-    pub fn accounts(&self) -> Accounts {
+    pub fn accounts(&self) -> Accounts<Permission> {
         let users = std::iter::once(UserName::root()).chain(self.users.names().cloned());
         let roles = built_in_roles().chain(self.roles.names().cloned());
         Accounts {
@@ -56,7 +57,7 @@ impl Access {
         UserAccount { roles: self.roles_of(&name), has_password: self.password_hash(&name).is_some(), name }
     }
 
-    fn role_account(&self, name: RoleName) -> RoleAccount {
+    fn role_account(&self, name: RoleName) -> RoleAccount<Permission> {
         RoleAccount { grants: self.grants_of(&name), is_built_in: built_in_grants(&name).is_some(), name }
     }
 

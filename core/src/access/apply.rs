@@ -8,7 +8,7 @@ use super::change::{
 };
 use super::register::Register;
 use super::rights::built_in_grants;
-use super::{Access, ChangeId, Grant, HeldRoles, Role, TokenId, TokenRecord, User};
+use super::{Access, ChangeId, HeldRoles, Permission, Role, TokenId, TokenRecord, User};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
 use crate::wall::WallTime;
@@ -67,7 +67,7 @@ impl Access {
         Ok(())
     }
 
-    fn set_role(&mut self, name: RoleName, grants: BTreeSet<Grant>, id: ChangeId) -> Outcome {
+    fn set_role(&mut self, name: RoleName, grants: BTreeSet<Permission>, id: ChangeId) -> Outcome {
         require(built_in_grants(&name).is_none(), InvalidChange::BuiltInRole(name.clone()))?;
         require(grants.len() <= MAX_GRANTS_OF_ROLE, InvalidChange::TooManyGrants)?;
         if let Some(role) = self.roles.get_mut(&name) {

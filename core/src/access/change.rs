@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Grant, TokenId, TokenRecord};
+use super::{Permission, TokenId, TokenRecord};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
 
@@ -46,7 +46,7 @@ pub enum AccessChange {
     /// Adds the role, or replaces its grants.
     SetRole {
         role: RoleName,
-        grants: BTreeSet<Grant>,
+        grants: BTreeSet<Permission>,
     },
     /// Also takes the role from its users.
     RemoveRole(RoleName),

@@ -15,7 +15,7 @@
 mod accounts;
 mod apply;
 mod change;
-mod grant;
+mod permission;
 mod register;
 mod rights;
 mod roster;
@@ -30,7 +30,7 @@ pub use self::change::{
     AccessChange, InvalidChange, MAX_GRANTS_OF_ROLE, MAX_REMEMBERED, MAX_ROLES, MAX_ROLES_OF_USER,
     MAX_TOKEN_LABEL_BYTES, MAX_TOKENS, MAX_USERS,
 };
-pub use self::grant::{BucketPattern, Grant, InvalidGrant};
+pub use self::permission::{BucketPattern, InvalidGrant, Permission};
 pub use self::register::MAX_HISTORY;
 use self::register::Register;
 pub use self::rights::{Need, Rights};
@@ -39,6 +39,7 @@ pub use self::roster::Incarnation;
 use self::roster::{Merge, Roster};
 use self::tokens::Tokens;
 pub use self::tokens::{KEEP_EXPIRED, TokenRecord};
+pub use crate::compat::Grant;
 pub use crate::ids::{ChangeId, TokenId};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
@@ -62,7 +63,7 @@ type HeldRoles = BTreeMap<RoleName, Incarnation>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Role {
-    grants: Register<BTreeSet<Grant>>,
+    grants: Register<BTreeSet<Permission>>,
 }
 
 impl Access {
@@ -126,12 +127,12 @@ impl Access {
         self.tokens.get(id)
     }
 
-    fn grants_of(&self, role: &RoleName) -> BTreeSet<Grant> {
+    fn grants_of(&self, role: &RoleName) -> BTreeSet<Permission> {
         if let Some(grants) = built_in_grants(role) {
             return grants.iter().cloned().collect();
         }
         let concurrent = self.roles.get(role).into_iter().flat_map(|role| role.grants.values());
-        concurrent.cloned().reduce(|one, other| grant::intersection(&one, &other)).unwrap_or_default()
+        concurrent.cloned().reduce(|one, other| permission::intersection(&one, &other)).unwrap_or_default()
     }
 
     fn incarnation_of_role(&self, role: &RoleName) -> Option<Incarnation> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::grant::{BucketPattern, Grant};
+use super::permission::{BucketPattern, Permission};
 use crate::name::{BucketName, RoleName};
 
 /// The right that a request needs. It is displayed as the end of the sentence "alice may not …".
@@ -39,16 +39,16 @@ impl fmt::Display for Need {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
     is_user: bool,
-    grants: BTreeSet<Grant>,
+    grants: BTreeSet<Permission>,
 }
 
 impl Rights {
     pub fn all() -> Rights {
-        Rights::of_user([Grant::Admin])
+        Rights::of_user([Permission::Admin])
     }
 
     /// The rights of a user with these grants.
-    pub fn of_user(grants: impl IntoIterator<Item = Grant>) -> Rights {
+    pub fn of_user(grants: impl IntoIterator<Item = Permission>) -> Rights {
         Rights { is_user: true, grants: grants.into_iter().collect() }
     }
 
@@ -59,25 +59,28 @@ impl Rights {
     /// Whether the caller may know that the bucket exists, and its settings. Metrics name all buckets.
     pub fn sees(&self, bucket: &BucketName) -> bool {
         self.grants.iter().any(|grant| match grant {
-            Grant::Read(buckets) | Grant::Write(buckets) | Grant::List(buckets) | Grant::Settings(buckets) => {
-                buckets.matches(bucket)
-            }
-            Grant::Metrics | Grant::Operate | Grant::Admin => true,
+            Permission::Read(buckets)
+            | Permission::Write(buckets)
+            | Permission::List(buckets)
+            | Permission::Settings(buckets) => buckets.matches(bucket),
+            Permission::Metrics | Permission::Operate | Permission::Admin => true,
         })
     }
 
-    pub fn grants(&self) -> Vec<Grant> {
+    pub fn permissions(&self) -> Vec<Permission> {
         self.grants.iter().cloned().collect()
     }
 }
 
-fn meets(grant: &Grant, need: &Need) -> bool {
+fn meets(grant: &Permission, need: &Need) -> bool {
     match (grant, need) {
-        (Grant::Admin, _) | (Grant::Operate, Need::Operate | Need::Metrics) | (Grant::Metrics, Need::Metrics) => true,
-        (Grant::Read(buckets), Need::Read(bucket))
-        | (Grant::Write(buckets), Need::Write(bucket))
-        | (Grant::List(buckets), Need::List(bucket))
-        | (Grant::Settings(buckets), Need::Settings(bucket)) => buckets.matches(bucket),
+        (Permission::Admin, _)
+        | (Permission::Operate, Need::Operate | Need::Metrics)
+        | (Permission::Metrics, Need::Metrics) => true,
+        (Permission::Read(buckets), Need::Read(bucket))
+        | (Permission::Write(buckets), Need::Write(bucket))
+        | (Permission::List(buckets), Need::List(bucket))
+        | (Permission::Settings(buckets), Need::Settings(bucket)) => buckets.matches(bucket),
         _ => false,
     }
 }
@@ -86,14 +89,14 @@ const ADMIN: &str = "admin";
 const ALL: BucketPattern = BucketPattern::ALL;
 
 /// The roles that every cluster has. They cannot be changed.
-static BUILT_IN: [(&str, &[Grant]); 4] = [
-    (ADMIN, &[Grant::Admin]),
-    ("operator", &[Grant::Settings(ALL), Grant::Operate]),
-    ("reader", &[Grant::Read(ALL), Grant::List(ALL)]),
-    ("writer", &[Grant::Read(ALL), Grant::Write(ALL), Grant::List(ALL)]),
+static BUILT_IN: [(&str, &[Permission]); 4] = [
+    (ADMIN, &[Permission::Admin]),
+    ("operator", &[Permission::Settings(ALL), Permission::Operate]),
+    ("reader", &[Permission::Read(ALL), Permission::List(ALL)]),
+    ("writer", &[Permission::Read(ALL), Permission::Write(ALL), Permission::List(ALL)]),
 ];
 
-pub(super) fn built_in_grants(role: &RoleName) -> Option<&'static [Grant]> {
+pub(super) fn built_in_grants(role: &RoleName) -> Option<&'static [Permission]> {
     BUILT_IN.iter().find(|(name, _)| *name == role.as_str()).map(|(_, grants)| *grants)
 }
 

@@ -1,105 +1,132 @@
 //! The value of a sibling.
+//!
+//! To give values a new attribute, add a field to [`ValueOptions`]. The encoding, the hash and the record format follow
+//! from that.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use crate::metadata::Metadata;
+use crate::options::Options as _;
 use crate::request::ValueHash;
 use crate::wall::WallTime;
 
 /// What a write stores.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    Live(Bytes),
+    Live(LiveValue),
     Tombstone,
-    /// A value that expires at `until`.
-    Expiring {
-        bytes: Bytes,
-        until: WallTime,
-    },
-    /// A value with metadata. Earlier releases cannot decode it.
-    Annotated {
-        bytes: Bytes,
-        until: Option<WallTime>,
-        /// Boxed, so that other values do not grow.
-        metadata: Box<Metadata>,
-    },
+}
+
+/// A value that is not a tombstone. It may have expired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveValue {
+    bytes: Bytes,
+    until: Option<WallTime>,
+    /// Boxed, because most values have no attributes. Never holds empty attributes.
+    attributes: Option<Box<Attributes>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Attributes {
+    metadata: Metadata,
+    options: ValueOptions,
+}
+
+crate::options! {
+    /// Further attributes of a value. They are replicated with the value.
+    ///
+    /// A node stores a value without the optional fields that it does not know. Read repair and anti-entropy compare only
+    /// clocks, so they never restore these fields. A field that changes what readers see must therefore be required.
+    pub struct ValueOptions {}
 }
 
 impl Value {
-    /// A value in the simplest form that holds these parts.
     pub fn new(bytes: Bytes, until: Option<WallTime>, metadata: Metadata) -> Value {
-        match until {
-            _ if !metadata.is_empty() => Value::Annotated { bytes, until, metadata: Box::new(metadata) },
-            Some(until) => Value::Expiring { bytes, until },
-            None => Value::Live(bytes),
-        }
+        Value::with_options(bytes, until, metadata, ValueOptions::default())
     }
 
-    /// The same value with this expiry time. A tombstone has none.
+    /// A value without an expiry time and without metadata.
+    pub fn live(bytes: Bytes) -> Value {
+        Value::Live(LiveValue { bytes, until: None, attributes: None })
+    }
+
+    pub fn with_options(bytes: Bytes, until: Option<WallTime>, metadata: Metadata, options: ValueOptions) -> Value {
+        let has_attributes = !metadata.is_empty() || !options.is_empty();
+        let attributes = has_attributes.then(|| Box::new(Attributes { metadata, options }));
+        Value::Live(LiveValue { bytes, until, attributes })
+    }
+
+    /// The same value with this expiry time. A tombstone is returned unchanged.
     pub fn expiring_at(self, until: WallTime) -> Value {
-        match self {
-            Value::Live(bytes) | Value::Expiring { bytes, .. } => Value::Expiring { bytes, until },
-            Value::Annotated { bytes, metadata, .. } => Value::Annotated { bytes, until: Some(until), metadata },
-            Value::Tombstone => Value::Tombstone,
-        }
+        self.with_expiry(Some(until))
     }
 
-    /// The same value, which never expires.
+    /// The same value without an expiry time.
     pub fn without_expiry(self) -> Value {
-        match self {
-            Value::Live(bytes) | Value::Expiring { bytes, .. } => Value::Live(bytes),
-            Value::Annotated { bytes, metadata, .. } => Value::Annotated { bytes, until: None, metadata },
-            Value::Tombstone => Value::Tombstone,
-        }
+        self.with_expiry(None)
     }
 
-    /// Without the expiry time: each node that a retry reaches computes another one.
+    /// The hash leaves out the expiry time, because each node that a retry reaches computes a different time.
     pub fn hash(&self) -> ValueHash {
-        match self {
-            Value::Live(bytes) | Value::Expiring { bytes, .. } => ValueHash::of_live(bytes),
-            Value::Annotated { bytes, metadata, .. } => ValueHash::of_annotated(bytes, metadata),
-            Value::Tombstone => ValueHash::of_tombstone(),
+        match (self.bytes(), self.attributes()) {
+            (None, _) => ValueHash::of_tombstone(),
+            (Some(bytes), None) => ValueHash::of_live(bytes),
+            (Some(bytes), Some(Attributes { metadata, options })) => ValueHash::of_annotated(bytes, metadata, options),
         }
     }
 
-    /// The user data, expired or not; none for a tombstone.
+    /// The user data, even if it has expired; none for a tombstone.
     pub fn bytes(&self) -> Option<&Bytes> {
-        match self {
-            Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => Some(bytes),
-            Value::Tombstone => None,
-        }
+        self.as_live().map(|live| &live.bytes)
     }
 
-    /// The expiry time, if there is one.
+    /// The expiry time, if the value has one.
     pub fn until(&self) -> Option<WallTime> {
-        match self {
-            Value::Expiring { until, .. } => Some(*until),
-            Value::Annotated { until, .. } => *until,
-            Value::Live(_) | Value::Tombstone => None,
-        }
+        self.as_live()?.until
     }
 
+    /// The metadata, unless it is empty.
     pub fn metadata(&self) -> Option<&Metadata> {
-        match self {
-            Value::Annotated { metadata, .. } => Some(metadata),
-            Value::Live(_) | Value::Expiring { .. } | Value::Tombstone => None,
-        }
+        Some(&self.attributes()?.metadata).filter(|metadata| !metadata.is_empty())
     }
 
-    /// Whether it is a value without an expiry time.
+    /// The options, unless they are empty.
+    pub fn options(&self) -> Option<&ValueOptions> {
+        Some(&self.attributes()?.options).filter(|options| !options.is_empty())
+    }
+
+    /// Whether this is a live value that never expires.
     pub fn is_permanent(&self) -> bool {
-        self.bytes().is_some() && self.until().is_none()
+        self.as_live().is_some_and(|live| live.until.is_none())
     }
 
-    /// Bytes of user data, with its metadata.
+    /// The size of the user data and the metadata, in bytes.
     pub fn size(&self) -> usize {
         self.bytes().map_or(0, Bytes::len) + self.metadata().map_or(0, |metadata| metadata.as_bytes().len())
     }
 
-    /// Without user data and metadata.
+    /// The value without its user data and metadata.
     pub(super) fn outline(&self) -> Value {
-        self.bytes().map_or(Value::Tombstone, |_| Value::new(Bytes::new(), self.until(), Metadata::default()))
+        let Value::Live(LiveValue { until, .. }) = self else { return Value::Tombstone };
+        Value::with_options(Bytes::new(), *until, Metadata::default(), self.options().cloned().unwrap_or_default())
+    }
+
+    fn with_expiry(self, until: Option<WallTime>) -> Value {
+        match self {
+            Value::Live(live) => Value::Live(LiveValue { until, ..live }),
+            Value::Tombstone => Value::Tombstone,
+        }
+    }
+
+    fn as_live(&self) -> Option<&LiveValue> {
+        match self {
+            Value::Live(live) => Some(live),
+            Value::Tombstone => None,
+        }
+    }
+
+    fn attributes(&self) -> Option<&Attributes> {
+        self.as_live()?.attributes.as_deref()
     }
 }
 
@@ -112,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_metadata_has_a_form_that_earlier_releases_know() {
-        assert_eq!(typed("application/octet-stream"), Value::Live("{}".into()));
+    fn empty_metadata_equals_no_metadata() {
+        assert_eq!(typed("application/octet-stream"), Value::live("{}".into()));
         let expiring = typed("text/plain").expiring_at(WallTime(5));
-        assert_eq!(expiring.outline(), Value::Expiring { bytes: Bytes::new(), until: WallTime(5) });
+        assert_eq!(expiring.outline(), Value::live(Bytes::new()).expiring_at(WallTime(5)));
     }
 
     #[test]
-    fn other_metadata_makes_another_write_and_another_expiry_time_does_not() {
+    fn the_hash_depends_on_the_metadata_but_not_on_the_expiry_time() {
         assert_ne!(typed("text/plain").hash(), typed("application/json").hash());
         assert_eq!(typed("text/plain").hash(), typed("text/plain").expiring_at(WallTime(5)).hash());
     }
@@ -129,5 +156,10 @@ mod tests {
         assert_eq!(typed("a/b").size(), "{}content-type:a/b\n".len());
         assert!(typed("a/b").is_permanent() && !typed("a/b").expiring_at(WallTime(5)).is_permanent());
         assert!(!Value::Tombstone.is_permanent());
+    }
+
+    #[test]
+    fn attributes_add_only_a_pointer_to_a_value() {
+        assert_eq!(size_of::<Value>(), size_of::<(Bytes, Option<WallTime>, usize)>());
     }
 }

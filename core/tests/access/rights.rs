@@ -1,6 +1,6 @@
 //! What grants allow, and what a caller gets to see.
 
-use starling_core::access::{Access, Grant, Need, Rights};
+use starling_core::access::{Access, Need, Permission, Rights};
 use starling_core::codec;
 use starling_core::ids::DirectoryId;
 use starling_core::layout::{BucketRules, Layout, NextLayout};
@@ -61,11 +61,11 @@ fn a_user_has_the_rights_of_all_its_roles_and_a_stranger_has_none() {
 #[test]
 fn grants_are_read_as_they_are_written() {
     for text in ["read:carts", "write:shop-*", "list:*", "settings:a:b", "read:carts of Zürich", "operate"] {
-        assert_eq!(name::<Grant>(text).to_string(), text);
+        assert_eq!(name::<Permission>(text).to_string(), text);
     }
-    assert_eq!(name::<Grant>("read").to_string(), "read:*");
+    assert_eq!(name::<Permission>("read").to_string(), "read:*");
     for text in ["", "read:", "reed:carts", "admin:carts", "metrics:*", "read:*-eu", "read:a**", "read:a\n", "READ"] {
-        assert!(text.parse::<Grant>().is_err(), "{text}");
+        assert!(text.parse::<Permission>().is_err(), "{text}");
     }
 }
 
@@ -91,6 +91,6 @@ fn a_filtered_layout_and_filtered_settings_name_no_other_bucket() {
     assert_eq!(received.buckets().keys().collect::<Vec<_>>(), [&buckets[0]]);
 
     let (mut settings, changes) = (Settings::default(), Changes::from([("r".to_owned(), Some("1".to_owned()))]));
-    buckets.iter().for_each(|bucket| settings.change(bucket, &changes, NOW, DirectoryId(1)).unwrap());
+    buckets.iter().for_each(|bucket| settings.apply(bucket, &changes, NOW, DirectoryId(1)).unwrap());
     assert_eq!(settings.only_of(is_visible).buckets().map(|(bucket, _)| bucket).collect::<Vec<_>>(), [&buckets[0]]);
 }

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use starling_core::clock::{Dot, History};
-use starling_core::coordinate::{Coordinated, Write, WriteRefused};
+use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId, Run, RunVerdict};
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{CausalContext, Object, Value};
 use starling_core::replica::{BatchContext, Confirmed, Minted, Record, Rejected, Replica};
 use starling_core::report::Role;
 use starling_core::request::RING_SIZE;
@@ -178,7 +179,7 @@ pub struct CausalityModel {
     rolled_back: BTreeSet<DirectoryId>,
     /// A disk was lost or restored. Traces of requests can be lost with it.
     has_lost_data: bool,
-    mode: SiblingMode,
+    kind: ValueKind,
     sabotage: Option<Sabotage>,
     drawn: u64,
 }
@@ -187,7 +188,7 @@ pub struct CausalityModel {
 pub type Violation = String;
 
 impl CausalityModel {
-    pub fn new(mode: SiblingMode, sabotage: Option<Sabotage>) -> CausalityModel {
+    pub fn new(kind: ValueKind, sabotage: Option<Sabotage>) -> CausalityModel {
         let mut model = CausalityModel {
             replicas: Vec::new(),
             writes: Vec::new(),
@@ -198,7 +199,7 @@ impl CausalityModel {
             runs: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             has_lost_data: false,
-            mode,
+            kind,
             sabotage,
             drawn: 0,
         };
@@ -210,8 +211,8 @@ impl CausalityModel {
     }
 
     /// Runs all steps and checks the replicas after each. Then all replicas exchange their objects and have to agree.
-    pub fn run(steps: &[Step], mode: SiblingMode, sabotage: Option<Sabotage>) -> Result<CausalityModel, Violation> {
-        let mut model = CausalityModel::new(mode, sabotage);
+    pub fn run(steps: &[Step], kind: ValueKind, sabotage: Option<Sabotage>) -> Result<CausalityModel, Violation> {
+        let mut model = CausalityModel::new(kind, sabotage);
         for (number, step) in steps.iter().enumerate() {
             let checked = model.step(step).and_then(|()| model.check());
             checked.map_err(|violation| format!("after step {number}, {step:?}: {violation}"))?;
@@ -257,7 +258,7 @@ impl CausalityModel {
 
     /// The number of siblings that a read of this replica returns.
     pub fn siblings_shown(&self, at: usize) -> usize {
-        self.object(at).present(SiblingMode::Keep, NOW).len()
+        self.object(at).present(ValueKind::Siblings, NOW).len()
     }
 
     pub fn object(&self, at: usize) -> Object {
@@ -290,7 +291,7 @@ impl CausalityModel {
         let context = context.map(|context| self.contexts[context].clone()).unwrap_or_default();
         let number = self.requests.len();
         let value = match what {
-            What::Put => Value::Live(format!("v{number}").into()),
+            What::Put => Value::live(format!("v{number}").into()),
             What::Delete => Value::Tombstone,
         };
         self.requests.push(Request { id: RequestId(number as u128), value, context });
@@ -305,12 +306,12 @@ impl CausalityModel {
             disk.record.own_counter =
                 disk.record.own_counter.or_else(|| learn_own_counter(&disk.record.object, &disk.run));
         }
-        let write = Write {
+        let write = Mutation {
             value: value.clone(),
             seen: context.seen,
             request: id,
             condition: None,
-            mode: self.mode,
+            kind: self.kind,
             wall: Hlc::from_millis(wall),
             fresh_birth,
         };
@@ -349,9 +350,9 @@ impl CausalityModel {
 
     /// The writes that a new one supersedes: those its client had seen, and with last-write-wins also those its coordinator holds.
     fn superseded_by(&self, at: usize, seen_by_writer: Known) -> Known {
-        match self.mode {
-            SiblingMode::Keep => seen_by_writer,
-            SiblingMode::LastWriteWins => seen_by_writer.union(self.known(at)).copied().collect(),
+        match self.kind {
+            ValueKind::Siblings => seen_by_writer,
+            ValueKind::LastWriteWins => seen_by_writer.union(self.known(at)).copied().collect(),
         }
     }
 
@@ -514,9 +515,9 @@ impl CausalityModel {
         for at in 0..REPLICAS {
             self.check_clock(at)?;
             self.check_siblings(at)?;
-            match self.mode {
-                SiblingMode::Keep => self.check_shown(at)?,
-                SiblingMode::LastWriteWins => self.check_winner(at)?,
+            match self.kind {
+                ValueKind::Siblings => self.check_shown(at)?,
+                ValueKind::LastWriteWins => self.check_winner(at)?,
             }
             self.check_own_counter(at)?;
         }
@@ -538,7 +539,7 @@ impl CausalityModel {
     /// A read of a last-write-wins bucket returns at most one value, and none that the client of a live write had seen.
     fn check_winner(&self, at: usize) -> Result<(), Violation> {
         let object = self.object(at);
-        let shown = object.present(SiblingMode::LastWriteWins, NOW);
+        let shown = object.present(ValueKind::LastWriteWins, NOW);
         ensure!(shown.len() <= 1, "replica {at} shows {} values", shown.len());
         let live = live(&self.writes, self.known(at));
         let in_window = self.known(at).len() - live.len() <= RING_SIZE;
@@ -593,7 +594,7 @@ impl CausalityModel {
     /// A read returns each request once, and hides only requests that were superseded.
     fn check_shown(&self, at: usize) -> Result<(), Violation> {
         let object = self.object(at);
-        let shown = object.present(SiblingMode::Keep, NOW);
+        let shown = object.present(ValueKind::Siblings, NOW);
         let requests: BTreeSet<RequestId> = shown.iter().map(|sibling| sibling.request).collect();
         ensure!(requests.len() == shown.len(), "replica {at} shows a request twice");
         let superseded = self.superseded_requests(at);
@@ -629,9 +630,9 @@ impl CausalityModel {
             ensure!(other.siblings() == first.siblings(), "replicas 0 and {at} have different siblings");
         }
         let superseded = self.known(0).len() - live(&self.writes, self.known(0)).len();
-        if self.mode == SiblingMode::Keep && !self.has_lost_data && superseded <= RING_SIZE {
+        if self.kind == ValueKind::Siblings && !self.has_lost_data && superseded <= RING_SIZE {
             let gone = self.superseded_requests(0);
-            for sibling in first.present(SiblingMode::Keep, NOW) {
+            for sibling in first.present(ValueKind::Siblings, NOW) {
                 ensure!(!gone.contains(&sibling.request), "a retry of the superseded {sibling:?} is visible");
             }
         }

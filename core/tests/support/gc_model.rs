@@ -10,13 +10,14 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use starling_core::clock::{Clock, Dot, History};
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::object::{CausalContext, Object, Value};
 use starling_core::replica::{BatchContext, GcStep, Record, Rejected, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
@@ -74,7 +75,7 @@ enum Step {
     LoseDisk(Index),
     /// The layout log gets an entry: a new directory for a lost disk, the departure of the last node, or the note that this
     /// node is empty. If none of these is possible, only the epoch grows.
-    Decree {
+    LogDecree {
         leave: bool,
     },
     /// A node learns the whole layout log.
@@ -111,7 +112,7 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
         1 => Just(Step::CallOffRound),
         1 => which().prop_map(Step::Crash),
         1 => which().prop_map(Step::LoseDisk),
-        1 => any::<bool>().prop_map(|leave| Step::Decree { leave }),
+        1 => any::<bool>().prop_map(|leave| Step::LogDecree { leave }),
         4 => which().prop_map(Step::LearnDecree),
         3 => (which(), which()).prop_map(|(node, from)| Step::Rebuild(node, from)),
     ];
@@ -279,7 +280,7 @@ impl Run {
             Step::CallOffRound => self.node(LEADER).leader.iter_mut().for_each(GcLeader::call_off),
             Step::Crash(which) => self.crash(of(which)),
             Step::LoseDisk(which) => self.lose_disk(of(which)),
-            Step::Decree { leave } => self.decree(*leave),
+            Step::LogDecree { leave } => self.decree(*leave),
             Step::LearnDecree(to) => self.learn_decree(of(to)),
             Step::Rebuild(node, from) => self.rebuild(of(node), of(from)),
         }
@@ -289,7 +290,7 @@ impl Run {
         id != LEAVER || self.left_in.is_none_or(|left| epoch < left)
     }
 
-    fn may_reap(&self, epoch: Epoch) -> bool {
+    fn allows_tombstone_gc(&self, epoch: Epoch) -> bool {
         let is_empty = self.empty_in.is_some_and(|empty| empty <= epoch);
         is_empty || self.is_member(LEAVER, epoch) || fault::is_on(Fault::ReviveDeparted)
     }
@@ -330,16 +331,16 @@ impl Run {
         self.births += 1;
         let (bytes, until) = ("v".into(), |millis: u8| self.now.after(Duration::from_millis(millis.into())));
         let value = match what {
-            What::Put => Value::Live(bytes),
-            What::PutFor(millis) => Value::Expiring { bytes, until: until(millis) },
+            What::Put => Value::live(bytes),
+            What::PutFor(millis) => Value::live(bytes).expiring_at(until(millis)),
             What::Delete => Value::Tombstone,
         };
-        let write = Write {
+        let write = Mutation {
             value,
             seen: if has_read { self.read(at).seen() } else { CausalContext::default() },
             request: RequestId(self.births.into()),
             condition: None,
-            mode: SiblingMode::Keep,
+            kind: ValueKind::Siblings,
             wall: Hlc::from_millis(self.clock(at).0),
             fresh_birth: Birth(self.births),
         };
@@ -395,7 +396,7 @@ impl Run {
 
     fn lead(&mut self) {
         let node = &self.nodes[&LEADER];
-        if node.disk_lost || !node.to_compare_with.is_empty() || !self.may_reap(node.epoch) {
+        if node.disk_lost || !node.to_compare_with.is_empty() || !self.allows_tombstone_gc(node.epoch) {
             return;
         }
         if node.promise.is_none() && is_gone(&node.record.object, self.expired(LEADER)) {
@@ -557,7 +558,7 @@ impl Run {
                 }
                 let standing = match (is_primary(id), node.to_compare_with.is_empty()) {
                     (true, true) => GcRole::Primary,
-                    (true, false) => GcRole::FillingPrimary,
+                    (true, false) => GcRole::RebuildingPrimary,
                     (false, _) => GcRole::Other,
                 };
                 if !has_promised {
@@ -615,7 +616,7 @@ impl Run {
         self.wrong_clock = None;
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
         for _ in 0..8 {
-            if self.nodes.values().any(|node| node.disk_lost) || !self.may_reap(self.epoch) {
+            if self.nodes.values().any(|node| node.disk_lost) || !self.allows_tombstone_gc(self.epoch) {
                 self.decree(false);
             }
             all.iter().for_each(|id| self.learn_decree(*id));

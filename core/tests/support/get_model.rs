@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use starling_core::get::{Action, Answer, Candidate, Event, Get, HintHolder, Plan, ReplicaState};
+use starling_core::get::{Action, Answer, Candidate, Event, GetMachine, GetPlan, HintHolder, ReplicaState};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::preference::LayoutQuorum;
@@ -71,7 +71,7 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
                 move |(mut nodes, hinted, layouts, wait_for_repair, (deadline, give_up_after), lateness, noise)| {
                     let (read, other_layout) = (&layouts[0], layouts.get(1).cloned());
                     for node in &mut nodes[read.primaries.len()..primaries] {
-                        node.standing = ReplicaState::Filling;
+                        node.standing = ReplicaState::Rebuilding;
                     }
                     let quorum = read.quorum;
                     Scenario {
@@ -97,7 +97,7 @@ fn node() -> impl Strategy<Value = Node> {
     let delay = || prop_oneof![3 => 0u64..10, 1 => 0u64..250];
     (
         holding(),
-        prop_oneof![5 => Just(ReplicaState::Complete), 1 => Just(ReplicaState::Filling)],
+        prop_oneof![5 => Just(ReplicaState::Complete), 1 => Just(ReplicaState::Rebuilding)],
         prop::option::weighted(0.85, (delay(), prop::option::weighted(0.2, failure))),
         (delay(), prop::bool::weighted(0.8)),
         prop::bool::weighted(0.2),
@@ -147,7 +147,7 @@ impl Node {
 impl Scenario {
     /// Handles all events in order of time, and checks each step.
     pub fn run(&self) -> Result<(), String> {
-        let (get, actions) = Get::start(self.plan());
+        let (get, actions) = GetMachine::start(self.plan());
         let (mut read, mut agenda) = (Read { get, checker: Checker::new(self) }, Agenda::with(&self.noise));
         self.answer(Duration::ZERO, &actions, &mut agenda);
         read.checker.check(Duration::ZERO, &actions)?;
@@ -156,12 +156,12 @@ impl Scenario {
         read.checker.check_repairs()
     }
 
-    fn plan(&self) -> Plan {
+    fn plan(&self) -> GetPlan {
         let candidate = |number: usize| {
             let Node { believed_down, slow_after, .. } = self.nodes[number];
             Candidate { node: NodeId(number as u64), believed_down, slow_after: ms(slow_after) }
         };
-        Plan {
+        GetPlan {
             primaries: (0..self.primaries).map(candidate).collect(),
             fallbacks: (self.primaries..self.nodes.len()).map(candidate).collect(),
             hinted: self.hinted(),
@@ -219,7 +219,7 @@ impl Scenario {
 }
 
 struct Read<'a> {
-    get: Get,
+    get: GetMachine,
     checker: Checker<'a>,
 }
 
@@ -364,7 +364,7 @@ impl<'a> Checker<'a> {
     }
 
     /// What has to hold after every step.
-    fn check_machine(&self, now: Duration, get: &Get) -> Result<(), String> {
+    fn check_machine(&self, now: Duration, get: &GetMachine) -> Result<(), String> {
         let (quorum, late) = (self.scenario.quorum, now >= ms(self.scenario.deadline));
         let answered = self.answered.is_some();
         ensure!(answered || !late, "it is {now:?}, past the deadline, and it does not answer");
@@ -468,7 +468,7 @@ impl<'a> Checker<'a> {
             Some(Ending::Reply { standing: ReplicaState::Complete, object }) => {
                 object.is_some() || self.scenario.is_primary(node)
             }
-            Some(Ending::Reply { standing: ReplicaState::Filling, .. } | Ending::Failed(_)) | None => false,
+            Some(Ending::Reply { standing: ReplicaState::Rebuilding, .. } | Ending::Failed(_)) | None => false,
         }
     }
 

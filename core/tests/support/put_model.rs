@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use starling_core::ids::NodeId;
 use starling_core::preference::LayoutQuorum;
-use starling_core::put::{Action, Answer, Candidate, Event, Plan, Put, Verdict};
+use starling_core::put::{Action, Answer, Candidate, Event, PutMachine, PutPlan, Verdict};
 use starling_core::report::{Failure, Outcome, Refusal, Role};
 
 use super::agenda::{Agenda, Observed, check_reported, lateness};
@@ -104,26 +104,26 @@ fn noise(nodes: usize) -> impl Strategy<Value = Event> {
 impl Scenario {
     /// Handles all events in order of time, and checks each step.
     pub fn run(&self) -> Result<(), String> {
-        let (put, actions) = Put::start(self.plan());
+        let (put, actions) = PutMachine::start(self.plan());
         ensure!(actions == [Action::Coordinate], "the first actions are {actions:?}");
         // The coordinator never reports its own store as a replica.
         let is_possible_event =
             |event: &Event| !matches!(event, Event::Stored { by } if by.0 == self.coordinator as u64);
         let mut agenda = Agenda::with(self.noise.iter().filter(|(_, event)| is_possible_event(event)));
         self.schedule_own_store(&mut agenda);
-        let (lazy, _) = Put::start(Plan { fallbacks: Vec::new(), ..self.plan() });
+        let (lazy, _) = PutMachine::start(PutPlan { fallbacks: Vec::new(), ..self.plan() });
         let mut write = Write { put, lazy, withheld: Some(self.plan().fallbacks), checker: Checker::new(self) };
         agenda.run(&mut write, &self.lateness, &Event::Tick)?;
         ensure!(write.put.is_done(), "there are no more events, and the machine is not done");
         write.checker.check_hints()
     }
 
-    fn plan(&self) -> Plan {
+    fn plan(&self) -> PutPlan {
         let candidate = |number: usize| {
             let (_, believed_down, slow_after) = self.nodes[number];
             Candidate { node: NodeId(number as u64), believed_down, slow_after: ms(slow_after) }
         };
-        Plan {
+        PutPlan {
             coordinator: NodeId(self.coordinator as u64),
             primaries: (0..self.primaries).map(candidate).collect(),
             fallbacks: (self.primaries..self.nodes.len()).map(candidate).collect(),
@@ -159,9 +159,9 @@ impl Scenario {
 }
 
 struct Write<'a> {
-    put: Put,
+    put: PutMachine,
     /// The same write, which gets its fallbacks only when it may need them.
-    lazy: Put,
+    lazy: PutMachine,
     withheld: Option<Vec<Candidate>>,
     checker: Checker<'a>,
 }
@@ -336,7 +336,7 @@ impl<'a> Checker<'a> {
     }
 
     /// What has to hold after every step.
-    fn check_machine(&self, now: Duration, put: &Put) -> Result<(), String> {
+    fn check_machine(&self, now: Duration, put: &PutMachine) -> Result<(), String> {
         let (met, late) = (self.is_met_by(&self.stored()), now >= ms(self.scenario.deadline));
         let answered = self.answered.is_some();
         let is_syncing = !self.ended.contains_key(&self.coordinator());

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use starling_core::coordinate::{Write, coordinate};
+use starling_core::coordinate::{Mutation, coordinate};
 use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, RequestId};
-use starling_core::object::{Object, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{Object, Value};
 
 use super::{NOW, UNLIMITED};
 
@@ -47,7 +48,7 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// All states of all replicas in their order. The first is that of an unwritten key.
-pub fn states(steps: &[Step], mode: SiblingMode) -> Vec<Object> {
+pub fn states(steps: &[Step], kind: ValueKind) -> Vec<Object> {
     let mut replicas: Vec<(Object, Option<OwnCounter>)> = vec![Default::default(); REPLICAS];
     let mut states = vec![Object::default()];
     for (number, step) in steps.iter().enumerate() {
@@ -57,7 +58,7 @@ pub fn states(steps: &[Step], mode: SiblingMode) -> Vec<Object> {
                 let value = value_of(request);
                 let fresh_birth = Birth(number as u64);
                 let (wall, request) = (Hlc::from_millis(wall), RequestId(request.into()));
-                let write = Write { value, seen, request, condition: None, mode, wall, fresh_birth };
+                let write = Mutation { value, seen, request, condition: None, kind, wall, fresh_birth };
                 let (object, own_counter) = &mut replicas[at];
                 coordinate(object, own_counter, write, &minter(at), &UNLIMITED)
                     .expect("without limits no write is refused");
@@ -87,8 +88,8 @@ fn value_of(request: u64) -> Value {
     let bytes = vec![b'v'; request as usize].into();
     match (request.is_multiple_of(7), request % 6) {
         (true, _) => Value::Tombstone,
-        (false, 4) => Value::Expiring { bytes, until: NOW },
-        (false, 5) => Value::Expiring { bytes, until: NOW.after(Duration::from_millis(1)) },
-        (false, _) => Value::Live(bytes),
+        (false, 4) => Value::live(bytes).expiring_at(NOW),
+        (false, 5) => Value::live(bytes).expiring_at(NOW.after(Duration::from_millis(1))),
+        (false, _) => Value::live(bytes),
     }
 }

@@ -19,12 +19,13 @@ use starling_core::coordinate::{self, coordinate};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::layout::{FirstLayout, Layout, LayoutVersion, Member};
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::object::{CausalContext, Object, Value};
 use starling_core::rebuild::Rebuild;
 use starling_core::replica::Record;
-use starling_core::ring::{Entry, Ring};
+use starling_core::ring::{LogEntry, Ring};
 use starling_core::token::{Partition, PartitionCount};
 use starling_core::transition::{Progress, Pull};
 
@@ -58,7 +59,7 @@ struct Node {
 
 struct Run {
     key: ObjectKey,
-    log: Vec<Entry>,
+    log: Vec<LogEntry>,
     /// The ring after the whole log.
     ring: Ring,
     nodes: BTreeMap<NodeId, Node>,
@@ -120,12 +121,12 @@ fn minter(directory: DirectoryId) -> DotGenerator {
 /// The object that a write without a context sends to the replicas. Each write has its own history.
 fn object_of(write: Write) -> Object {
     let (mut object, number) = (Object::default(), write as u64);
-    let write = coordinate::Write {
-        value: Value::Live("v".into()),
+    let write = coordinate::Mutation {
+        value: Value::live("v".into()),
         seen: CausalContext::default(),
         request: RequestId(number.into()),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
         fresh_birth: Birth(number),
     };

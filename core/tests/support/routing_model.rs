@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use starling_core::ids::NodeId;
-use starling_core::write_routing::{Action, Answer, Coordinator, Event, Plan, Primary, WriteRouting};
+use starling_core::write_routing::{Action, Answer, Coordinator, Event, Primary, RoutingPlan, WriteRouting};
 
 use super::{ensure, ms};
 
@@ -31,7 +31,7 @@ impl Response {
 
 #[derive(Debug, Clone)]
 struct Ring {
-    plan: Plan,
+    plan: RoutingPlan,
     own: Response,
     primaries: Vec<Response>,
 }
@@ -54,7 +54,7 @@ fn ring(is_conditional: bool) -> impl Strategy<Value = Ring> {
     let primary = (any::<bool>(), 1u64..100, 1u64..100, response(true));
     let own = prop_oneof![Just(None), (0usize..4).prop_map(Some)];
     (prop::collection::vec(primary, 0..4), own, response(false)).prop_map(move |(primaries, own_place, own)| {
-        let plan = Plan {
+        let plan = RoutingPlan {
             primaries: (0..)
                 .zip(&primaries)
                 .map(|(number, (is_available, slow, slow_write, _))| Primary {
@@ -145,7 +145,7 @@ impl Ring {
     }
 
     fn check_order(&self, asked: &[usize]) -> Result<(), String> {
-        let Plan { primaries, own_place, is_conditional, .. } = &self.plan;
+        let RoutingPlan { primaries, own_place, is_conditional, .. } = &self.plan;
         if let (Some(_), false) = (own_place, is_conditional) {
             ensure!(asked == [THIS_NODE], "a primary with all data does not coordinate the write itself");
         }

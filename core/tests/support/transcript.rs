@@ -2,7 +2,7 @@
 //!
 //! Unless a test says otherwise, the primaries are n1, n2 and n3, and the fallbacks are n4, n5 and n6.
 
-use starling_core::get::{Candidate, Plan};
+use starling_core::get::{Candidate, GetPlan};
 use starling_core::ids::NodeId;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Outcome, ReplicaReport};
@@ -27,8 +27,8 @@ pub fn candidate(node: u64) -> Candidate {
 }
 
 /// A read of a healthy cluster.
-pub fn read_plan(quorum: Quorum) -> Plan {
-    Plan {
+pub fn read_plan(quorum: Quorum) -> GetPlan {
+    GetPlan {
         primaries: primaries(),
         fallbacks: fallbacks(),
         hinted: vec![],

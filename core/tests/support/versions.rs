@@ -1,11 +1,12 @@
 //! Versions of one key for tests of reads: v1, v2 and v3 supersede each other in this order, and x is concurrent with
 //! them.
 
-use starling_core::coordinate::{Write, coordinate};
+use starling_core::coordinate::{Mutation, coordinate};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, DirectoryId, RequestId};
-use starling_core::object::{CausalContext, Object, SiblingMode, Value};
+use starling_core::kind::ValueKind;
+use starling_core::object::{CausalContext, Object, Value};
 
 use super::{NOW, UNLIMITED};
 
@@ -37,20 +38,17 @@ pub fn merged(objects: impl IntoIterator<Item = Object>) -> Object {
 }
 
 /// Deletes the key without having read it.
-pub fn deletion() -> Write {
-    Write { value: Value::Tombstone, ..write("", 1, CausalContext::default()) }
+pub fn deletion() -> Mutation {
+    Mutation { value: Value::Tombstone, ..write("", 1, CausalContext::default()) }
 }
 
 /// For instance `v2|x`, or `nothing`.
 pub fn name_of(object: &Object) -> String {
-    let shown = object.present(SiblingMode::Keep, NOW);
-    let values = shown.iter().map(|sibling| match &sibling.value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
-            String::from_utf8_lossy(bytes).into_owned()
-        }
-        Value::Tombstone => "deleted".to_owned(),
-    });
-    let values: Vec<String> = values.collect();
+    let shown = object.present(ValueKind::Siblings, NOW);
+    let values = shown
+        .iter()
+        .map(|sibling| sibling.value.bytes().map_or("deleted".into(), |bytes| String::from_utf8_lossy(bytes)));
+    let values: Vec<_> = values.collect();
     if values.is_empty() { "nothing".to_owned() } else { values.join("|") }
 }
 
@@ -58,13 +56,13 @@ fn minter(directory: u64) -> DotGenerator {
     DotGenerator { directory: DirectoryId(directory), run: 1, trusted: TrustedCounters::OfThisRun }
 }
 
-fn write(value: &str, request: u64, seen: CausalContext) -> Write {
-    Write {
-        value: Value::Live(value.to_owned().into()),
+fn write(value: &str, request: u64, seen: CausalContext) -> Mutation {
+    Mutation {
+        value: Value::live(value.to_owned().into()),
         seen,
         request: RequestId(request.into()),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(request),
         fresh_birth: Birth(1),
     }

@@ -12,7 +12,7 @@ use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::paxos::Exclusion;
 use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Entry, Epoch, Ring};
+use starling_core::ring::{Epoch, LogEntry, Ring};
 use starling_proto::call_within;
 use starling_proto::control::{ControlChannel, call};
 use starling_proto::hello::Class;
@@ -90,7 +90,7 @@ impl Cluster {
         let Some(ring) = self.store.ring() else { return Ok(()) };
         // The missing entries may have renamed the peer, and every other member too.
         let Some((control, welcome)) = self.control_under_any_name(peer).await else { return Ok(()) };
-        let is_impostor_after = |log: &[Entry]| {
+        let is_impostor_after = |log: &[LogEntry]| {
             let newest = log.iter().try_fold(Ring::clone(&ring), |ring, entry| ring.after(entry));
             self.is_impostor_in(newest.as_ref().unwrap_or(&ring), &welcome.node)
         };
@@ -113,7 +113,7 @@ impl Cluster {
     /// [`AdoptError`] from the store.
     pub async fn append(
         self: &Arc<Self>,
-        entry: Entry,
+        entry: LogEntry,
         source: Option<(NodeId, DirectoryId)>,
     ) -> Result<(), AdoptError> {
         if let Some(excluded) = entry.decree.excluded() {
@@ -136,7 +136,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`AdoptError`] from the store.
-    pub async fn adopt_log(self: &Arc<Self>, log: Vec<Entry>) -> Result<(), AdoptError> {
+    pub async fn adopt_log(self: &Arc<Self>, log: Vec<LogEntry>) -> Result<(), AdoptError> {
         self.adopt_by(move |store| store.adopt_log(&log)).await
     }
 
@@ -191,7 +191,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of the read.
-    pub async fn log_page(&self, after: Epoch) -> Result<Vec<Entry>, StoreError> {
+    pub async fn log_page(&self, after: Epoch) -> Result<Vec<LogEntry>, StoreError> {
         self.store.read(move |store| store.entries(after, LOG_PAGE)).await
     }
 
@@ -199,7 +199,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it cannot be reached, or cannot read its log.
-    pub async fn fetch_log(&self, address: &str, after: Epoch) -> anyhow::Result<Vec<Entry>> {
+    pub async fn fetch_log(&self, address: &str, after: Epoch) -> anyhow::Result<Vec<LogEntry>> {
         read_log(&self.control_at(address).await?, after).await
     }
 
@@ -227,8 +227,8 @@ impl Cluster {
     }
 }
 
-async fn read_log(control: &ControlChannel, after: Epoch) -> anyhow::Result<Vec<Entry>> {
-    let mut log: Vec<Entry> = Vec::new();
+async fn read_log(control: &ControlChannel, after: Epoch) -> anyhow::Result<Vec<LogEntry>> {
+    let mut log: Vec<LogEntry> = Vec::new();
     loop {
         let known = log.last().map_or(after, |entry| entry.epoch);
         let page = control.ask(call_within(CALL_TIMEOUT), &call::log(known)).await??;

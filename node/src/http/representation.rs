@@ -14,6 +14,7 @@ use hyper::header::{
 use hyper::{HeaderMap, StatusCode};
 use starling_admin::units::moment;
 use starling_core::expiry::ExpiryTime;
+use starling_core::kind::ValueKind;
 use starling_core::metadata::{self, DEFAULT_CONTENT_TYPE};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
@@ -69,7 +70,7 @@ impl Snapshot {
 
     /// The values that a reader sees.
     pub fn values(&self) -> Vec<&Sibling> {
-        self.object().present(self.found.ring.read().rules(self.key.bucket()).mode, self.time.now)
+        self.object().present(ValueKind::of(self.found.ring.read(), &self.key), self.time.now)
     }
 
     /// Whether the key has no value, even allowing for clock skew that might make a value look expired.

@@ -161,12 +161,13 @@ mod tests {
     use std::sync::Arc;
 
     use starling_core::clock::Clock;
-    use starling_core::coordinate::Write;
+    use starling_core::coordinate::Mutation;
     use starling_core::hlc::Hlc;
     use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
+    use starling_core::kind::ValueKind;
     use starling_core::layout::{FirstLayout, Member};
     use starling_core::name::ObjectKey;
-    use starling_core::object::{SiblingMode, Value};
+    use starling_core::object::Value;
     use starling_core::quorum::ReplicaCount;
     use starling_core::ring::Epoch;
     use starling_core::token::PartitionCount;
@@ -201,12 +202,12 @@ mod tests {
     }
 
     async fn write(store: &Store, number: u64, value: Value) {
-        let write = Write {
+        let write = Mutation {
             value,
             seen: Clock::default().into(),
             request: RequestId(number.into()),
             condition: None,
-            mode: SiblingMode::Keep,
+            kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
             fresh_birth: Birth(number),
         };
@@ -232,9 +233,9 @@ mod tests {
         let store = store();
         for number in 0..300 {
             let value = match number {
-                250.. => Value::Live("v".into()),
+                250.. => Value::live("v".into()),
                 _ if number % 2 == 0 => Value::Tombstone,
-                _ => Value::Expiring { bytes: "v".into(), until: WallTime(NOON.0 - 1) },
+                _ => Value::live("v".into()).expiring_at(WallTime(NOON.0 - 1)),
             };
             write(&store, number, value).await;
         }

@@ -138,7 +138,7 @@ impl LocalStore {
             |ring: &Ring| ring.read().is_primary_of(&key, self.id()) || ring.primaries(&key).is_read_from(self.id());
         let standing = match self.store.ring() {
             Some(ring) if is_read_from(&ring) && !self.may_lack_writes(&ring, &key) => ReplicaState::Complete,
-            Some(_) | None => ReplicaState::Filling,
+            Some(_) | None => ReplicaState::Rebuilding,
         };
         let object = match self.store.get_in_memory(&key)? {
             Some(object) => object,

@@ -11,7 +11,7 @@ use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
 use starling_core::name::{NodeName, ObjectKey};
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
@@ -113,7 +113,7 @@ impl ControlService for Control {
         self.node.init.adopt(layout).await
     }
 
-    async fn log(self, after: Epoch) -> Result<Vec<Entry>, ControlError> {
+    async fn log(self, after: Epoch) -> Result<Vec<LogEntry>, ControlError> {
         let entries = self.node.cluster.log_page(after).await;
         entries.map_err(|error| ControlError::Internal(error.to_string()))
     }
@@ -255,7 +255,7 @@ impl ControlService for Control {
     }
 
     async fn collected_since(self, epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> {
-        let collected = self.node.cluster.store.read(move |store| store.partitions_reaped_since(epoch)).await;
+        let collected = self.node.cluster.store.read(move |store| store.partitions_collected_since(epoch)).await;
         collected.map_err(|error| ControlError::Internal(error.to_string()))
     }
 
@@ -264,7 +264,7 @@ impl ControlService for Control {
         self.finish(async move { restoration.restore(request).await }, ControlError::Internal).await
     }
 
-    async fn prepare_restored(self, log: Vec<Entry>) -> Result<(), ControlError> {
+    async fn prepare_restored(self, log: Vec<LogEntry>) -> Result<(), ControlError> {
         self.node.restoration.prepare(log).await
     }
 

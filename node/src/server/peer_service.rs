@@ -15,7 +15,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::paxos::Ballot;
 use starling_core::report::Refusal;
-use starling_core::ring::{Decree, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
@@ -215,7 +215,7 @@ impl PeerService for Peer {
         self.node.cluster.store.wall().0
     }
 
-    async fn prepare(self, _: CallContext, request: Prepare) -> Result<Option<(Ballot, Decree)>, VoteRefused> {
+    async fn prepare(self, _: CallContext, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
         self.catch_up_to(request.epoch).await;
         let Prepare { epoch, ballot } = request;
         self.node.proposer.vote(move |store| store.promise(self.cluster, epoch, ballot)).await

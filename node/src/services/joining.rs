@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use starling_core::ring::{Entry, Epoch, Membership, Ring};
+use starling_core::ring::{Epoch, LogEntry, Membership, Ring};
 use starling_gossip::{Peer, Standing};
 
 use crate::cluster::Cluster;
@@ -81,7 +81,7 @@ impl Joining {
         }
     }
 
-    async fn join_or_replace(&self, ring: &Ring, log: Vec<Entry>, address: &str) {
+    async fn join_or_replace(&self, ring: &Ring, log: Vec<LogEntry>, address: &str) {
         let own = self.cluster.store.identity();
         if ring.membership_of(own.node, own.directory) == Membership::Member {
             return self.join(ring, log, address).await;
@@ -92,7 +92,7 @@ impl Joining {
         }
     }
 
-    async fn join(&self, ring: &Ring, log: Vec<Entry>, address: &str) {
+    async fn join(&self, ring: &Ring, log: Vec<LogEntry>, address: &str) {
         if !self.reservation.take(ring.cluster(), Instant::now()) {
             return tracing::debug!(cluster = %ring.cluster(), "reserved for another cluster at the moment");
         }

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
 use starling_core::paxos::{Action, Ballot, Event, Exclusion, Proposer};
 use starling_core::report::Failure;
-use starling_core::ring::{Decree, Entry, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_proto::control::ControlError;
 use starling_proto::hello::Class;
 use starling_proto::peer::{Accept, PeerClient, Prepare, VoteRefused};
@@ -31,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// The entry that was chosen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chosen {
-    pub entry: Entry,
+    pub entry: LogEntry,
     /// Whether the chosen entry is the entry that this node proposed.
     pub is_ours: bool,
 }
@@ -66,15 +66,15 @@ impl From<ProposalError> for ControlError {
 
 /// How a proposal ended.
 enum Outcome {
-    Chosen(Decree),
+    Chosen(LogDecree),
     /// Other members had adopted a chosen entry already, and this node has adopted it too.
     CaughtUp,
-    Bound(Decree),
+    Bound(LogDecree),
 }
 
 /// What an acceptor's answer means for the proposal.
 enum Vote {
-    Event(Event<Decree>),
+    Event(Event<LogDecree>),
     /// The acceptor has already adopted a chosen entry.
     Ahead(NodeId),
     /// The acceptor has promised to take part in a forced removal only.
@@ -98,7 +98,7 @@ impl LayoutProposer {
     pub async fn propose(
         self: &Arc<Self>,
         ring: &Arc<Ring>,
-        decree: Decree,
+        decree: LogDecree,
         deadline: Instant,
     ) -> Result<Chosen, ProposalError> {
         let ours = ring.entry(decree.clone());
@@ -130,7 +130,7 @@ impl LayoutProposer {
     async fn run_proposer(
         self: &Arc<Self>,
         ring: &Arc<Ring>,
-        decree: &Decree,
+        decree: &LogDecree,
         bound: &Mutex<BTreeSet<NodeId>>,
     ) -> Outcome {
         let epoch = Epoch(ring.epoch().0 + 1);
@@ -180,7 +180,7 @@ impl LayoutProposer {
         }
     }
 
-    async fn adopted_entry(&self, epoch: Epoch) -> Option<Entry> {
+    async fn adopted_entry(&self, epoch: Epoch) -> Option<LogEntry> {
         let before = Epoch(epoch.0.saturating_sub(1));
         let entries = self.cluster.store.read(move |store| store.entries(before, 1)).await;
         entries.ok()?.into_iter().next()
@@ -210,7 +210,13 @@ impl LayoutProposer {
         })
     }
 
-    fn accept(self: &Arc<Self>, to: NodeId, ring: &Ring, ballot: Ballot, decree: &Decree) -> BoxFuture<'static, Vote> {
+    fn accept(
+        self: &Arc<Self>,
+        to: NodeId,
+        ring: &Ring,
+        ballot: Ballot,
+        decree: &LogDecree,
+    ) -> BoxFuture<'static, Vote> {
         let (this, cluster, epoch) = (Arc::clone(self), ring.cluster(), Epoch(ring.epoch().0 + 1));
         let decree = decree.clone();
         Box::pin(async move {
@@ -266,7 +272,7 @@ fn vote_of<T>(
     ballot: Ballot,
     epoch: Epoch,
     answer: Result<T, VoteRefused>,
-    granted: impl FnOnce(T) -> Event<Decree>,
+    granted: impl FnOnce(T) -> Event<LogDecree>,
 ) -> Vote {
     match answer {
         Ok(answer) => Vote::Event(granted(answer)),

@@ -38,7 +38,7 @@ async fn a_put_that_keeps_the_lifetime_takes_that_of_the_longest_lived_sibling()
     let kept = async |read_expiry| node.write(keeping(read_expiry)).await.unwrap().expiry;
     assert_eq!(kept(Some(NOON)).await, Expiry::At(NOON), "without a value, the time that was read counts");
     for lifetime in [9000, 5000] {
-        let value = Value::Expiring { bytes: "apples".into(), until: NOON.after(ms(lifetime)) };
+        let value = Value::live("apples".into()).expiring_at(NOON.after(ms(lifetime)));
         node.hold(&key, &overwritten(&Object::default(), value)).await;
     }
     node.replicate(&key, &node.own_copy(&key).unwrap()).await;
@@ -65,7 +65,7 @@ async fn a_clock_beyond_the_allowed_drift_sets_no_expiry_time_and_no_winning_tim
 #[tokio::test(start_paused = true)]
 async fn a_value_that_only_the_own_clock_calls_expired_does_not_make_a_key_absent() {
     let node = TestNode::start().await;
-    let (key, value) = (node.own_key().key, Value::Expiring { bytes: "apples".into(), until: NOON });
+    let (key, value) = (node.own_key().key, Value::live("apples".into()).expiring_at(NOON));
     let mut siblings = overwritten(&Object::default(), value);
     siblings.merge(&overwritten(&Object::default(), Value::Tombstone));
     node.replicate(&key, &siblings).await;

@@ -4,7 +4,7 @@ use futures::future::join;
 use starling_core::ids::DirectoryId;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
-use starling_core::ring::Decree;
+use starling_core::ring::LogDecree;
 use starling_proto::data::{GetRequest, PutRequest, RequestError};
 use tokio::time::sleep;
 
@@ -61,7 +61,7 @@ async fn a_request_is_not_repeated_by_a_node_that_the_newer_ring_excludes() {
     let node = behind_its_peers().await;
     let exclude = async {
         sleep(ms(100)).await;
-        node.adopt(Decree::Register { node: OWN, directory: DirectoryId(999) }).await;
+        node.adopt(LogDecree::Register { node: OWN, directory: DirectoryId(999) }).await;
     };
     assert!(join(send(&node, "get", 5000), exclude).await.0.is_err());
 }

@@ -13,12 +13,13 @@ use starling_core::coordinate::{self, ObjectLimits};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId, Run};
+use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, SiblingMode, Value};
 use starling_core::quorum::ReplicaCount;
 use starling_core::report::Role;
-use starling_core::ring::{Decree, Ring};
+use starling_core::ring::{LogDecree, Ring};
 use starling_core::token::PartitionCount;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
@@ -241,7 +242,7 @@ impl TestNode {
         self.adopt(self.ring().decree_of(&[Change::Leave(member(5).name)], &BTreeMap::new()).unwrap()).await;
     }
 
-    pub async fn adopt(&self, decree: Decree) {
+    pub async fn adopt(&self, decree: LogDecree) {
         self.node.cluster.append(self.ring().entry(decree), None).await.unwrap();
     }
 }
@@ -267,7 +268,7 @@ pub fn delete(key: &ObjectKey) -> PutRequest {
 }
 
 pub fn live(value: &str) -> Value {
-    Value::Live(value.to_owned().into())
+    Value::live(value.to_owned().into())
 }
 
 pub fn object(value: &str) -> Object {
@@ -276,12 +277,12 @@ pub fn object(value: &str) -> Object {
 
 /// The object after a write that another node has coordinated.
 pub fn overwritten(before: &Object, value: Value) -> Object {
-    let write = coordinate::Write {
+    let write = coordinate::Mutation {
         value,
         seen: before.seen(),
         request: RequestId(rand::random()),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(NOON.0 - 1000),
         fresh_birth: Birth(rand::random()),
     };
@@ -318,7 +319,7 @@ fn open_store(
     });
     let mut log = vec![Ring::first_entry(layout.unwrap())];
     if directory != member(1).directory {
-        log.push(Ring::of_log(&log).unwrap().entry(Decree::Register { node: OWN, directory }));
+        log.push(Ring::of_log(&log).unwrap().entry(LogDecree::Register { node: OWN, directory }));
     }
     store.adopt_log(&log).unwrap();
     store

@@ -16,7 +16,7 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
 use starling_core::name::NodeName;
 use starling_core::options::NoOptions;
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use tarpc::client::Channel;
@@ -136,6 +136,13 @@ impl From<&ControlServiceResponse> for ControlResponse {
 impl ControlServiceResponse {
     /// Translates today's response to `request`. Fails if the response holds something that protocol 1 cannot express.
     pub fn to(request: &ControlRequest, response: &ControlResponse) -> Result<ControlServiceResponse, DecodeError> {
+        if request.number == call::log(Epoch(0)).request().number {
+            let (page, NoOptions {}): (Result<Vec<LogEntry>, ControlError>, _) =
+                codec::decode(&response.0, response.0.len(), "a page of the layout log")?;
+            return Ok(ControlServiceResponse::Log(
+                page.map(|page| page.into_iter().filter_map(LogEntry::view).collect()),
+            ));
+        }
         drop_options(request.number, &response.0)
     }
 }

@@ -20,7 +20,7 @@ use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
 use starling_core::name::NodeName;
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 
@@ -72,7 +72,7 @@ calls! {
     /// The layout, with the rules of only those buckets that the caller may see.
     5 => fn layout() -> Option<Layout> { needs: Login }
     /// A page of the layout log, after an epoch. An empty page marks the end of the log.
-    6 => fn log(after: Epoch) -> Result<Vec<Entry>, ControlError> { needs: Metrics }
+    6 => fn log(after: Epoch) -> Result<Vec<LogEntry>, ControlError> { needs: Metrics }
     /// Stages changes of the ring on this node, after those already staged. Returns the plan for all of them.
     7 => fn stage(changes: Vec<Change>) -> Result<Plan, ControlError> {
         needs: Operate, audit: format!("stage: {}", list(&changes))
@@ -145,7 +145,7 @@ calls! {
         needs: Operate, audit: "restore the cluster from copies"
     }
     /// Stores the layout log of the restored cluster. This node switches to that log as soon as another member has.
-    31 => fn prepare_restored(log: Vec<Entry>) -> Result<(), ControlError> {
+    31 => fn prepare_restored(log: Vec<LogEntry>) -> Result<(), ControlError> {
         needs: Peer, audit: "restore the cluster from copies"
     }
 

@@ -160,7 +160,7 @@ pub fn state() -> SecurityState {
         token: TokenRecord { user: alice(), hash: [3; 32], expires, label: text() },
     };
     let changes = [
-        AccessChange::SetRole { role: shop(), grants: grants() },
+        AccessChange::SetRole { role: shop(), grants: grants().into_iter().map(Into::into).collect() },
         AccessChange::AddUser { user: alice(), roles: roles(), password_hash: None },
         AccessChange::SetPassword { user: alice(), password_hash: Some(secret()) },
         AccessChange::AddUser { user: "bob".parse().unwrap(), roles: roles(), password_hash: None },

@@ -44,12 +44,10 @@ pub fn add_rows(table: &mut Table) {
         Default => Level::Default,
     });
     table.heading("Value");
-    every!(table, Value {
-        Live => Value::Live(bytes("v")),
-        Tombstone => Value::Tombstone,
-        Expiring => Value::Expiring { bytes: bytes("v"), until: WallTime(1_780_000_000_000) },
-        Annotated => Value::new(bytes("v"), Some(WallTime(1_780_000_000_000)), metadata()),
-    });
+    table.row("Live", &Value::live(bytes("v")));
+    table.row("Tombstone", &Value::Tombstone);
+    table.row("Expiring", &Value::live(bytes("v")).expiring_at(WallTime(1_780_000_000_000)));
+    table.row("Annotated", &Value::new(bytes("v"), Some(WallTime(1_780_000_000_000)), metadata()));
     table.heading("Condition");
     every!(table, Condition { Absent => Condition::Absent, Unchanged => Condition::Unchanged });
     table.heading("Lasts");
@@ -68,7 +66,7 @@ pub fn add_rows(table: &mut Table) {
     table.heading("SiblingMode");
     every!(table, SiblingMode { Keep => SiblingMode::Keep, LastWriteWins => SiblingMode::LastWriteWins });
     table.heading("ReplicaState");
-    every!(table, ReplicaState { Complete => ReplicaState::Complete, Filling => ReplicaState::Filling });
+    every!(table, ReplicaState { Complete => ReplicaState::Complete, Rebuilding => ReplicaState::Rebuilding });
     table.heading("Holding");
     every!(table, ReplicaContent {
         Nothing => ReplicaContent::Nothing,

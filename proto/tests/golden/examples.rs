@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::clock::{Clock, Dot};
 use starling_core::condition::Condition;
-use starling_core::coordinate::{ObjectLimits, Write, coordinate};
+use starling_core::coordinate::{Mutation, ObjectLimits, coordinate};
 use starling_core::dot_generator::{DotGenerator, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::layout::{BucketRules, FirstLayout, Layout, Member};
 use starling_core::metadata::Metadata;
 use starling_core::name::{BucketName, ObjectKey};
@@ -27,7 +28,7 @@ pub fn conditional() -> ConditionalPut {
 pub fn put() -> Put {
     Put {
         key: key(),
-        value: Value::Live(bytes("value")),
+        value: Value::live(bytes("value")),
         context: Some(bytes("context")),
         request: RequestId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
         w: Level::All,
@@ -83,13 +84,13 @@ pub fn object() -> Object {
     let minter = DotGenerator { directory: DirectoryId(2), run: 1, trusted: TrustedCounters::OfThisRun };
     let limits = ObjectLimits { siblings: 9, bytes: 99 };
     let (mut object, mut mark) = (Object::default(), None);
-    for (request, value) in [(1, Value::Live(bytes("old"))), (2, Value::Live(bytes("value")))] {
-        let write = Write {
+    for (request, value) in [(1, Value::live(bytes("old"))), (2, Value::live(bytes("value")))] {
+        let write = Mutation {
             value,
             seen: object.seen(),
             request: RequestId(request),
             condition: None,
-            mode: SiblingMode::Keep,
+            kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_700_000_000_000),
             fresh_birth: Birth(3),
         };

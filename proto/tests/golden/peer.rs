@@ -4,7 +4,7 @@ use starling_core::get::ReplicaState;
 use starling_core::ids::DirectoryId;
 use starling_core::layout::LayoutVersion;
 use starling_core::report::Role;
-use starling_core::ring::{Decree, Epoch};
+use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
@@ -106,8 +106,8 @@ fn round() -> Round {
     Round { id, tombstones: [(key(), object())].into() }
 }
 
-fn decree() -> Decree {
-    Decree::Switch(LayoutVersion(2))
+fn decree() -> LogDecree {
+    LogDecree::Switch(LayoutVersion(2))
 }
 
 fn progress() -> Progress {

@@ -66,7 +66,7 @@ impl Store {
                 self.shared.commit(std::mem::take(&mut batch))?;
             }
         }
-        meta::write_has_trees(&mut batch);
+        meta::write_sums_saved(&mut batch);
         Ok(self.shared.commit(batch)?)
     }
 

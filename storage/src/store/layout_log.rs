@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutVersion};
 use starling_core::paxos::{Ballot, Exclusion, Overtaken, Vote};
-use starling_core::ring::{Decree, Entry, Epoch, InvalidDecree, Ring};
+use starling_core::ring::{Epoch, InvalidDecree, LogDecree, LogEntry, Ring};
 
 use super::Store;
 use super::rebuild::rebuild_after;
@@ -92,11 +92,11 @@ impl Store {
     ///
     /// # Errors
     /// [`AdoptError`] if the log contradicts itself, if this node has a log already, or if the store does not serve.
-    pub fn adopt_log(&self, log: &[Entry]) -> Result<(), AdoptError> {
+    pub fn adopt_log(&self, log: &[LogEntry]) -> Result<(), AdoptError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
         let (first, rest) = log.split_first().ok_or(AdoptError::NoCluster)?;
-        let Decree::Begin { layout, .. } = &first.decree else { return Err(InvalidDecree::NotTheFirst.into()) };
+        let LogDecree::Begin { layout, .. } = &first.decree else { return Err(InvalidDecree::NotTheFirst.into()) };
         let beginning = Ring::first(layout.clone())?;
         if let Some(ours) = self.ring() {
             return Err(AdoptError::OtherCluster { ours: ours.cluster(), theirs: beginning.cluster() });
@@ -117,7 +117,7 @@ impl Store {
     ///
     /// # Errors
     /// [`AdoptError`] if the entry contradicts the log or that agreement, or if the store does not serve.
-    pub fn append(&self, entry: &Entry, of: Option<(NodeId, DirectoryId)>) -> Result<(), AdoptError> {
+    pub fn append(&self, entry: &LogEntry, of: Option<(NodeId, DirectoryId)>) -> Result<(), AdoptError> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
         let ring = self.ring().ok_or(AdoptError::NoCluster)?;
@@ -160,7 +160,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
-    pub fn entries(&self, after: Epoch, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    pub fn entries(&self, after: Epoch, limit: usize) -> Result<Vec<LogEntry>, StoreError> {
         let mut entries = Vec::new();
         if after < Epoch(1) && limit > 0 {
             entries.extend(meta::read_first_layout(&*self.shared.engine)?.map(Ring::first_entry));
@@ -180,7 +180,7 @@ impl Store {
         cluster: ClusterId,
         epoch: Epoch,
         ballot: Ballot,
-    ) -> Result<Option<(Ballot, Decree)>, NoVote> {
+    ) -> Result<Option<(Ballot, LogDecree)>, NoVote> {
         self.vote(cluster, epoch, ballot, |_, vote| Ok(vote.promise(ballot)?))
     }
 
@@ -188,7 +188,7 @@ impl Store {
     ///
     /// # Errors
     /// [`NoVote`]; nothing has changed, unless the store has failed.
-    pub fn accept(&self, cluster: ClusterId, epoch: Epoch, ballot: Ballot, decree: Decree) -> Result<(), NoVote> {
+    pub fn accept(&self, cluster: ClusterId, epoch: Epoch, ballot: Ballot, decree: LogDecree) -> Result<(), NoVote> {
         let excluded = decree.excluded();
         let excludes_this_node = excluded.is_some_and(|excluded| excluded.contains(&self.identity().node));
         if excludes_this_node || excluded.is_some() != ballot.is_forced() {
@@ -205,7 +205,7 @@ impl Store {
         cluster: ClusterId,
         epoch: Epoch,
         ballot: Ballot,
-        change: impl FnOnce(&Ring, &mut Vote<Decree>) -> Result<T, NoVote>,
+        change: impl FnOnce(&Ring, &mut Vote<LogDecree>) -> Result<T, NoVote>,
     ) -> Result<T, NoVote> {
         let _one_at_a_time = lock(&self.shared.meta_change);
         self.check_health()?;
@@ -238,12 +238,12 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
-    pub fn accepted(&self) -> Result<Option<Decree>, StoreError> {
+    pub fn accepted(&self) -> Result<Option<LogDecree>, StoreError> {
         Ok(self.next_vote()?.accepted().cloned())
     }
 
     /// This node's vote on the next entry of the log.
-    fn next_vote(&self) -> Result<Vote<Decree>, StoreError> {
+    fn next_vote(&self) -> Result<Vote<LogDecree>, StoreError> {
         let Some(ring) = self.ring() else { return Ok(Vote::default()) };
         Ok(meta::read_vote(&*self.shared.engine, Epoch(ring.epoch().0 + 1))?)
     }

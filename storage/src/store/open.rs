@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
@@ -107,7 +107,7 @@ impl Store {
         let retired = why_retired(&*engine, &identity, ring.as_ref())?;
         let sums = SumCache::open(&*engine)?;
         let last_run = meta::read_run(&*engine)?;
-        let (run, is_read_only) = match (begin_run(&*engine, last_run, retired.as_deref()), last_run) {
+        let (run, is_read_only) = match (begin_run(&*engine, &identity, last_run, retired.as_deref()), last_run) {
             // At a quota, the disk refuses the commit although it has free bytes.
             (Err(EngineError::DiskFull | EngineError::OutOfSpace(_)), Some(last)) => (last, true),
             (run, _) => (run?, false),
@@ -136,7 +136,6 @@ impl Store {
             addresses: Mutex::new(meta::read_addresses(&*engine)?),
             hints: Mutex::new(HintBacklogs::read(&*engine)?),
             runtime: OnceLock::new(),
-            has_metadata: AtomicBool::new(meta::read_has_metadata(&*engine)?),
             metrics: StoreMetrics::default(),
             stalls: Mutex::default(),
             sums,
@@ -178,11 +177,9 @@ impl Store {
 /// Makes an empty engine the store of this directory.
 pub(super) fn claim(engine: &dyn Engine, identity: &Identity) -> Result<(), EngineError> {
     let mut batch = Batch::default();
-    // A salvage may have written the owner already, in the newer format.
-    if !meta::read_has_metadata(engine)? {
-        meta::write_identity(&mut batch, identity.node, identity.directory);
-    }
-    meta::write_has_trees(&mut batch);
+    // A salvage may have raised the format already.
+    meta::write_identity(&mut batch, meta::read_store_format(engine)?, identity);
+    meta::write_sums_saved(&mut batch);
     engine.commit(batch)
 }
 
@@ -209,9 +206,15 @@ fn why_retired(engine: &dyn Engine, identity: &Identity, ring: Option<&Ring>) ->
     Ok(meta::read_retired(engine)?.or(lost))
 }
 
-fn begin_run(engine: &dyn Engine, last: Option<OwnRun>, retired: Option<&str>) -> Result<OwnRun, EngineError> {
+fn begin_run(
+    engine: &dyn Engine,
+    identity: &Identity,
+    last: Option<OwnRun>,
+    retired: Option<&str>,
+) -> Result<OwnRun, EngineError> {
     let run = OwnRun::next(last, rand::random());
     let mut batch = Batch::default();
+    meta::write_identity(&mut batch, meta::read_store_format(engine)?, identity);
     meta::write_run(&mut batch, &run);
     meta::write_sums_outdated(&mut batch);
     if let Some(reason) = retired {

@@ -9,6 +9,7 @@ use starling_core::name::NodeName;
 
 use super::open::claim;
 use super::{OpenError, Store, StoreLimits};
+use crate::compat::StoreFormat;
 use crate::directory::{DataDirectory, DirectoryError, Identity, NewStore};
 use crate::engine::{Batch, Engine, EngineError};
 use crate::meta;
@@ -82,12 +83,14 @@ fn salvage_into(
     options: RocksOptions,
 ) -> Result<RocksEngine, EngineError> {
     let old = RocksEngine::open(old, OpenMode::Existing, options)?;
+    let format = match meta::read_store_format(&old) {
+        Err(error) if error.is_damage() => StoreFormat::WithOptions,
+        format => format?,
+    };
     let salvaged = salvage(&old, &engine)?;
-    if meta::read_has_metadata(&old).unwrap_or(true) {
-        let mut batch = Batch::default();
-        meta::write_has_metadata(&mut batch, identity);
-        engine.commit(batch)?;
-    }
+    let mut batch = Batch::default();
+    meta::write_identity(&mut batch, format, identity);
+    engine.commit(batch)?;
     let is_restored = begin_restored(&old, &engine, identity)?;
     tracing::warn!(?salvaged, is_restored, "taken over what could be read of the old store");
     Ok(engine)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::rebuild::Rebuild;
 use starling_core::report::Refusal;
-use starling_core::ring::{Decree, Entry, Ring};
+use starling_core::ring::{LogDecree, LogEntry, Ring};
 use starling_core::token::Partition;
 
 use super::Store;
@@ -27,8 +27,8 @@ impl Store {
         if self.ring().is_some() {
             return Err(StoreError::Refused(Refusal::NotAMember));
         }
-        let directory = self.identity().directory;
-        self.write_meta(|batch| meta::write_identity(batch, node, directory))
+        let format = meta::read_store_format(&*self.shared.engine)?;
+        self.write_meta(|batch| meta::write_identity(batch, format, &Identity { node, ..self.identity().clone() }))
     }
 
     /// The id of the directory that will replace this one. The first call draws it, and later calls return the same.
@@ -68,7 +68,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
-    pub fn note_restored_log(&self, log: &[Entry]) -> Result<(), StoreError> {
+    pub fn note_restored_log(&self, log: &[LogEntry]) -> Result<(), StoreError> {
         self.write_meta(|batch| {
             meta::write_restored_log(batch, log);
             meta::write_left_out(batch, &BTreeSet::new());
@@ -79,7 +79,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
-    pub fn restored_log(&self) -> Result<Option<Vec<Entry>>, StoreError> {
+    pub fn restored_log(&self) -> Result<Option<Vec<LogEntry>>, StoreError> {
         Ok(meta::read_restored_log(&*self.shared.engine)?)
     }
 
@@ -139,8 +139,7 @@ impl Store {
 }
 
 /// The rebuild that a directory begins with: empty, unless the log says that it replaces another directory.
-pub(crate) fn rebuild_after(own: &Identity, log: &[Entry], ring: &Ring) -> Rebuild {
-    let is_replacement =
-        |entry: &Entry| matches!(&entry.decree, Decree::Register { directory, .. } if *directory == own.directory);
+pub(crate) fn rebuild_after(own: &Identity, log: &[LogEntry], ring: &Ring) -> Rebuild {
+    let is_replacement = |entry: &LogEntry| matches!(&entry.decree, LogDecree::Register { directory, .. } if *directory == own.directory);
     if log.iter().any(is_replacement) { Rebuild::begin(ring, own.node) } else { Rebuild::default() }
 }

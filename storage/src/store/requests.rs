@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use starling_core::clock::Clock;
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -31,7 +31,7 @@ impl Store {
         &self,
         epoch: Epoch,
         key: ObjectKey,
-        write: Write,
+        write: Mutation,
         deadline: Option<Instant>,
     ) -> Result<Minted, StoreError> {
         self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: None, reply }).await
@@ -45,7 +45,7 @@ impl Store {
         &self,
         epoch: Epoch,
         key: ObjectKey,
-        write: Write,
+        write: Mutation,
         deadline: Option<Instant>,
         early: oneshot::Sender<Minted>,
     ) -> Result<Minted, StoreError> {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use starling_core::name::BucketName;
-use starling_core::settings::{Changes, InvalidSetting, Settings, SettingsChecksum};
+use starling_core::settings::{Changes, SettingError, Settings, SettingsChecksum};
 use starling_core::wall::WallTime;
 
 use super::Store;
@@ -16,7 +16,7 @@ use crate::shared::lock;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     #[error(transparent)]
-    Invalid(#[from] InvalidSetting),
+    Invalid(#[from] SettingError),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -47,7 +47,7 @@ impl Store {
     /// # Errors
     /// [`SetError`]; nothing has changed, unless the store has failed.
     pub fn set(&self, bucket: &BucketName, changes: &Changes, now: WallTime) -> Result<Arc<Settings>, SetError> {
-        self.update(|settings| Ok(settings.change(bucket, changes, now, self.identity().directory)?))
+        self.update(|settings| Ok(settings.apply(bucket, changes, now, self.identity().directory)?))
     }
 
     /// Merges the settings that a peer knows. Blocks on the disk.

@@ -148,7 +148,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
-    pub fn partitions_reaped_since(&self, epoch: Epoch) -> Result<BTreeSet<Partition>, StoreError> {
+    pub fn partitions_collected_since(&self, epoch: Epoch) -> Result<BTreeSet<Partition>, StoreError> {
         let over = meta::read_rounds_over(&*self.shared.engine)?.into_iter().filter(|(of, ..)| *of >= epoch);
         let over = over.map(|(_, partition, _)| partition);
         // This node may not have heard of their end.

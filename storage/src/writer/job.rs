@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use starling_core::clock::Clock;
-use starling_core::coordinate::{Coordinated, ObjectLimits, Write, WriteRefused};
+use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -28,12 +28,34 @@ pub(crate) struct Job {
 }
 
 pub(crate) enum Change {
-    Coordinate { write: Write, deadline: Option<Instant>, early: Option<oneshot::Sender<Minted>>, reply: Reply<Minted> },
-    Merge { gc_fence: GcFence, object: Object, role: Role, reply: Reply<()> },
-    Confirm { by: NodeId, clock: Clock, reply: Reply<Confirmed> },
-    RetargetHints { reply: Reply<bool> },
-    Copy { object: Object, reply: Reply<()> },
-    Collect { step: GcStep, reply: Reply<bool> },
+    Coordinate {
+        write: Mutation,
+        deadline: Option<Instant>,
+        early: Option<oneshot::Sender<Minted>>,
+        reply: Reply<Minted>,
+    },
+    Merge {
+        gc_fence: GcFence,
+        object: Object,
+        role: Role,
+        reply: Reply<()>,
+    },
+    Confirm {
+        by: NodeId,
+        clock: Clock,
+        reply: Reply<Confirmed>,
+    },
+    RetargetHints {
+        reply: Reply<bool>,
+    },
+    Copy {
+        object: Object,
+        reply: Reply<()>,
+    },
+    Collect {
+        step: GcStep,
+        reply: Reply<bool>,
+    },
 }
 
 impl Job {

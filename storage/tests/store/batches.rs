@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use starling_core::clock::Clock;
-use starling_core::coordinate::{Coordinated, Write};
+use starling_core::coordinate::{Coordinated, Mutation};
 use starling_core::ids::{Birth, NodeId};
 use starling_core::name::ObjectKey;
 use starling_core::replica::{Confirmed, Minted};
@@ -269,7 +269,7 @@ impl GatedStore {
         match *job {
             Job::Write { key, n, sees } => {
                 let seen = sees.map_or_else(Clock::default, |index| clock(key, index)).into();
-                let write = Write { fresh_birth: Birth(birth), ..put_after(&seen, n, &format!("v{n}")) };
+                let write = Mutation { fresh_birth: Birth(birth), ..put_after(&seen, n, &format!("v{n}")) };
                 Waiting::Minted(queue(store.coordinate(EPOCH, self.keys[key].clone(), write, None)))
             }
             Job::Merge { key, peer, writes } => {

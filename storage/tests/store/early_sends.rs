@@ -1,10 +1,11 @@
 //! Writes that are sent before their sync, and what happens if the sync never comes.
 
 use starling_core::condition::Condition;
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::hlc::Hlc;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, SiblingMode};
+use starling_core::object::Object;
 use starling_core::replica::Minted;
 use starling_core::report::{Refusal, Role};
 use starling_storage::{Health, Store, StoreError, Writer};
@@ -17,7 +18,7 @@ use crate::support::{EPOCH, NONE_OVER, Queued, block_on, foreign_keys, our_keys,
 fn begin<'a>(
     store: &'a Store,
     key: &ObjectKey,
-    write: Write,
+    write: Mutation,
 ) -> (Queued<'a, Result<Minted, StoreError>>, oneshot::Receiver<Minted>) {
     let (early, sent) = oneshot::channel();
     (queue(store.coordinate_early(EPOCH, key.clone(), write, None, early)), sent)
@@ -42,7 +43,7 @@ fn a_second_write_of_a_key_a_conditional_write_and_a_hint_are_synced_first() {
     let writes = [
         begin(&store, &key, put(1, "a")),
         begin(&store, &key, put(2, "b")),
-        begin(&store, &other, Write { condition: Some(Condition::Absent), ..put(3, "c") }),
+        begin(&store, &other, Mutation { condition: Some(Condition::Absent), ..put(3, "c") }),
         begin(&store, &foreign, put(4, "d")),
     ];
     drive(&mut writers);
@@ -88,7 +89,7 @@ fn after(loss: Loss, key: &ObjectKey) -> (Store, Vec<Writer>, Object) {
     (store, writers, lost)
 }
 
-fn write(store: &Store, writers: &mut [Writer], key: &ObjectKey, write: Write) {
+fn write(store: &Store, writers: &mut [Writer], key: &ObjectKey, write: Mutation) {
     let (written, _) = begin(store, key, write);
     drive(writers);
     written.wait().unwrap();
@@ -127,7 +128,7 @@ fn a_last_write_wins_write_is_synced_first_if_its_timestamp_is_ahead_of_the_cloc
     let (store, mut writers) = open(&MemoryMachine::default());
     let [key] = our_keys();
     let were_sent = [(1, 50), (2, 50), (3, 40), (4, 60)].map(|(number, wall)| {
-        let write = Write { mode: SiblingMode::LastWriteWins, wall: Hlc::from_millis(wall), ..put(number, "a") };
+        let write = Mutation { kind: ValueKind::LastWriteWins, wall: Hlc::from_millis(wall), ..put(number, "a") };
         let (_written, mut sent) = begin(&store, &key, write);
         drive(&mut writers);
         sent.try_recv().is_ok()

@@ -1,6 +1,6 @@
 //! Failures: after a failed sync the store stops (R13), and a restart finds the batch as a whole or not at all.
 
-use starling_core::coordinate::{Write, WriteRefused};
+use starling_core::coordinate::{Mutation, WriteRefused};
 use starling_core::ids::{Birth, DirectoryId, Run, RunVerdict};
 use starling_core::name::ObjectKey;
 use starling_core::replica::Confirmed;
@@ -98,7 +98,7 @@ fn after_a_failed_sync_a_restart_finds_the_batch_whole_or_not_at_all(machine: &d
         let survived = if fate == Fate::Kept { "b" } else { "a" };
         assert_eq!(stored(&store, &key), Some(set([survived])));
         // The client repeats the request.
-        let again = Write { fresh_birth: Birth(3), ..put_after(&synced.seen(), 2, "b") };
+        let again = Mutation { fresh_birth: Birth(3), ..put_after(&synced.seen(), 2, "b") };
         let again = block_on(store.coordinate(EPOCH, key.clone(), again, None)).unwrap().object;
         assert_eq!(stored(&store, &key), Some(set(["b"])));
         let expected: &[_] = if fate == Fate::Kept { &[(Birth(1), 2)] } else { &[(Birth(1), 1), (Birth(3), 1)] };

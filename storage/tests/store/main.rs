@@ -15,6 +15,7 @@ mod hints;
 mod limits;
 mod listing;
 mod rebuild;
+mod record_formats;
 mod ring_change;
 mod runs;
 #[cfg(feature = "rocksdb")]

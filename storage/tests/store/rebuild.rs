@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::{FirstLayout, Layout};
 use starling_core::report::Refusal;
-use starling_core::ring::{Decree, Entry, Ring};
+use starling_core::ring::{LogDecree, LogEntry, Ring};
 use starling_storage::{Identity, OpenError, Store, StoreError, StoreLimits};
 
 use crate::support::machine::{Machine, on_every_machine};
@@ -21,9 +21,9 @@ on_every_machine![
 ];
 
 /// This node had another directory before.
-fn log_with_a_replacement() -> Vec<Entry> {
+fn log_with_a_replacement() -> Vec<LogEntry> {
     let first = layout_with(DirectoryId(201));
-    let register = Decree::Register { node: US, directory: OUR_DIRECTORY };
+    let register = LogDecree::Register { node: US, directory: OUR_DIRECTORY };
     let entry = Ring::first(first.clone()).unwrap().entry(register);
     vec![Ring::first_entry(first), entry]
 }

@@ -9,7 +9,7 @@ use starling_core::name::ObjectKey;
 use starling_core::paxos::Ballot;
 use starling_core::replica::Confirmed;
 use starling_core::report::{Refusal, Role};
-use starling_core::ring::{Decree, Epoch, Phase};
+use starling_core::ring::{Epoch, LogDecree, Phase};
 use starling_core::transition::Progress;
 use starling_storage::{AdoptError, NoVote, Store, StoreError, StoreLimits};
 
@@ -45,21 +45,21 @@ fn reopened(machine: &dyn Machine) -> Store {
     Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
 }
 
-fn decree(store: &Store, decree: Decree) -> Result<(), AdoptError> {
+fn decree(store: &Store, decree: LogDecree) -> Result<(), AdoptError> {
     let entry = store.ring().unwrap().entry(decree);
     store.append(&entry, None)
 }
 
 fn begin(store: &Store, nodes: impl IntoIterator<Item = u64>) {
     let layout = successor(&store.ring().unwrap(), nodes);
-    decree(store, Decree::Begin { layout, dead: BTreeSet::new() }).unwrap();
+    decree(store, LogDecree::Begin { layout, dead: BTreeSet::new() }).unwrap();
 }
 
 /// Ends the change: only the new layout is in effect.
 fn settle(store: &Store) {
     let version = store.ring().unwrap().newest().version();
-    decree(store, Decree::Switch(version)).unwrap();
-    decree(store, Decree::End(version)).unwrap();
+    decree(store, LogDecree::Switch(version)).unwrap();
+    decree(store, LogDecree::End(version)).unwrap();
 }
 
 fn epoch(store: &Store) -> Epoch {
@@ -90,13 +90,13 @@ fn the_log_survives_a_restart(machine: &dyn Machine) {
 fn entries_are_adopted_once_and_in_order(machine: &dyn Machine) {
     let store = open(machine.engine());
     let ring = store.ring().unwrap();
-    let entry = ring.entry(Decree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() });
-    let other = ring.entry(Decree::Begin { layout: successor(&ring, 1..=7), dead: BTreeSet::new() });
+    let entry = ring.entry(LogDecree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() });
+    let other = ring.entry(LogDecree::Begin { layout: successor(&ring, 1..=7), dead: BTreeSet::new() });
     store.append(&entry, None).unwrap();
     store.append(&entry, None).unwrap();
     assert_eq!(epoch(&store), Epoch(2));
     assert!(matches!(store.append(&other, None), Err(AdoptError::ForkedLog(Epoch(2)))));
-    assert!(matches!(decree(&store, Decree::End(LayoutVersion(2))), Err(AdoptError::Invalid(_))));
+    assert!(matches!(decree(&store, LogDecree::End(LayoutVersion(2))), Err(AdoptError::Invalid(_))));
     assert_eq!(epoch(&store), Epoch(2));
 }
 
@@ -139,7 +139,7 @@ fn an_epoch_is_adopted_after_all_batches_of_the_earlier_one(machine: &dyn Machin
 fn a_vote_survives_a_restart(machine: &dyn Machine) {
     let store = open(machine.engine());
     let layout = successor(&store.ring().unwrap(), 1..=6);
-    let begin = Decree::Begin { layout, dead: BTreeSet::new() };
+    let begin = LogDecree::Begin { layout, dead: BTreeSet::new() };
     assert_eq!(store.promise(CLUSTER, Epoch(2), ballot(1)), Ok(None));
     store.accept(CLUSTER, Epoch(2), ballot(2), begin.clone()).unwrap();
     drop(store);
@@ -153,7 +153,7 @@ fn only_acceptors_vote_and_only_on_the_next_entry(machine: &dyn Machine) {
     let store = open(machine.engine());
     assert_eq!(store.promise(CLUSTER, Epoch(3), ballot(1)), Err(NoVote::OtherEpoch(Epoch(1))));
     assert_eq!(store.promise(CLUSTER, Epoch(1), ballot(1)), Err(NoVote::OtherEpoch(Epoch(1))));
-    let invalid = store.accept(CLUSTER, Epoch(2), ballot(1), Decree::Switch(LayoutVersion(2)));
+    let invalid = store.accept(CLUSTER, Epoch(2), ballot(1), LogDecree::Switch(LayoutVersion(2)));
     assert!(matches!(invalid, Err(NoVote::Invalid(_))));
     begin(&store, 2..=6);
     settle(&store);
@@ -165,13 +165,13 @@ fn after_agreeing_to_a_forced_change_a_node_adopts_nothing_else(machine: &dyn Ma
     let ring = store.ring().unwrap();
     let gone: BTreeSet<NodeId> = ring.members().into_keys().filter(|node| *node != US).take(3).collect();
     let left: Vec<u64> = ring.members().into_keys().filter(|node| !gone.contains(node)).map(|node| node.0).collect();
-    let force = |left: &[u64], dead: &BTreeSet<NodeId>, cluster| Decree::Force {
+    let force = |left: &[u64], dead: &BTreeSet<NodeId>, cluster| LogDecree::Force {
         layout: successor(&ring, left.iter().copied()).in_cluster(ClusterId(cluster)),
         dead: dead.clone(),
     };
     let agreed = force(&left, &gone, 4242);
     let by_force = Ballot { round: 1 << 63, ..ballot(1) };
-    let begin = Decree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() };
+    let begin = LogDecree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() };
     assert_eq!(
         store.accept(CLUSTER, Epoch(2), ballot(1), agreed.clone()),
         Err(NoVote::NoAcceptor),
@@ -223,10 +223,10 @@ fn a_forced_change_is_void_if_a_member_it_needs_has_adopted_another_entry(machin
     let ring = store.ring().unwrap();
     let others: Vec<NodeId> = ring.members().into_keys().filter(|node| *node != US).collect();
     let layout = successor(&ring, [US.0, others[0].0]).in_cluster(ClusterId(4242));
-    let force = Decree::Force { layout, dead: others[1..].iter().copied().collect() };
+    let force = LogDecree::Force { layout, dead: others[1..].iter().copied().collect() };
     let by_force = Ballot { round: 1 << 63, ..ballot(1) };
     store.accept(CLUSTER, Epoch(2), by_force, force).unwrap();
-    let begun = ring.entry(Decree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() });
+    let begun = ring.entry(LogDecree::Begin { layout: successor(&ring, 1..=6), dead: BTreeSet::new() });
     let learnt_from = |node: NodeId| store.append(&begun, Some((node, ring.directory_of(node).unwrap())));
     assert!(
         matches!(learnt_from(others[1]), Err(AdoptError::BoundByForce(_))),

@@ -59,7 +59,7 @@ fn settings_of_a_peer_are_merged_and_survive_a_restart(machine: &dyn Machine) {
     store.set(&bucket(), &to("w", "all"), WallTime(9)).unwrap();
     let mut theirs = Settings::default();
     let both = Changes::from([("r".to_owned(), Some("one".to_owned())), ("w".to_owned(), Some("2".to_owned()))]);
-    theirs.change(&bucket(), &both, WallTime(5), DirectoryId(0x999)).unwrap();
+    theirs.apply(&bucket(), &both, WallTime(5), DirectoryId(0x999)).unwrap();
     store.learn_settings(&theirs).unwrap();
     let after = store.settings();
     assert_eq!((after.of(&bucket()).r, after.of(&bucket()).w), (Some(Level::One), Some(Level::All)));
@@ -73,7 +73,7 @@ fn settings_of_a_peer_are_merged_and_survive_a_restart(machine: &dyn Machine) {
 fn an_invalid_setting_changes_nothing(machine: &dyn Machine) {
     let store = open(machine.engine());
     let refused = store.set(&bucket(), &to("n", "2"), WallTime(5));
-    assert_eq!(refused, Err(SetError::Invalid(InvalidSetting::Unknown("n".to_owned()))));
+    assert_eq!(refused, Err(SetError::Invalid(InvalidSetting::Unknown("n".to_owned()).into())));
     assert_eq!(*store.settings(), Settings::default());
 }
 

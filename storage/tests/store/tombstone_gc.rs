@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use starling_core::coordinate::{Coordinated, Write};
+use starling_core::coordinate::{Coordinated, Mutation};
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, SiblingMode};
+use starling_core::object::Object;
 use starling_core::report::{Refusal, Role};
-use starling_core::ring::{Decree, Epoch};
+use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, GcFence, GcRole, Round, RoundId};
 use starling_core::wall::WallTime;
@@ -104,14 +105,14 @@ fn a_marked_tombstone_is_deleted_at_the_end_of_its_round(machine: &dyn Machine) 
     let round = round(1, &key, &tombstone);
     store.promise_gc(&round).unwrap();
     assert!(agrees(&store, GcRole::Primary, &key, &tombstone));
-    assert!(!agrees(&store, GcRole::FillingPrimary, &key, &tombstone));
+    assert!(!agrees(&store, GcRole::RebuildingPrimary, &key, &tombstone));
     assert!(!agrees(&store, GcRole::Other, &key, &tombstone), "the node has the tombstone");
     assert!(mark(&store, &round, &key));
     assert_eq!(raw_record(&*engine, &key).unwrap().marked_by, Some(round.id));
     assert_trees_agree(&*engine, &layout());
     assert!(end(&store, &round, &key));
-    assert_eq!(store.partitions_reaped_since(EPOCH).unwrap(), [here(&key)].into());
-    assert!(store.partitions_reaped_since(Epoch(EPOCH.0 + 1)).unwrap().is_empty());
+    assert_eq!(store.partitions_collected_since(EPOCH).unwrap(), [here(&key)].into());
+    assert!(store.partitions_collected_since(Epoch(EPOCH.0 + 1)).unwrap().is_empty());
     assert!(raw_record(&*engine, &key).is_none());
     assert_trees_agree(&*engine, &layout());
     assert_eq!(store.tombstones(here(&key), None, 10).unwrap(), []);
@@ -287,7 +288,7 @@ fn marks_are_removed_after_a_ring_change(machine: &dyn Machine) {
     mark(&store, &round, &key);
     let ring = store.ring().unwrap();
     let node = NodeId(4);
-    let register = Decree::Register { node, directory: starling_core::ids::DirectoryId(400) };
+    let register = LogDecree::Register { node, directory: starling_core::ids::DirectoryId(400) };
     store.append(&ring.entry(register), None).unwrap();
     let epoch = store.ring().unwrap().epoch();
     assert_eq!(store.rounds_over(epoch, here(&key)), GcFence(0), "each epoch counts from 0");
@@ -356,7 +357,7 @@ fn expiring_elsewhere() -> (Object, Object) {
     let mut peer = Peer::with(201, 1, "old");
     let live = peer.object.clone();
     let seen = live.seen();
-    peer.write(Write { seen, ..put_until(2, "new", EXPIRY) });
+    peer.write(Mutation { seen, ..put_until(2, "new", EXPIRY) });
     (live, peer.object)
 }
 
@@ -441,12 +442,12 @@ fn a_node_bound_by_an_expired_object_coordinates_only_writes_that_replace_it(mac
     let (_, expiring) = expiring_elsewhere();
     let tombstones = [&key, &other].map(|key| (key.clone(), expiring.outline())).into();
     store.promise_gc(&Round { tombstones, ..round(1, &key, &expiring) }).unwrap();
-    let wins = Write { mode: SiblingMode::LastWriteWins, ..put(9, "the last") };
+    let wins = Mutation { kind: ValueKind::LastWriteWins, ..put(9, "the last") };
     let won = block_on(store.coordinate(EPOCH, other, wins, None)).unwrap().object;
     assert!(won.clock().covers_all(expiring.clock()));
     assert_eq!((values(&won), won.siblings().len()), (set(["the last"]), 1));
 
-    let write = |write: Write| block_on(store.coordinate(EPOCH, key.clone(), write, None));
+    let write = |write: Mutation| block_on(store.coordinate(EPOCH, key.clone(), write, None));
     for unseen in [put(7, "beside it"), put_until(2, "new", EXPIRY)] {
         assert!(matches!(write(unseen), Err(StoreError::Refused(Refusal::BeingReaped))));
     }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use starling_core::coordinate::Write;
+use starling_core::coordinate::Mutation;
 use starling_core::name::ObjectKey;
 use starling_core::object::CausalContext;
 use starling_core::report::Role;
-use starling_core::ring::Decree;
+use starling_core::ring::LogDecree;
 use starling_core::tree::{Branch, Fingerprint, Position, ReplicationClass, Sum, Tree};
 use starling_storage::{Batch, Engine, Flaw, MemoryDisk, MemoryEngine, Space, Store, inspect};
 
@@ -42,7 +42,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn write(store: &Store, key: &ObjectKey, write: Write) {
+fn write(store: &Store, key: &ObjectKey, write: Mutation) {
     block_on(store.coordinate(EPOCH, key.clone(), write, None)).unwrap();
 }
 
@@ -123,7 +123,7 @@ fn keys_of_a_bucket_with_fewer_replicas_have_another_replication_class() {
     let change = starling_core::change::Change::Bucket { bucket: key.bucket().clone(), rules };
     let decree = ring.decree_of(&[change], &Default::default()).unwrap();
     let version = successor_of(&decree);
-    for decree in [decree, Decree::Switch(version)] {
+    for decree in [decree, LogDecree::Switch(version)] {
         store.append(&store.ring().unwrap().entry(decree), None).unwrap();
     }
     block_on(store.retarget_hints(store.ring().unwrap().epoch(), key.clone())).unwrap();
@@ -133,8 +133,8 @@ fn keys_of_a_bucket_with_fewer_replicas_have_another_replication_class() {
     assert_trees_agree(&*engine, store.ring().unwrap().read());
 }
 
-fn successor_of(decree: &Decree) -> starling_core::layout::LayoutVersion {
-    let Decree::Begin { layout, .. } = decree else { panic!("a change begins a new layout") };
+fn successor_of(decree: &LogDecree) -> starling_core::layout::LayoutVersion {
+    let LogDecree::Begin { layout, .. } = decree else { panic!("a change begins a new layout") };
     layout.version()
 }
 

@@ -3,7 +3,7 @@
 use starling_core::coordinate::{Coordinated, WriteRefused};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, RequestId};
-use starling_core::object::SiblingMode;
+use starling_core::kind::ValueKind;
 use starling_core::report::{Refusal, Role};
 use starling_storage::{StoreError, StoreLimits};
 
@@ -62,7 +62,7 @@ fn a_deleted_key_keeps_its_clock(machine: &dyn Machine) {
     let written = block_on(store.coordinate(EPOCH, key.clone(), put(1, "a"), None)).unwrap().object;
     block_on(store.coordinate(EPOCH, key.clone(), delete_after(&written.seen(), 2), None)).unwrap();
     let object = store.get(&key).unwrap().expect("there is a tombstone");
-    assert!(object.is_deleted(SiblingMode::Keep, NOW));
+    assert!(object.is_deleted(ValueKind::Siblings, NOW));
     block_on(store.merge(EPOCH, NONE_OVER, key.clone(), written, Role::Primary)).unwrap();
     assert_eq!(stored(&store, &key), Some(set([])), "an old object does not undo the delete");
 }
@@ -179,9 +179,9 @@ fn a_last_write_wins_write_replaces_everything_in_the_store(machine: &dyn Machin
     let [key] = our_keys();
     let store = open(machine.engine());
     let mut late = put(1, "late clock");
-    late.mode = SiblingMode::LastWriteWins;
+    late.kind = ValueKind::LastWriteWins;
     let mut early = put(2, "early clock");
-    early.mode = SiblingMode::LastWriteWins;
+    early.kind = ValueKind::LastWriteWins;
     early.wall = Hlc::from_millis(1);
     block_on(store.coordinate(EPOCH, key.clone(), late, None)).unwrap();
     block_on(store.coordinate(EPOCH, key.clone(), early, None)).unwrap();

@@ -14,13 +14,14 @@ use std::task::{Context, Poll, Waker};
 use proptest::test_runner::{Config, RngSeed};
 use starling_core::clock::{Clock, History};
 use starling_core::codec;
-use starling_core::coordinate::{ObjectLimits, Write, coordinate};
+use starling_core::coordinate::{Mutation, ObjectLimits, coordinate};
 use starling_core::dot_generator::{DotGenerator, OwnCounter, TrustedCounters};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::layout::{FirstLayout, Layout, Member, NextLayout};
 use starling_core::name::ObjectKey;
-use starling_core::object::{CausalContext, Object, Sibling, SiblingMode, Value};
+use starling_core::object::{CausalContext, Object, Sibling, Value};
 use starling_core::quorum::ReplicaCount;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::PartitionCount;
@@ -152,39 +153,34 @@ pub fn open_with(engine: Arc<dyn Engine>, limits: StoreLimits) -> Store {
 pub const NOW: WallTime = WallTime(10_000);
 
 /// Write number `n`: request id, birth and wall clock follow from the number.
-pub fn put(n: u64, value: &str) -> Write {
-    Write {
-        value: Value::Live(value.to_owned().into()),
+pub fn put(n: u64, value: &str) -> Mutation {
+    Mutation {
+        value: Value::live(value.to_owned().into()),
         seen: CausalContext::default(),
         request: RequestId(u128::from(n)),
         condition: None,
-        mode: SiblingMode::Keep,
+        kind: ValueKind::Siblings,
         wall: Hlc::from_millis(1_000 + n),
         fresh_birth: Birth(n),
     }
 }
 
-pub fn put_after(seen: &CausalContext, n: u64, value: &str) -> Write {
-    Write { seen: seen.clone(), ..put(n, value) }
+pub fn put_after(seen: &CausalContext, n: u64, value: &str) -> Mutation {
+    Mutation { seen: seen.clone(), ..put(n, value) }
 }
 
-pub fn delete_after(seen: &CausalContext, n: u64) -> Write {
-    Write { value: Value::Tombstone, ..put_after(seen, n, "") }
+pub fn delete_after(seen: &CausalContext, n: u64) -> Mutation {
+    Mutation { value: Value::Tombstone, ..put_after(seen, n, "") }
 }
 
-pub fn put_until(n: u64, value: &str, until: WallTime) -> Write {
-    Write { value: Value::Expiring { bytes: value.to_owned().into(), until }, ..put(n, value) }
+pub fn put_until(n: u64, value: &str, until: WallTime) -> Mutation {
+    Mutation { value: Value::live(value.to_owned().into()).expiring_at(until), ..put(n, value) }
 }
 
 /// The values that a read returns.
 pub fn values(object: &Object) -> BTreeSet<String> {
-    let text = |value: &Value| match value {
-        Value::Live(bytes) | Value::Expiring { bytes, .. } | Value::Annotated { bytes, .. } => {
-            String::from_utf8(bytes.to_vec()).unwrap()
-        }
-        Value::Tombstone => unreachable!("a reader sees live siblings only"),
-    };
-    object.present(SiblingMode::Keep, NOW).into_iter().map(|sibling| text(&sibling.value)).collect()
+    let text = |value: &Value| String::from_utf8(value.bytes().expect("a reader sees no tombstones").to_vec()).unwrap();
+    object.present(ValueKind::Siblings, NOW).into_iter().map(|sibling| text(&sibling.value)).collect()
 }
 
 /// The values of a key in the store; none if it has no record.
@@ -227,7 +223,7 @@ impl Peer {
         peer
     }
 
-    pub fn write(&mut self, write: Write) -> &Object {
+    pub fn write(&mut self, write: Mutation) -> &Object {
         let limits = ObjectLimits { siblings: usize::MAX, bytes: usize::MAX };
         coordinate(&mut self.object, &mut self.own_counter, write, &self.minter, &limits).unwrap();
         &self.object
@@ -247,28 +243,9 @@ pub struct RawRecord {
 pub fn raw_records(engine: &dyn Engine) -> BTreeMap<Vec<u8>, RawRecord> {
     let entries = engine.scan(Space::Objects, b"", None, usize::MAX).unwrap();
     let record = |bytes: &[u8]| {
-        let body = &bytes[1..];
-        let mut marked_by = None;
-        let (hinted_in, (object, own_counter, hints_for, confirmed_by)) = match bytes[0] {
-            1 => (None, codec::decode(body, usize::MAX >> 1, "a record").unwrap()),
-            2 => codec::decode(body, usize::MAX >> 1, "a record").map(|(epoch, record)| (Some(epoch), record)).unwrap(),
-            3 => {
-                let decoded = codec::decode::<(ReplicationClass, _, _)>(body, usize::MAX >> 1, "a record");
-                decoded.map(|(_, hinted_in, record)| (hinted_in, record)).unwrap()
-            }
-            4 => {
-                let decoded = codec::decode::<(RoundId, _, _)>(body, usize::MAX >> 1, "a record").unwrap();
-                marked_by = Some(decoded.0);
-                (decoded.1, decoded.2)
-            }
-            5 => {
-                let decoded = codec::decode::<(Option<ReplicationClass>, _, _, _)>(body, usize::MAX >> 1, "a record");
-                let (_, round, hinted_in, record) = decoded.unwrap();
-                marked_by = round;
-                (hinted_in, record)
-            }
-            format => panic!("format {format}"),
-        };
+        let (format, _class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by)) =
+            codec::decode::<(u8, Option<ReplicationClass>, _, _, _)>(bytes, usize::MAX >> 1, "a record").unwrap();
+        assert_eq!(format, 6);
         RawRecord { object, own_counter, hints_for, confirmed_by, hinted_in, marked_by }
     };
     entries.iter().map(|(key, value)| (key.to_vec(), record(value))).collect()
@@ -281,7 +258,7 @@ pub fn trees_of(records: &BTreeMap<Vec<u8>, RawRecord>, layout: &Layout) -> BTre
     for (at, record) in records.iter().filter(|(_, record)| !record.object.is_unwritten()) {
         let name: Vec<&[u8]> = at[2..].splitn(3, |byte| *byte == 0).collect();
         let key = key(std::str::from_utf8(name[1]).unwrap(), name[2]);
-        let stays = |sibling: &Sibling| matches!(sibling.value, Value::Live(_));
+        let stays = |sibling: &Sibling| sibling.value.is_permanent();
         let expires = record.object.siblings().iter().filter_map(|sibling| sibling.value.until()).max();
         if let Some(expires) = expires.filter(|_| !record.object.siblings().iter().any(stays)) {
             trees.insert([&[3], &at[..2], &expires.0.to_be_bytes(), &at[2..]].concat(), vec![1]);
@@ -338,9 +315,12 @@ pub fn replace_record(engine: &dyn Engine, key: &ObjectKey, record: &RawRecord) 
             batch.delete(Space::Hints, hint);
         }
     }
-    let body =
-        codec::encode(&(Epoch(1), (&record.object, &record.own_counter, &record.hints_for, &record.confirmed_by)));
-    batch.put(Space::Objects, at, [&[2], &body[..]].concat());
+    let fields = (&record.object, &record.own_counter, &record.hints_for, &record.confirmed_by);
+    batch.put(
+        Space::Objects,
+        at,
+        codec::encode(&(6_u8, None::<ReplicationClass>, None::<RoundId>, Some(EPOCH), fields)),
+    );
     engine.commit(batch).unwrap();
 }
 

@@ -6,7 +6,6 @@ use std::sync::{PoisonError, RwLock};
 use rand::RngExt as _;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
-use starling_core::metadata::Metadata;
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Value};
 use starling_storage::Identity;
@@ -119,22 +118,19 @@ pub fn host(host: HostId, nodes: usize, clients: usize) -> String {
 }
 
 pub fn value(value: &Value) -> String {
-    match value {
-        Value::Live(bytes) if bytes.len() > MAX_PRINTED_BYTES => format!("{} bytes", bytes.len()),
-        Value::Live(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Value::Expiring { bytes, until } => {
-            let until = until.0.saturating_sub(SimTime::default().wall().0);
-            format!("{} until {}.{:03}", self::value(&Value::Live(bytes.clone())), until / 1000, until % 1000)
-        }
-        Value::Annotated { bytes, until, metadata } => {
-            format!(
-                "{} as {}",
-                self::value(&Value::new(bytes.clone(), *until, Metadata::default())),
-                metadata.content_type()
-            )
-        }
-        Value::Tombstone => "deleted".to_owned(),
+    let Some(bytes) = value.bytes() else { return "deleted".to_owned() };
+    let mut text = match bytes.len() {
+        length if length > MAX_PRINTED_BYTES => format!("{length} bytes"),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    if let Some(until) = value.until() {
+        let until = until.0.saturating_sub(SimTime::default().wall().0);
+        text += &format!(" until {}.{:03}", until / 1000, until % 1000);
     }
+    if let Some(metadata) = value.metadata() {
+        text += &format!(" as {}", metadata.content_type());
+    }
+    text
 }
 
 /// The first eight digits, which are enough to distinguish the requests of a run.

@@ -218,7 +218,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
     fn coordinate(&mut self, at: usize, request: RequestId, change: Change, seen: CausalContext) {
         self.births += 1;
         let value = match change {
-            Change::Put { value, .. } => Value::Live(value.0.to_le_bytes().to_vec().into()),
+            Change::Put { value, .. } => Value::live(value.0.to_le_bytes().to_vec().into()),
             Change::Delete { .. } => Value::Tombstone,
         };
         // The wall clocks differ by more than the duration of an operation.
@@ -229,7 +229,8 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             Fault::RemovesUnread => self.replicas[at].0.seen(),
             _ => seen,
         };
-        let write = coordinate::Write { value, seen, request, condition: None, mode, wall, fresh_birth };
+        let write =
+            coordinate::Mutation { value, seen, request, condition: None, kind: mode.into(), wall, fresh_birth };
         let minter = DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun };
         let (object, mark) = &mut self.replicas[at];
         coordinate(object, mark, write, &minter, &LIMITS).unwrap();
@@ -239,7 +240,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         self.messages.extend(others.map(|to| Message::Merge { to, request, object: object.clone() }));
         let alone = matches!(object.siblings(), [only] if only.request == request);
         let context = alone.then(|| Held::of(&object));
-        let siblings = object.present(mode, NOW).len();
+        let siblings = object.present(mode.into(), NOW).len();
         let progress = self.progress_of(request);
         progress.stored_by.insert(at);
         (progress.context, progress.siblings) = (context, siblings);
@@ -294,7 +295,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         let context = held.as_ref().map(|held| held.id);
         self.contexts.extend(held);
         let values = present(object, mode);
-        Found { values, context, clock: object.clock().clone(), deleted: object.is_deleted(mode, NOW) }
+        Found { values, context, clock: object.clock().clone(), deleted: object.is_deleted(mode.into(), NOW) }
     }
 
     fn end(&mut self, session: usize, invoked: u64, kind: OperationKind) {
@@ -331,11 +332,6 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
 }
 
 fn present(object: &Object, mode: SiblingMode) -> Vec<ValueId> {
-    let number = |value: &Value| match value {
-        Value::Live(bytes) => ValueId(u64::from_le_bytes(bytes[..].try_into().unwrap())),
-        Value::Tombstone | Value::Expiring { .. } | Value::Annotated { .. } => {
-            panic!("no value expires here, and `present` returns no tombstones")
-        }
-    };
-    object.present(mode, NOW).into_iter().map(|sibling| number(&sibling.value)).collect()
+    let number = |value: &Value| ValueId(u64::from_le_bytes(value.bytes().unwrap()[..].try_into().unwrap()));
+    object.present(mode.into(), NOW).into_iter().map(|sibling| number(&sibling.value)).collect()
 }

@@ -155,7 +155,7 @@ async fn status(global: &Global) -> Result<StatusReport, Failure> {
 
 async fn history(global: &Global) -> Result<HistoryReport, Failure> {
     let (control, view) = connect(global, STATUS_LIMIT).await?;
-    let log = control.log(STATUS_LIMIT).await;
+    let log = control.layout_log(STATUS_LIMIT).await;
     let log = log.map_err(|error| Failure::from_client(error, Intent::Read, &Names::of_view(&view)))?;
     Ok(HistoryReport::new(view.seen_by.to_string(), &log))
 }

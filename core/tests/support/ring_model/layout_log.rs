@@ -7,7 +7,7 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{BucketRules, Member, NextLayout};
 use starling_core::object::SiblingMode;
 use starling_core::rebuild::Rebuild;
-use starling_core::ring::Decree;
+use starling_core::ring::LogDecree;
 
 use super::messages::Message;
 use super::scenarios::Change;
@@ -59,9 +59,9 @@ impl Run {
         }
         if let Ok(layout) = newest.successor(next) {
             let decree = if by_force && !dead.is_empty() {
-                Decree::Force { layout: layout.in_cluster(ClusterId(1000 + self.log.len() as u64)), dead }
+                LogDecree::Force { layout: layout.in_cluster(ClusterId(1000 + self.log.len() as u64)), dead }
             } else {
-                Decree::Begin { layout, dead }
+                LogDecree::Begin { layout, dead }
             };
             self.append(by, decree);
         }
@@ -84,7 +84,7 @@ impl Run {
     }
 
     /// Only a node that knows the whole log can propose the next entry.
-    pub(super) fn append(&mut self, by: NodeId, decree: Decree) {
+    pub(super) fn append(&mut self, by: NodeId, decree: LogDecree) {
         if self.nodes[&by].ring.epoch() != self.ring.epoch() {
             return;
         }
@@ -105,7 +105,7 @@ impl Run {
         let lost = self.nodes.iter().find(|(node, state)| state.disk_lost && self.ring.is_member(**node));
         let Some((node, state)) = lost.map(|(node, state)| (*node, state)) else { return };
         let directory = DirectoryId(state.directory.0 + 100);
-        self.append(by, Decree::Register { node, directory });
+        self.append(by, LogDecree::Register { node, directory });
         if self.ring.directory_of(node) == Some(directory) {
             // All other partitions are empty in this model.
             let (all, partition) = (Rebuild::begin(&self.ring, node), self.partition());
@@ -121,7 +121,7 @@ impl Run {
     pub(super) fn send_next_decree(&mut self, from: NodeId, to: NodeId) {
         let known = self.nodes[&from].ring.epoch().0.max(self.nodes[&to].ring.epoch().0 + 1);
         let next = self.log.get(self.nodes[&to].ring.epoch().0 as usize).filter(|entry| entry.epoch.0 <= known);
-        self.in_flight.extend(next.cloned().map(|entry| Message::Decree { to, entry }));
+        self.in_flight.extend(next.cloned().map(|entry| Message::LogDecree { to, entry }));
     }
 
     pub(super) fn ask_progress(&mut self, from: NodeId) {

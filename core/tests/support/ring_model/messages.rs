@@ -3,14 +3,14 @@
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
-use starling_core::ring::{Entry, Epoch};
+use starling_core::ring::{Epoch, LogEntry};
 use starling_core::transition::{Progress, Pull};
 
 use super::{Run, Write, object_of};
 
 #[derive(Debug, Clone)]
 pub(super) enum Message {
-    Decree { to: NodeId, entry: Entry },
+    LogDecree { to: NodeId, entry: LogEntry },
     Store { from: NodeId, to: NodeId, request: usize, epoch: Epoch, write: Write },
     Stored { to: NodeId, by: NodeId, request: usize },
     Read { from: NodeId, to: NodeId, request: usize, epoch: Epoch },
@@ -28,7 +28,7 @@ pub(super) enum Message {
 impl Run {
     pub(super) fn deliver(&mut self, message: Message) -> Result<(), String> {
         match message {
-            Message::Decree { to, entry } => {
+            Message::LogDecree { to, entry } => {
                 let node = self.node(to);
                 if let Ok(ring) = node.ring.after(&entry) {
                     node.ring = ring;
@@ -48,7 +48,7 @@ impl Run {
                 }
             }
             Message::Found { to, by, request, held, is_complete } => {
-                let counts = is_complete || fault::is_on(Fault::CountFilling);
+                let counts = is_complete || fault::is_on(Fault::CountRebuilding);
                 self.found(to, counts.then_some(by), request, held)?;
             }
             Message::Compare { from, to, epoch } => {

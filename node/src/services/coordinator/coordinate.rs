@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use starling_core::coordinate::{Coordinated, Write as StoreWrite};
+use starling_core::coordinate::{Coordinated, Mutation};
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, RequestId};
-use starling_core::object::{Object, SiblingMode};
+use starling_core::kind::ValueKind;
+use starling_core::object::Object;
 use starling_core::options::NoOptions;
-use starling_core::put::{Answer, Plan, Verdict};
+use starling_core::put::{Answer, PutPlan, Verdict};
 use starling_core::quorum::{InvalidQuorum, Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::Refusal;
@@ -32,16 +33,16 @@ impl Coordinator {
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
-        let (key, mode) = (put.key.clone(), ring.read().rules(put.key.bucket()).mode);
+        let (key, kind) = (put.key.clone(), ValueKind::of(ring.read(), &put.key));
         let ((w, pw), quorum) = (self.write_levels(&request, &put), self.write_quorum(&request, &put)?);
-        self.check_clock(mode)?;
+        self.check_clock(kind)?;
         let now = self.cluster.expiry_time().now;
-        let write = StoreWrite {
+        let write = Mutation {
             seen: seen_by_writer(&ring, &put)?,
             value: put.value,
             request: put.request_id,
             condition: put.condition,
-            mode,
+            kind,
             wall: Hlc::from_millis(now.0),
             fresh_birth: Birth(rand::random()),
         };
@@ -70,7 +71,7 @@ impl Coordinator {
                 Err(RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas })
             }
             (Verdict::Acknowledged, Some(Minted { object, how })) => Ok(PutReply {
-                siblings: object.present(mode, now).len(),
+                siblings: object.present(kind, now).len(),
                 context: stands_alone(object, put.request_id).then(|| context_of(&ring, &key, object.seen())),
                 repeated: *how == Coordinated::Repeated,
                 expiry: Expiry::Unknown,
@@ -96,14 +97,12 @@ impl Coordinator {
     }
 
     /// R6: with a clock that is ahead, this write would win over later ones.
-    fn check_clock(&self, mode: SiblingMode) -> Result<(), RequestError> {
+    fn check_clock(&self, kind: ValueKind) -> Result<(), RequestError> {
         let ahead = || self.cluster.clock_skew().unwrap_or_default().ahead;
-        match mode {
-            SiblingMode::LastWriteWins if ahead() > self.cluster.config.max_clock_drift => {
-                Err(RequestError::Refused(Refusal::ClockDrift))
-            }
-            SiblingMode::LastWriteWins | SiblingMode::Keep => Ok(()),
+        if kind.orders_by_time() && ahead() > self.cluster.config.max_clock_drift {
+            return Err(RequestError::Refused(Refusal::ClockDrift));
         }
+        Ok(())
     }
 }
 
@@ -114,9 +113,9 @@ fn stands_alone(object: &Object, request: RequestId) -> bool {
 
 impl Task {
     /// The plan has no fallbacks yet. `replicate` adds them when they may be needed.
-    fn write_plan(&self, cluster: &Cluster, w: Level, pw: Level) -> Result<Plan, InvalidQuorum> {
+    fn write_plan(&self, cluster: &Cluster, w: Level, pw: Level) -> Result<PutPlan, InvalidQuorum> {
         let primaries = self.request.ring.primaries(&self.key);
-        Ok(Plan {
+        Ok(PutPlan {
             coordinator: cluster.id(),
             primaries: self.candidates(cluster, &primaries.all()),
             fallbacks: Vec::new(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use starling_core::get::{Action, Answer, Event, Get as Machine, HintHolder, Plan};
+use starling_core::get::{Action, Answer, Event, GetMachine, GetPlan, HintHolder};
 use starling_core::ids::NodeId;
 use starling_core::object::Object;
 use starling_core::preference::PreferenceList;
@@ -52,13 +52,13 @@ impl Coordinator {
 }
 
 impl Task {
-    fn read_plan(&self, coordinator: &Coordinator, get: &GetRequest, quorum: Quorum) -> Result<Plan, InvalidQuorum> {
+    fn read_plan(&self, coordinator: &Coordinator, get: &GetRequest, quorum: Quorum) -> Result<GetPlan, InvalidQuorum> {
         let preference = self.request.ring.preference(&self.key);
         let repair_quorums = get.wait_for_repair.then(|| preference.repair_quorums(get.r, get.pr)).transpose()?;
         let (reads, primaries) = (preference.reads(), preference.primaries());
         let fallbacks: Vec<NodeId> =
             reads.fallbacks().iter().copied().filter(|fallback| !primaries.contains(*fallback)).collect();
-        Ok(Plan {
+        Ok(GetPlan {
             primaries: self.candidates(&coordinator.cluster, &primaries.all()),
             fallbacks: self.candidates(&coordinator.cluster, &fallbacks),
             hinted: coordinator.hinted(reads),
@@ -75,11 +75,11 @@ impl Task {
     async fn read_and_repair(
         self,
         coordinator: &Coordinator,
-        plan: Plan,
+        plan: GetPlan,
         admitted: &mut Admitted,
         reply: oneshot::Sender<Result<Answer, RequestError>>,
     ) {
-        let (mut machine, mut actions) = Machine::start(plan);
+        let (mut machine, mut actions) = GetMachine::start(plan);
         let mut running = CallsInFlight::new(self.begun);
         let (mut reply, mut is_size_known) = (Some(reply), false);
         loop {

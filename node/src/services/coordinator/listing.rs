@@ -19,6 +19,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::object::Object;
@@ -336,9 +337,9 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
             object.merge(outline);
         }
     }
-    let mode = layout.rules(&request.bucket).mode;
+    let kind = ValueKind::of_bucket(layout, request.bucket_type, &request.bucket);
     let live: Vec<Bytes> =
-        merged.into_iter().filter(|(_, object)| !object.present(mode, now).is_empty()).map(|(key, _)| key).collect();
+        merged.into_iter().filter(|(_, object)| !object.present(kind, now).is_empty()).map(|(key, _)| key).collect();
     let next = if live.len() > request.limit { live.get(request.limit - 1).cloned() } else { horizon };
     KeysPage { keys: live.into_iter().take(request.limit).collect(), next }
 }
@@ -346,12 +347,12 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
 #[cfg(test)]
 mod tests {
     use futures::future::{BoxFuture, FutureExt, pending, ready};
-    use starling_core::coordinate::{ObjectLimits, Write, coordinate};
+    use starling_core::coordinate::{Mutation, ObjectLimits, coordinate};
     use starling_core::dot_generator::{DotGenerator, TrustedCounters};
     use starling_core::hlc::Hlc;
     use starling_core::ids::{Birth, ClusterId, DirectoryId, RequestId};
     use starling_core::layout::{FirstLayout, Member};
-    use starling_core::object::{SiblingMode, Value};
+    use starling_core::object::Value;
     use starling_core::token::PartitionCount;
 
     use super::*;
@@ -411,13 +412,13 @@ mod tests {
     fn outline(is_deleted: bool) -> Object {
         let minter = DotGenerator { directory: DirectoryId(1), run: 1, trusted: TrustedCounters::OfThisRun };
         let (mut object, mut own_counter) = (Object::default(), None);
-        for (request, value) in [(1, Value::Live(Bytes::new())), (2, Value::Tombstone)] {
-            let write = Write {
+        for (request, value) in [(1, Value::live(Bytes::new())), (2, Value::Tombstone)] {
+            let write = Mutation {
                 value,
                 seen: object.seen(),
                 request: RequestId(request),
                 condition: None,
-                mode: SiblingMode::Keep,
+                kind: ValueKind::Siblings,
                 wall: Hlc::from_millis(1_000),
                 fresh_birth: Birth(1),
             };

@@ -2,8 +2,8 @@
 
 use starling_core::coordinate::WriteRefused;
 use starling_core::ids::NodeId;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::SiblingMode;
 use starling_core::report::Failure;
 use starling_core::token::Token;
 use starling_proto::data::{GetReply, Location, ReplicaContent, ReplicaView, RequestError};
@@ -30,19 +30,20 @@ impl Coordinator {
     pub async fn locate(&self, request: &Request, key: ObjectKey) -> Location {
         let preference = request.ring.read().preference_list(&key);
         let mode = request.ring.read().rules(key.bucket()).mode;
+        let kind = ValueKind::of(request.ring.read(), &key);
         let nodes: Vec<NodeId> = preference.primaries().iter().chain(preference.fallbacks()).copied().collect();
         let replicas = nodes.into_iter().map(|node| {
             let key = key.clone();
             async move {
                 let alive = node == self.cluster.id() || self.cluster.view().is_alive(node);
-                ReplicaView { node, alive, holds: self.held_by(node, request, key, mode).await }
+                ReplicaView { node, alive, holds: self.held_by(node, request, key, kind).await }
             }
         });
         let replicas = futures::future::join_all(replicas).await;
         Location { token: Token::of(&key), preference, mode, replicas }
     }
 
-    async fn held_by(&self, node: NodeId, request: &Request, key: ObjectKey, mode: SiblingMode) -> ReplicaContent {
+    async fn held_by(&self, node: NodeId, request: &Request, key: ObjectKey, kind: ValueKind) -> ReplicaContent {
         let timeout = request.time_left().min(self.cluster.config.replica_timeout);
         let object = if node == self.cluster.id() {
             self.cluster.store.read(move |store| store.get(&key)).await.map_err(|error| error.to_string())
@@ -57,7 +58,7 @@ impl Coordinator {
         };
         match object {
             Ok(Some(object)) => {
-                let siblings = object.present(mode, self.cluster.expiry_time().now).len();
+                let siblings = object.present(kind, self.cluster.expiry_time().now).len();
                 ReplicaContent::Copy { clock: object.clock().clone(), siblings }
             }
             Ok(None) => ReplicaContent::Nothing,

@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use starling_core::condition::{Condition, RequestIdentity};
+use starling_core::kind::ValueKind;
 use starling_core::object::Sibling;
 use starling_core::report::Refusal;
 use starling_core::wall::WallTime;
@@ -100,9 +101,9 @@ impl Coordinator {
         if let Some(condition) = put.condition {
             let found = self.read_key_of(request, &put).await?;
             let (object, time) = (found.answer.object, self.cluster.expiry_time());
-            let mode = found.ring.read().rules(put.key.bucket()).mode;
+            let kind = ValueKind::of(found.ring.read(), &put.key);
             let asked = RequestIdentity { request: put.request_id, value_hash: put.value.hash() };
-            let left = condition.before_write(asked, &object, &seen, mode, time.now);
+            let left = condition.before_write(asked, &object, &seen, kind, time.now);
             put.condition = left.map_err(RequestError::ConditionNotMet)?;
             if put.condition == Some(Condition::Absent) {
                 if object.siblings().iter().any(|sibling| time.doubts(sibling)) {
@@ -124,8 +125,8 @@ impl Coordinator {
         put: &PutRequest,
     ) -> Result<PresentExpiry, RequestError> {
         let found = self.read_key_of(request, put).await?;
-        let mode = found.ring.read().rules(put.key.bucket()).mode;
-        Ok(PresentExpiry::of(&found.answer.object.present(mode, self.cluster.expiry_time().now)))
+        let kind = ValueKind::of(found.ring.read(), &put.key);
+        Ok(PresentExpiry::of(&found.answer.object.present(kind, self.cluster.expiry_time().now)))
     }
 
     /// A context that covers the siblings that exist now, including those that a wrong clock may hide.

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use starling_core::coordinate::{Coordinated, Write as StoreWrite, WriteRefused};
+use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::put::{Action, Answer, Event, Plan, Put as Machine};
+use starling_core::put::{Action, Answer, Event, PutMachine, PutPlan};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::control::KeyLimit;
@@ -43,12 +43,12 @@ impl Task {
         self,
         coordinator: Arc<Coordinator>,
         _admitted: Admitted,
-        plan: Plan,
-        write: StoreWrite,
+        plan: PutPlan,
+        write: Mutation,
         reply: oneshot::Sender<Outcome>,
     ) {
         let coordinator = &*coordinator;
-        let (mut machine, mut actions) = Machine::start(plan);
+        let (mut machine, mut actions) = PutMachine::start(plan);
         let (mut running, mut now, mut has_fallbacks) = (CallsInFlight::new(self.begun), Duration::ZERO, false);
         let (mut write, mut reply, mut minted) = (Some(write), Some(reply), None::<Arc<Minted>>);
         loop {
@@ -106,7 +106,7 @@ impl Task {
     fn apply_to_own_copy<'a>(
         &self,
         coordinator: &'a Coordinator,
-        write: StoreWrite,
+        write: Mutation,
         early: oneshot::Sender<Minted>,
     ) -> BoxFuture<'a, StepResult> {
         let (key, epoch, deadline) = (self.key.clone(), self.epoch(), self.request.deadline);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use starling_core::context::{Context, InvalidContext};
 use starling_core::expiry::ExpiryTime;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::{CausalContext, Object, Sibling};
 use starling_core::options::NoOptions;
@@ -29,8 +30,8 @@ pub fn reply_to_get(
     if !Capacity::of_client(max_bytes).takes(key, object) {
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
-    let mode = ring.read().rules(key.bucket()).mode;
-    let live = object.present(mode, time.now);
+    let kind = ValueKind::of(ring.read(), key);
+    let live = object.present(kind, time.now);
     let view = |sibling: &&Sibling| {
         Some(SiblingView {
             value: sibling.value.bytes()?.clone(),
@@ -44,7 +45,7 @@ pub fn reply_to_get(
     Ok(GetReply {
         siblings: live.iter().filter_map(view).collect(),
         context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, object.seen_at(time)))),
-        deleted: object.is_deleted(mode, time.now),
+        deleted: object.is_deleted(kind, time.now),
         clock: object.clock().clone(),
         ..GetReply::default()
     })

@@ -8,7 +8,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal};
-use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Plan, Primary, WriteRouting};
+use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Primary, RoutingPlan, WriteRouting};
 use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
@@ -69,18 +69,18 @@ impl Coordinator {
         }
     }
 
-    fn routing_plan(&self, origin: Origin, request: &Request, put: &PutRequest) -> Plan {
+    fn routing_plan(&self, origin: Origin, request: &Request, put: &PutRequest) -> RoutingPlan {
         if origin == Origin::Peer {
-            return Plan::forwarded_here();
+            return RoutingPlan::forwarded_here();
         }
         let primaries = request.ring.read().primaries_of(&put.key);
-        let plan = Plan {
+        let plan = RoutingPlan {
             primaries: Vec::new(),
             own_place: self.own_place(request, &put.key, &primaries),
             is_conditional: put.condition.is_some(),
             replica_timeout: self.cluster.config.replica_timeout,
         };
-        if plan.may_forward() { Plan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
+        if plan.may_forward() { RoutingPlan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
     }
 
     fn other_primaries(&self, primaries: &[NodeId]) -> Vec<Primary> {

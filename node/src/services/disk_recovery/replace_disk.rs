@@ -23,7 +23,7 @@ use starling_core::ids::NodeId;
 use starling_core::layout::Member;
 use starling_core::name::NodeName;
 use starling_core::replacement::difference;
-use starling_core::ring::{Decree, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_gossip::Peer;
 use starling_proto::call_within;
 use starling_proto::control::{Registration, call};
@@ -237,7 +237,7 @@ impl DiskReplacement {
         let directory = store.change(|store| store.replacement()).await?;
         if ring.directory_of(own.node) != Some(directory) {
             self.cluster.serving_ring().map_err(|not| NotYet::Refused(not.reason))?;
-            let decree = Decree::Register { node: own.node, directory };
+            let decree = LogDecree::Register { node: own.node, directory };
             if !self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?.is_ours {
                 return Err(NotYet::Overtaken);
             }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::restoration::{CopyState, check_copies, log_of_copies};
-use starling_core::ring::{Entry, Epoch, Ring};
+use starling_core::ring::{Epoch, LogEntry, Ring};
 use starling_gossip::View;
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, NodeStanding, RestoreCopies, RestoredCopies, call};
@@ -35,7 +35,7 @@ pub struct Restoration {
 /// What the members say.
 struct Reports {
     states: BTreeMap<NodeId, CopyState>,
-    logs: Vec<Vec<Entry>>,
+    logs: Vec<Vec<LogEntry>>,
 }
 
 impl Restoration {
@@ -73,7 +73,7 @@ impl Restoration {
     ///
     /// # Errors
     /// [`ControlError::Invalid`] if this node does not need it, or has no room for a second copy of its data.
-    pub async fn prepare(&self, log: Vec<Entry>) -> Result<(), ControlError> {
+    pub async fn prepare(&self, log: Vec<LogEntry>) -> Result<(), ControlError> {
         let (ring, own) = (ring_of(&log)?, self.cluster.store.identity());
         if !ring.is_member(own.node) || self.cluster.store.cluster().is_none_or(|ours| ours == ring.cluster()) {
             return Err(ControlError::Invalid(format!("this is no copy of the directory of `{}`", own.name)));
@@ -109,7 +109,7 @@ impl Restoration {
     }
 
     /// Restarts with the directory that the log registers for this node.
-    fn continue_with(&self, log: &[Entry]) -> Result<(), ControlError> {
+    fn continue_with(&self, log: &[LogEntry]) -> Result<(), ControlError> {
         let own = self.cluster.store.identity().clone();
         let directory = ring_of(log)?.directory_of(own.node).filter(|directory| *directory != own.directory);
         let directory = directory.ok_or_else(|| ControlError::Internal("the new log lacks this node".to_owned()))?;
@@ -117,14 +117,14 @@ impl Restoration {
         Ok(())
     }
 
-    async fn own_log(&self) -> Result<Vec<Entry>, ControlError> {
+    async fn own_log(&self) -> Result<Vec<LogEntry>, ControlError> {
         let log = self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await;
         log.map_err(|error| ControlError::Internal(error.to_string()))
     }
 
     /// Asks each member of this ring. Copies that were made later may know of further members, which count as
     /// unavailable.
-    async fn ask_members(&self, ring: &Ring, own: Vec<Entry>) -> Reports {
+    async fn ask_members(&self, ring: &Ring, own: Vec<LogEntry>) -> Reports {
         let others = ring.members().into_keys().filter(|node| *node != self.cluster.id());
         let asked = others.map(|node| async move {
             let (control, _) = self.cluster.control_of(node).await?;
@@ -143,7 +143,7 @@ impl Restoration {
 
     /// # Errors
     /// [`ControlError::Invalid`] names the copies that are not ready.
-    async fn prepare_all(&self, ring: &Ring, copies: &BTreeSet<NodeId>, log: &[Entry]) -> Result<(), ControlError> {
+    async fn prepare_all(&self, ring: &Ring, copies: &BTreeSet<NodeId>, log: &[LogEntry]) -> Result<(), ControlError> {
         let members = ring.members();
         let name = |node: &NodeId| members.get(node).map_or_else(|| node.to_string(), |member| member.name.to_string());
         let prepared = copies.iter().map(|node| async move {
@@ -162,7 +162,7 @@ impl Restoration {
         Err(ControlError::Invalid(format!("nothing was done, because not every copy is ready: {}", failed.join("; "))))
     }
 
-    async fn prepare_at(&self, node: NodeId, log: &[Entry]) -> Result<(), String> {
+    async fn prepare_at(&self, node: NodeId, log: &[LogEntry]) -> Result<(), String> {
         let (control, _) = self.cluster.control_of(node).await.ok_or("it cannot be reached")?;
         let prepared = control.ask(call_within(CALL_TIMEOUT), &call::prepare_restored(log.to_vec())).await;
         prepared.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
@@ -180,11 +180,11 @@ fn copy_state(standing: &NodeStanding) -> CopyState {
 }
 
 /// The copies were made at different times, so some logs are longer than others.
-fn newest_ring(logs: &[Vec<Entry>], cluster: ClusterId) -> Option<Ring> {
+fn newest_ring(logs: &[Vec<LogEntry>], cluster: ClusterId) -> Option<Ring> {
     let rings = logs.iter().filter_map(|log| Ring::of_log(log).ok()).filter(|ring| ring.is_or_was_cluster(cluster));
     rings.max_by_key(Ring::epoch)
 }
 
-fn ring_of(log: &[Entry]) -> Result<Ring, ControlError> {
+fn ring_of(log: &[LogEntry]) -> Result<Ring, ControlError> {
     Ring::of_log(log).map_err(|error| ControlError::Invalid(format!("the layout log cannot be used: {error}")))
 }

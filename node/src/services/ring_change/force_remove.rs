@@ -15,7 +15,7 @@ use starling_core::ids::{ClusterId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
 use starling_core::paxos::Exclusion;
-use starling_core::ring::{Decree, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, ForceRemove, ForceRemoved, NodeStanding, Plan, call};
 
@@ -98,7 +98,7 @@ impl ForcedRemoval {
             }
             for entry in page {
                 let next = match (&ring, &entry.decree) {
-                    (None, Decree::Begin { layout, .. }) => Ring::first(layout.clone()),
+                    (None, LogDecree::Begin { layout, .. }) => Ring::first(layout.clone()),
                     (None, _) => return Ok(None),
                     (Some(ring), _) => {
                         let layout = ring.layout_of_survivors(dead, &entry).filter(|_| ring.cluster() == cluster);
@@ -119,7 +119,7 @@ impl ForcedRemoval {
         ring: &Ring,
         dead: &BTreeSet<NodeName>,
         cluster: ClusterId,
-    ) -> Result<Decree, ControlError> {
+    ) -> Result<LogDecree, ControlError> {
         let invalid = |error: ChangeError| ControlError::Invalid(error.to_string());
         let decree = ring.force_of(dead, cluster).map_err(invalid)?;
         let removed = decree.excluded().cloned().unwrap_or_default();
@@ -205,11 +205,9 @@ impl ForcedRemoval {
     }
 }
 
-fn layout_and_dead(decree: Decree) -> Result<(Layout, BTreeSet<NodeId>), ControlError> {
+fn layout_and_dead(decree: LogDecree) -> Result<(Layout, BTreeSet<NodeId>), ControlError> {
     match decree {
-        Decree::Force { layout, dead } => Ok((layout, dead)),
-        Decree::Begin { .. } | Decree::Switch(_) | Decree::End(_) | Decree::Register { .. } | Decree::Emptied(_) => {
-            Err(ControlError::Internal("a forced removal did not result in a layout".to_owned()))
-        }
+        LogDecree::Force { layout, dead } => Ok((layout, dead)),
+        _ => Err(ControlError::Internal("a forced removal did not result in a layout".to_owned())),
     }
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use starling_core::change::{Change, ChangeError};
 use starling_core::layout::{LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::NodeName;
-use starling_core::ring::{Decree, Ring};
+use starling_core::ring::{LogDecree, Ring};
 use starling_core::transition::Waiting;
 use starling_gossip::Peer;
 use starling_proto::call_within;
@@ -109,7 +109,7 @@ impl RingChanges {
         }
         loop {
             let version = plan.after.version();
-            let decree = Decree::Begin { layout: plan.after, dead: plan.dead };
+            let decree = LogDecree::Begin { layout: plan.after, dead: plan.dead };
             let chosen = self.proposer.propose(&ring, decree, deadline).await?;
             if chosen.is_ours {
                 self.unstage_committed(&plan.changes).await?;
@@ -174,7 +174,7 @@ impl RingChanges {
             }
         }
         let invalid = |error: ChangeError| ControlError::Invalid(error.to_string());
-        let Decree::Begin { layout, dead } = ring.decree_of(&changes, &joining).map_err(invalid)? else {
+        let LogDecree::Begin { layout, dead } = ring.decree_of(&changes, &joining).map_err(invalid)? else {
             return Err(ControlError::Internal("staged changes did not result in a layout".to_owned()));
         };
         let plan = Plan { changes, before: ring.newest().as_ref().clone(), after: layout, dead };

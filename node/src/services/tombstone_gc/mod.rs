@@ -22,7 +22,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Decree, Epoch, Phase, Ring};
+use starling_core::ring::{Epoch, LogDecree, Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, GcLeader, GcPromise, GcRole, Round, RoundId, Stage};
 use starling_core::wall::{ClockStepDetector, WallTime};
@@ -133,7 +133,8 @@ impl TombstoneGc {
             self.release_outdated(&ring).await;
             self.rounds.lock().retain(|_, round| round.leader.id().epoch == ring.epoch());
             // Start about one round for each partition, so that a round that removed nothing is not repeated at once.
-            let turns = if ring.may_reap() { self.led_partitions(&ring).len().div_ceil(MAX_ROUNDS) } else { 0 };
+            let turns =
+                if ring.allows_tombstone_gc() { self.led_partitions(&ring).len().div_ceil(MAX_ROUNDS) } else { 0 };
             for _ in 0..turns {
                 let is_full = self.begin_rounds(&ring, &mut search).await;
                 let rounds = self.rounds.ids().into_iter().map(|id| self.lead(&ring, id));
@@ -192,7 +193,7 @@ impl TombstoneGc {
                 continue;
             }
             let deadline = Instant::now() + PROPOSAL_TIMEOUT;
-            match self.proposer.propose(&ring, Decree::Emptied(self.cluster.id()), deadline).await {
+            match self.proposer.propose(&ring, LogDecree::Emptied(self.cluster.id()), deadline).await {
                 Ok(chosen) if chosen.is_ours => tracing::info!("delivered all hints after leaving the cluster"),
                 Ok(_) => {}
                 Err(error) => tracing::debug!(%error, "the log does not say yet that this node is empty"),
@@ -354,7 +355,7 @@ impl TombstoneGc {
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await?;
         let check = |(key, tombstone): (ObjectKey, Object)| async move {
             let role = match ring.primaries(&key).contains(self.cluster.id()) {
-                true if self.cluster.store.may_lack_writes(ring, &key) => GcRole::FillingPrimary,
+                true if self.cluster.store.may_lack_writes(ring, &key) => GcRole::RebuildingPrimary,
                 true => GcRole::Primary,
                 false => GcRole::Other,
             };

@@ -62,7 +62,7 @@ impl Security {
             user: caller.name().map(str::to_owned),
             method: caller.method(),
             roles: roles.unwrap_or_default(),
-            grants: self.rights(caller).grants(),
+            grants: self.rights(caller).permissions().into_iter().filter_map(|permission| permission.view()).collect(),
         }
     }
 

@@ -73,7 +73,9 @@ impl TlsState {
             AccessRequest::RemoveUser(user) => change(AccessChange::RemoveUser(user))?,
             AccessRequest::GrantRoles { user, roles } => change(AccessChange::GrantRoles { user, roles })?,
             AccessRequest::RevokeRoles { user, roles } => change(AccessChange::RevokeRoles { user, roles })?,
-            AccessRequest::SetRole { role, grants } => change(AccessChange::SetRole { role, grants })?,
+            AccessRequest::SetRole { role, grants } => {
+                change(AccessChange::SetRole { role, grants: grants.into_iter().map(Into::into).collect() })?
+            }
             AccessRequest::RemoveRole(role) => change(AccessChange::RemoveRole(role))?,
             AccessRequest::CreateToken { user, lifetime, label } => {
                 reply.token = Some(self.create_token(user, lifetime, label, time)?)

@@ -143,7 +143,7 @@ impl Security {
     /// # Errors
     /// TLS is off.
     pub fn accounts(&self) -> Result<Accounts, AccessError> {
-        Ok(self.tls_state()?.parts.store.current().state.access.accounts())
+        Ok(self.tls_state()?.parts.store.current().state.access.accounts().view())
     }
 
     /// # Errors

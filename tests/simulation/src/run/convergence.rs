@@ -201,7 +201,7 @@ impl Simulation {
         if let Some(node) = ring.handing_off().keys().find(|node| !has_lost_disk(node)) {
             return Some(format!("{} has left, but has not reported that it is empty", self.names.node(*node)));
         }
-        if !ring.may_reap() {
+        if !ring.allows_tombstone_gc() {
             return None;
         }
         (0..self.servers.len()).find_map(|index| {

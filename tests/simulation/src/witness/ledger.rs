@@ -74,9 +74,7 @@ impl Content {
     fn of(value: &Value) -> Content {
         match value {
             Value::Tombstone => Content::Tombstone,
-            Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => {
-                Content::Value { expires: value.until() }
-            }
+            Value::Live(_) => Content::Value { expires: value.until() },
         }
     }
 
@@ -111,7 +109,7 @@ impl Ledger {
 
     pub fn request_sent(&mut self, request: RequestId, supersedes: Supersedes, value: &Value) {
         let label = || match value {
-            Value::Live(_) | Value::Expiring { .. } | Value::Annotated { .. } => names::value(value),
+            Value::Live(_) => names::value(value),
             Value::Tombstone => format!("a delete ({})", names::request(request)),
         };
         // Keep what the first attempt may supersede. A delete without a context has gained a context by the time it is

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
-use starling_core::ring::{Decree, Entry, Epoch, Ring};
+use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_storage::{Batch, Space, inspect};
 
 use crate::kernel::network::HostId;
@@ -26,7 +26,7 @@ pub enum RingEvent {
 }
 
 pub struct RingLog {
-    entries: BTreeMap<Epoch, Entry>,
+    entries: BTreeMap<Epoch, LogEntry>,
     rings: BTreeMap<Epoch, Arc<Ring>>,
     /// The epoch of each node; 0 before the node belongs to the cluster.
     epochs: Vec<Epoch>,
@@ -82,10 +82,10 @@ impl RingLog {
             let value = change.value.as_ref()?;
             inspect::log_entry(&change.key, value).expect("nodes write valid entries")
         });
-        entries.collect::<Vec<Entry>>().into_iter().map(|entry| self.entry_synced(host, entry)).collect()
+        entries.collect::<Vec<LogEntry>>().into_iter().map(|entry| self.entry_synced(host, entry)).collect()
     }
 
-    fn entry_synced(&mut self, host: HostId, entry: Entry) -> Result<RingEvent, String> {
+    fn entry_synced(&mut self, host: HostId, entry: LogEntry) -> Result<RingEvent, String> {
         let epoch = entry.epoch;
         self.epochs[host.0] = epoch;
         match self.entries.get(&epoch) {
@@ -95,13 +95,13 @@ impl RingLog {
         }
         let before = self.rings.get(&Epoch(epoch.0 - 1));
         let after = match (before, &entry.decree) {
-            (None, Decree::Begin { layout, .. }) => Ring::first(layout.clone()),
+            (None, LogDecree::Begin { layout, .. }) => Ring::first(layout.clone()),
             (Some(before), _) => before.after(&entry),
             (None, _) => return Err(format!("no node has synced an entry before epoch {epoch}")),
         };
         let after = Arc::new(after.map_err(|error| error.to_string())?);
         let event = match (before, &entry.decree) {
-            (Some(before), Decree::Switch(_)) => {
+            (Some(before), LogDecree::Switch(_)) => {
                 RingEvent::ReadsSwitched { before: Arc::clone(before), after: Arc::clone(&after) }
             }
             (_, decree) => event_of(decree),
@@ -112,10 +112,10 @@ impl RingLog {
     }
 }
 
-fn event_of(decree: &Decree) -> RingEvent {
+fn event_of(decree: &LogDecree) -> RingEvent {
     match decree {
-        Decree::Begin { layout, .. } | Decree::Force { layout, .. } => RingEvent::LayoutBegun(layout.version()),
-        Decree::Register { directory, .. } => RingEvent::DirectoryRegistered(*directory),
-        Decree::Switch(_) | Decree::End(_) | Decree::Emptied(_) => RingEvent::Other,
+        LogDecree::Begin { layout, .. } | LogDecree::Force { layout, .. } => RingEvent::LayoutBegun(layout.version()),
+        LogDecree::Register { directory, .. } => RingEvent::DirectoryRegistered(*directory),
+        _ => RingEvent::Other,
     }
 }

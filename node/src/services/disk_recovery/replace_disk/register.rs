@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::name::NodeName;
 use starling_core::replacement::{Claim, Holder, NotNow};
-use starling_core::ring::{Decree, Ring};
+use starling_core::ring::{LogDecree, Ring};
 use starling_gossip::{Conflict, Standing};
 use starling_proto::call_within;
 use starling_proto::control::{Registration, RegistrationError, call};
@@ -50,7 +50,7 @@ impl DiskReplacement {
         if matches!(claim, Claim::Newcomer | Claim::Confirmed) {
             self.check_majority_misses(&ring, node, &name).await?;
         }
-        let chosen = self.proposer.propose(&ring, Decree::Register { node, directory }, deadline).await;
+        let chosen = self.proposer.propose(&ring, LogDecree::Register { node, directory }, deadline).await;
         if !chosen.map_err(|error| RegistrationError::Unavailable(error.to_string()))?.is_ours {
             return Err(RegistrationError::Unavailable("another change of the ring came first".to_owned()));
         }

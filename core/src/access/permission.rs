@@ -11,9 +11,10 @@ use crate::name::BucketName;
 /// One right. It is stored and sent as its text, such as `read:carts`, `write:shop-*` or `metrics`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Grant {
+#[non_exhaustive]
+pub enum Permission {
     Read(BucketPattern),
-    /// Puts and deletes. It does not include [`Grant::Read`].
+    /// Puts and deletes. It does not include [`Permission::Read`].
     Write(BucketPattern),
     /// Lists the keys.
     List(BucketPattern),
@@ -21,7 +22,7 @@ pub enum Grant {
     Settings(BucketPattern),
     /// The state of the cluster, its metrics and its reports.
     Metrics,
-    /// Changes of the ring, drains and repairs. It includes [`Grant::Metrics`].
+    /// Changes of the ring, drains and repairs. It includes [`Permission::Metrics`].
     Operate,
     /// Users, roles, tokens and keys. It includes every other grant.
     Admin,
@@ -40,25 +41,26 @@ pub struct BucketPattern {
     "`{0}` is not a grant: use metrics, operate, admin, or one of read, write, list and settings with a bucket \
      (`read:carts`), the start of a name (`read:shop-*`) or all buckets (`read:*`)"
 )]
-pub struct InvalidGrant(String);
+pub struct InvalidGrant(pub(crate) String);
 
-impl Grant {
+impl Permission {
     /// Whether this grant allows everything that the other one does.
-    pub fn includes(&self, other: &Grant) -> bool {
+    pub fn includes(&self, other: &Permission) -> bool {
         match (self, other) {
-            (Grant::Admin, _) | (Grant::Operate, Grant::Metrics) => true,
-            (Grant::Read(own), Grant::Read(other))
-            | (Grant::Write(own), Grant::Write(other))
-            | (Grant::List(own), Grant::List(other))
-            | (Grant::Settings(own), Grant::Settings(other)) => own.includes(other),
+            (Permission::Admin, _) | (Permission::Operate, Permission::Metrics) => true,
+            (Permission::Read(own), Permission::Read(other))
+            | (Permission::Write(own), Permission::Write(other))
+            | (Permission::List(own), Permission::List(other))
+            | (Permission::Settings(own), Permission::Settings(other)) => own.includes(other),
             _ => self == other,
         }
     }
 }
 
 /// The grants that allow exactly what both sets allow. Of two grants that overlap, one includes the other.
-pub(super) fn intersection(one: &BTreeSet<Grant>, other: &BTreeSet<Grant>) -> BTreeSet<Grant> {
-    let is_within = |grants: &BTreeSet<Grant>, grant: &Grant| grants.iter().any(|wider| wider.includes(grant));
+pub(super) fn intersection(one: &BTreeSet<Permission>, other: &BTreeSet<Permission>) -> BTreeSet<Permission> {
+    let is_within =
+        |grants: &BTreeSet<Permission>, grant: &Permission| grants.iter().any(|wider| wider.includes(grant));
     one.union(other).filter(|grant| is_within(one, grant) && is_within(other, grant)).cloned().collect()
 }
 
@@ -82,50 +84,50 @@ impl BucketPattern {
     }
 }
 
-impl FromStr for Grant {
+impl FromStr for Permission {
     type Err = InvalidGrant;
 
-    fn from_str(text: &str) -> Result<Grant, InvalidGrant> {
+    fn from_str(text: &str) -> Result<Permission, InvalidGrant> {
         let (verb, pattern) = text.split_once(':').map_or((text, None), |(verb, pattern)| (verb, Some(pattern)));
         let buckets = BucketPattern::parse(pattern.unwrap_or("*"));
         let grant = match (verb, pattern) {
-            ("read", _) => buckets.map(Grant::Read),
-            ("write", _) => buckets.map(Grant::Write),
-            ("list", _) => buckets.map(Grant::List),
-            ("settings", _) => buckets.map(Grant::Settings),
-            ("metrics", None) => Some(Grant::Metrics),
-            ("operate", None) => Some(Grant::Operate),
-            ("admin", None) => Some(Grant::Admin),
+            ("read", _) => buckets.map(Permission::Read),
+            ("write", _) => buckets.map(Permission::Write),
+            ("list", _) => buckets.map(Permission::List),
+            ("settings", _) => buckets.map(Permission::Settings),
+            ("metrics", None) => Some(Permission::Metrics),
+            ("operate", None) => Some(Permission::Operate),
+            ("admin", None) => Some(Permission::Admin),
             _ => None,
         };
         grant.ok_or_else(|| InvalidGrant(text.to_owned()))
     }
 }
 
-impl TryFrom<String> for Grant {
+impl TryFrom<String> for Permission {
     type Error = InvalidGrant;
 
-    fn try_from(text: String) -> Result<Grant, InvalidGrant> {
+    fn try_from(text: String) -> Result<Permission, InvalidGrant> {
         text.parse()
     }
 }
 
-impl From<Grant> for String {
-    fn from(grant: Grant) -> String {
+impl From<Permission> for String {
+    fn from(grant: Permission) -> String {
         grant.to_string()
     }
 }
 
-impl fmt::Display for Grant {
+impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Grant::Read(buckets) => write!(f, "read:{buckets}"),
-            Grant::Write(buckets) => write!(f, "write:{buckets}"),
-            Grant::List(buckets) => write!(f, "list:{buckets}"),
-            Grant::Settings(buckets) => write!(f, "settings:{buckets}"),
-            Grant::Metrics => f.write_str("metrics"),
-            Grant::Operate => f.write_str("operate"),
-            Grant::Admin => f.write_str("admin"),
+            Permission::Read(buckets) => write!(f, "read:{buckets}"),
+            Permission::Write(buckets) => write!(f, "write:{buckets}"),
+            Permission::List(buckets) => write!(f, "list:{buckets}"),
+            Permission::Settings(buckets) => write!(f, "settings:{buckets}"),
+            Permission::Metrics => f.write_str("metrics"),
+            Permission::Operate => f.write_str("operate"),
+            Permission::Admin => f.write_str("admin"),
         }
     }
 }

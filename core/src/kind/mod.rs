@@ -1,0 +1,79 @@
+//! Kinds of values: how a write applies to an object, and what a reader sees of it.
+//!
+//! All kinds share one merge ([`Object::merge`]). So replication, hinted handoff, read repair, anti-entropy and
+//! tombstone GC work for every kind.
+//!
+//! To add a kind, implement `Behaviour` in a module beside `siblings.rs`, add a variant to [`ValueKind`], and select it in
+//! [`ValueKind::of_bucket`]. Other code asks a [`ValueKind`] what to do, and does not match on it.
+
+mod last_write_wins;
+mod sibling_mode;
+mod siblings;
+
+pub use self::sibling_mode::SiblingMode;
+use crate::layout::Layout;
+use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::object::{CausalContext, Object, Sibling};
+use crate::wall::WallTime;
+
+/// The kind of the values in a bucket. It follows from the bucket's type and rules, and is neither stored nor sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ValueKind {
+    /// Concurrent writes become siblings, and the application resolves them.
+    Siblings,
+    /// Readers see only the write with the greatest timestamp.
+    LastWriteWins,
+}
+
+/// What each kind decides.
+trait Behaviour {
+    /// See [`ValueKind::name`].
+    fn name(&self) -> &'static str;
+
+    /// See [`ValueKind::orders_by_time`].
+    fn orders_by_time(&self) -> bool;
+
+    /// What a write replaces, if its coordinator holds `object` and its writer has read `seen`.
+    fn superseded(&self, object: &Object, seen: CausalContext) -> CausalContext;
+
+    /// The siblings that a reader sees at time `now`, ascending by dot.
+    fn visible<'a>(&self, object: &'a Object, now: WallTime) -> Vec<&'a Sibling>;
+}
+
+impl ValueKind {
+    pub fn of(layout: &Layout, key: &ObjectKey) -> ValueKind {
+        ValueKind::of_bucket(layout, BucketType::Default, key.bucket())
+    }
+
+    pub fn of_bucket(layout: &Layout, bucket_type: BucketType, bucket: &BucketName) -> ValueKind {
+        match bucket_type {
+            BucketType::Default => layout.rules(bucket).mode.into(),
+        }
+    }
+
+    /// The name of the kind in JSON reports.
+    pub fn name(self) -> &'static str {
+        self.behaviour().name()
+    }
+
+    /// Whether timestamps decide what readers see. If they do, a coordinator whose clock is ahead must refuse writes, and
+    /// no timestamp may be used twice (R6).
+    pub fn orders_by_time(self) -> bool {
+        self.behaviour().orders_by_time()
+    }
+
+    pub(crate) fn superseded(self, object: &Object, seen: CausalContext) -> CausalContext {
+        self.behaviour().superseded(object, seen)
+    }
+
+    pub(crate) fn visible(self, object: &Object, now: WallTime) -> Vec<&Sibling> {
+        self.behaviour().visible(object, now)
+    }
+
+    fn behaviour(self) -> &'static dyn Behaviour {
+        match self {
+            ValueKind::Siblings => &siblings::Siblings,
+            ValueKind::LastWriteWins => &last_write_wins::LastWriteWins,
+        }
+    }
+}

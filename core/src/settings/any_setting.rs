@@ -1,0 +1,43 @@
+//! The list of all settings of a bucket. New settings are added here.
+
+use std::str::FromStr;
+
+use super::{InvalidSetting, Setting};
+
+/// Any setting of a bucket.
+///
+/// Programs match on [`Setting`] exhaustively, so that enum cannot grow. A new setting is a variant of this enum instead.
+/// It is stored, merged and sent as text like the others, and [`Settings::registers`](super::Settings::registers) returns
+/// that text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum AnySetting {
+    /// A default for requests, or a limit.
+    Basic(Setting),
+}
+
+/// Why a change of [`AnySetting`] was rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SettingError {
+    #[error(transparent)]
+    Basic(#[from] InvalidSetting),
+}
+
+impl AnySetting {
+    /// # Errors
+    /// [`SettingError`] if the setting cannot have this value.
+    pub fn check(self, text: &str) -> Result<(), SettingError> {
+        match self {
+            AnySetting::Basic(setting) => Ok(setting.check(text)?),
+        }
+    }
+}
+
+impl FromStr for AnySetting {
+    type Err = SettingError;
+
+    fn from_str(name: &str) -> Result<AnySetting, SettingError> {
+        Ok(AnySetting::Basic(name.parse()?))
+    }
+}

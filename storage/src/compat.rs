@@ -1,0 +1,47 @@
+//! What exists only because of earlier releases: record formats that are no longer written, and the mark that keeps a
+//! release out of a store that it cannot read.
+
+use starling_core::codec::DecodeError;
+
+use crate::record::{Body, decode_body};
+
+/// The format byte of the store's `identity` entry.
+///
+/// A release would take a record in an unknown format for damage, and a salvage would drop that record. But every release
+/// reads the `identity` entry first, and refuses to start if the entry has an unknown format. So this format is raised
+/// no later than the first record that needs it is committed, and it is never lowered.
+///
+/// | format | records in the store | read by |
+/// | --- | --- | --- |
+/// | 1 | formats 1 to 5 | every release; a start raises it to 2 |
+/// | 2 | formats 1 to 6 | 5c3b54d and later |
+/// | 3 | formats 1 to 7 | releases after 5c3b54d |
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoreFormat {
+    WithoutOptions = 2,
+    WithOptions = 3,
+}
+
+impl StoreFormat {
+    /// The format to write from now on, if `stored` is on disk. None if this build does not know `stored`.
+    pub fn after(stored: u8) -> Option<StoreFormat> {
+        match stored {
+            1 | 2 => Some(StoreFormat::WithoutOptions),
+            3 => Some(StoreFormat::WithOptions),
+            _ => None,
+        }
+    }
+}
+
+/// Decodes the body of a record in one of the formats 1 to 5. Each format left out the parts that its records did not have.
+/// None for any other format.
+pub(crate) fn decode_old_record(format: u8, body: &[u8]) -> Option<Result<Body<'_>, DecodeError>> {
+    Some(match format {
+        1 => decode_body(body).map(|fields| (None, None, None, fields)),
+        2 => decode_body(body).map(|(hinted_in, fields)| (None, None, Some(hinted_in), fields)),
+        3 => decode_body(body).map(|(class, hinted_in, fields)| (Some(class), None, hinted_in, fields)),
+        4 => decode_body(body).map(|(marked_by, hinted_in, fields)| (None, Some(marked_by), hinted_in, fields)),
+        5 => decode_body(body),
+        _ => return None,
+    })
+}
