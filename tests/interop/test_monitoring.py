@@ -92,7 +92,7 @@ def test_the_rules_and_the_dashboard_name_only_metrics_and_label_values_that_exi
     text = "\n".join([RULES.read_text(), *variables, *(target["expr"] for target in TARGETS)])
     assert set(re.findall(METRIC, text)) <= set(api(prometheus, "label/__name__/values"))
     # Read the declared label values from the source, because some appear only after failures that this test lacks.
-    declared = re.findall(r'=> "(\w+)"', (ROOT / "node" / "src" / "telemetry" / "labels.rs").read_text())
+    declared = re.findall(r'=> "(\w+)"', (ROOT / "node" / "src" / "support" / "telemetry" / "labels.rs").read_text())
     for label, values in set(re.findall(r'(\w+)(?:=|=~|!~|!=)"([a-z_|]+)"', text)):
         assert set(values.split("|")) <= {*declared, *api(prometheus, f"label/{label}/values")}, label
 
