@@ -33,11 +33,10 @@ use std::env;
 use std::process::ExitCode;
 
 use clap::Parser;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::dispatch::mistakes::refuse;
 use crate::dispatch::{Cli, Command};
-use crate::output::{Failure, Format, Out};
+use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
@@ -72,7 +71,7 @@ fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
 
 /// Ends the process at ctrl-C with a hint, also while the command is in a call that blocks.
 fn exit_on_interrupt(hint: String, out: &Out) -> Result<(), Failure> {
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))?;
+    let mut interrupts = listen_for_ctrl_c()?;
     let out = Out::new(out.format());
     tokio::spawn(async move {
         interrupts.recv().await;

@@ -65,15 +65,31 @@ pub struct Timeout {
     pub timeout: Duration,
 }
 
+#[derive(Debug, Clone, Args)]
+pub struct ReadQuorum {
+    /// Replicas that have to answer a read: a number, one, quorum, all or default
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub r: Level,
+    /// How many of the replicas of --r have to be primaries
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub pr: Level,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct WriteQuorum {
+    /// Replicas that have to store a write: a number, one, quorum, all or default
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub w: Level,
+    /// How many of the replicas of --w have to be primaries
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
+    pub pw: Level,
+}
+
 /// The options of put and delete.
 #[derive(Debug, Args)]
 pub struct WriteArgs {
-    /// Replicas that have to store the write: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pub w: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pub pw: Level,
+    #[command(flatten)]
+    pub quorum: WriteQuorum,
     #[command(flatten)]
     pub timeout: Timeout,
     /// Print the result of each replica

@@ -39,7 +39,7 @@ pub struct DeleteArgs {
 pub async fn run(args: DeleteArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let key = args.place.object()?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
-    session.check_write(key.bucket(), args.write.w, args.write.pw)?;
+    session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
     let (stored, trace) =
         traced(args.write.trace, &session, out, async |session| delete(&args, &key, session).await).await?;
@@ -51,7 +51,7 @@ pub async fn run(args: DeleteArgs, global: &Global, out: &Out) -> Result<ExitCod
 async fn delete(args: &DeleteArgs, key: &ObjectKey, session: &Session) -> Result<Stored, Failure> {
     let bucket = session.bucket(key.bucket())?;
     let delete = bucket.delete(key.key().clone()).context(args.context.clone()).r(args.r);
-    let mut delete = delete.w(args.write.w).pw(args.write.pw);
+    let mut delete = delete.w(args.write.quorum.w).pw(args.write.quorum.pw);
     if let Some(request) = args.write.request {
         delete = delete.request(request);
     }

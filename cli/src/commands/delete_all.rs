@@ -1,6 +1,5 @@
 //! `starling delete-all`.
 
-use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -11,9 +10,8 @@ use starling_admin::blob::Blob;
 use starling_admin::units::{millis, plural};
 use starling_client::Delete;
 use starling_core::name::BucketName;
-use starling_core::quorum::Level;
 
-use crate::args::{Global, bytes_parser, parse_duration};
+use crate::args::{Global, WriteQuorum, bytes_parser, parse_duration};
 use crate::connect::session::Session;
 use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
@@ -50,12 +48,8 @@ pub struct DeleteAllArgs {
     /// The number of concurrent deletes
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
-    /// Replicas that have to store each deletion: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    w: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pw: Level,
+    #[command(flatten)]
+    write: WriteQuorum,
     /// The longest time for each deletion and each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -63,9 +57,9 @@ pub struct DeleteAllArgs {
 
 pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
-    session.check_write(&args.bucket, args.w, args.pw)?;
+    session.check_write(&args.bucket, args.write.w, args.write.pw)?;
     if !args.dry_run && !args.yes {
-        if out.is_json() || !io::stdin().is_terminal() {
+        if !out.can_ask() {
             return Err(Failure::usage("there is no terminal to ask for a confirmation")
                 .hint("use -y to delete without a question, or --dry-run to list the keys"));
         }
@@ -129,7 +123,7 @@ async fn delete(
     report: &mut DeleteAllReport,
 ) {
     let deletes = starling_client::Many::from(deletes).at_once(args.concurrency.into());
-    let deletes = deletes.each(|delete| delete.w(args.w).pw(args.pw).timeout(args.timeout));
+    let deletes = deletes.each(|delete| delete.w(args.write.w).pw(args.write.pw).timeout(args.timeout));
     let mut outcomes = std::pin::pin!(deletes.outcomes());
     for key in keys {
         match outcomes.next().await {

@@ -19,10 +19,9 @@ use starling_admin::blob::Blob;
 use starling_admin::units::{age, millis, moment};
 use starling_client::Fetched;
 use starling_core::name::BucketName;
-use starling_core::quorum::Level;
 use starling_import::export::{Entry, ExportError, FORMAT, Header, Line, Lines, PartialExport, Totals, fields_of};
 
-use crate::args::{Global, bytes_parser, parse_duration};
+use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
@@ -63,12 +62,8 @@ pub struct ExportArgs {
     /// The number of concurrent reads
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
-    /// Replicas that have to answer each read: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    r: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pr: Level,
+    #[command(flatten)]
+    read: ReadQuorum,
     /// The longest time for each read and each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
@@ -77,7 +72,7 @@ pub struct ExportArgs {
 pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let began = Instant::now();
     let session = Session::open(global, args.timeout).await?;
-    session.check_read(&args.bucket, args.r, args.pr)?;
+    session.check_read(&args.bucket, args.read.r, args.read.pr)?;
     let header = Header {
         format: FORMAT,
         cluster: session.layout().cluster().to_string(),
@@ -128,7 +123,8 @@ async fn export<W: Write>(
         }
         let page = page.await.map_err(|error| session.failure(error, Intent::Read))?;
         let gets = bucket.get_many(page.keys.clone()).at_once(args.concurrency.into());
-        let mut reads = std::pin::pin!(gets.each(|get| get.r(args.r).pr(args.pr).timeout(args.timeout)).outcomes());
+        let mut reads =
+            std::pin::pin!(gets.each(|get| get.r(args.read.r).pr(args.read.pr).timeout(args.timeout)).outcomes());
         for key in page.keys {
             let Some(read) = reads.next().await else { break };
             let fetched = read.map_err(|error| session.failure(error, Intent::Read))?;

@@ -6,9 +6,8 @@ use clap::Args;
 use starling_admin::units::plural;
 use starling_client::Fetched;
 use starling_core::name::ObjectKey;
-use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, Timeout};
+use crate::args::{Global, KeyArgs, ReadQuorum, Timeout};
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
@@ -33,12 +32,8 @@ The context is for `starling put --context`, which replaces exactly what was rea
 pub struct GetArgs {
     #[command(flatten)]
     pub place: KeyArgs,
-    /// Replicas that have to answer: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    r: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pr: Level,
+    #[command(flatten)]
+    read: ReadQuorum,
     #[command(flatten)]
     timeout: Timeout,
     /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
@@ -82,9 +77,9 @@ async fn fetch(args: &GetArgs, key: &ObjectKey, session: &Session) -> Result<Fet
             session.client().get_replica(node, key.bucket().as_str(), key.key().clone()).await
         }
         None => {
-            session.check_read(key.bucket(), args.r, args.pr)?;
+            session.check_read(key.bucket(), args.read.r, args.read.pr)?;
             let bucket = session.bucket(key.bucket())?;
-            bucket.get(key.key().clone()).r(args.r).pr(args.pr).wait_for_repair(args.wait_repair).await
+            bucket.get(key.key().clone()).r(args.read.r).pr(args.read.pr).wait_for_repair(args.wait_repair).await
         }
     };
     fetched.map_err(|error| session.failure(error, Intent::Read))

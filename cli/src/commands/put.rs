@@ -108,7 +108,7 @@ pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, 
     let key = args.place.object()?;
     let value = read_value(&args)?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
-    session.check_write(key.bucket(), args.write.w, args.write.pw)?;
+    session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
     let (stored, trace) =
         traced(args.write.trace, &session, out, async |session| write(&args, &key, value, session).await).await?;
@@ -120,7 +120,8 @@ pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, 
 async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session) -> Result<Stored, Failure> {
     let context = if args.resolve { read_context(args, key, session).await? } else { args.context.clone() };
     let bucket = session.bucket(key.bucket())?;
-    let mut put = bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.w).pw(args.write.pw);
+    let mut put =
+        bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.quorum.w).pw(args.write.quorum.pw);
     if let Some(metadata) = args.content_type.clone() {
         put = put.metadata(metadata);
     }

@@ -1,6 +1,5 @@
 //! Repeated reports: `--watch` and `node top`.
 
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -29,7 +28,7 @@ pub async fn watch<R: Report + Serialize>(
         match look().await {
             Ok(report) => {
                 failures = 0;
-                if io::stdout().is_terminal() && !out.is_json() {
+                if out.can_redraw() {
                     out.redraw(last.as_ref(), &report)?;
                 } else {
                     out.print(&report)?;

@@ -135,6 +135,11 @@ impl Failure {
         Failure { hint: Some(hint.into()), ..self }
     }
 
+    /// Replaces the hint if the failure is of this kind.
+    pub fn hint_for(self, kind: Kind, hint: impl Into<String>) -> Failure {
+        if self.kind == kind { self.hint(hint) } else { self }
+    }
+
     /// An I/O error, with the message "cannot {doing}: …".
     pub fn io(doing: impl fmt::Display, error: &io::Error) -> Failure {
         let failure = Failure::failed(format!("cannot {doing}: {error}"));

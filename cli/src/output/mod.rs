@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use serde::Serialize;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub use self::failure::{ErrorReport, FAILED, Failure, Intent, Kind, NOT_FOUND, UNDECIDED};
 pub use self::page::{Cell, Page, Report, Table};
@@ -58,6 +59,16 @@ impl Out {
     /// Whether a spinner or a progress bar can be drawn on standard error.
     pub fn shows_progress(&self) -> bool {
         !self.is_json() && io::stderr().is_terminal()
+    }
+
+    /// Whether a report can be drawn over the previous one.
+    pub fn can_redraw(&self) -> bool {
+        !self.is_json() && io::stdout().is_terminal()
+    }
+
+    /// Whether the user can be asked for confirmation.
+    pub fn can_ask(&self) -> bool {
+        !self.is_json() && io::stdin().is_terminal()
     }
 
     pub fn print(&self, report: &(impl Report + Serialize)) -> Result<(), Failure> {
@@ -150,6 +161,11 @@ impl Out {
             self.is_stderr_closed.set(true);
         }
     }
+}
+
+/// From now on, ctrl-C does not end the process, but is delivered to the returned stream.
+pub fn listen_for_ctrl_c() -> Result<Signal, Failure> {
+    signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))
 }
 
 /// Moves the cursor up to the first line of a report, and clears everything below.

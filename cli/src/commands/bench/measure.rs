@@ -6,13 +6,12 @@ use std::time::SystemTime;
 use indicatif::ProgressBar;
 use starling_admin::units::{age, count, latency};
 use starling_load::{Load, Measured, Phase, Progress, Running};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::commands::bench::REDRAW_EVERY;
 use crate::commands::bench::client::Client;
 use crate::commands::bench::usage::Usage;
 use crate::connect::admin::AdminSession;
-use crate::output::{Failure, Kind};
+use crate::output::{Failure, Kind, listen_for_ctrl_c};
 use crate::report::bench::NodesUsage;
 
 pub struct Measurement {
@@ -59,7 +58,7 @@ async fn watch(
     admin: &Result<AdminSession, Failure>,
     line: &ProgressBar,
 ) -> Result<Watched, Failure> {
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))?;
+    let mut interrupts = listen_for_ctrl_c()?;
     let mut end = pin!(tokio::time::sleep(load.warm_up + load.duration));
     let mut usage_after_warm_up = pin!(async {
         running.warmed_up().await;

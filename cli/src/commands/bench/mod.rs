@@ -27,11 +27,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use starling_admin::units::{count, millis};
 use starling_client::MAX_PAYLOAD_BYTES;
 use starling_core::name::{BucketName, MAX_KEY_BYTES};
-use starling_core::quorum::Level;
 use starling_load::{Load, Pace};
 use starling_proto::MAX_TIMEOUT;
 
-use crate::args::{Global, parse_duration};
+use crate::args::{Global, ReadQuorum, WriteQuorum, parse_duration};
 use crate::commands::bench::client::Client;
 use crate::commands::bench::http::{HttpCluster, Version};
 use crate::commands::bench::measure::{Measurement, measure};
@@ -87,18 +86,10 @@ pub struct BenchArgs {
     /// The size of each value in bytes, such as 100 or 4KiB
     #[arg(long, value_name = "B", default_value = "100")]
     value_size: ByteSize,
-    /// Replicas that have to answer a get: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    r: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pr: Level,
-    /// Replicas that have to make a put durable
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    w: Level,
-    /// How many of them have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pw: Level,
+    #[command(flatten)]
+    read: ReadQuorum,
+    #[command(flatten)]
+    write: WriteQuorum,
     /// How long the clients run before the measurement; 0s for no warm-up
     #[arg(long, value_name = "D", default_value = "2s", value_parser = parse_duration)]
     warm_up: Duration,
@@ -142,8 +133,8 @@ impl BenchArgs {
 pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     check(&args)?;
     let session = Session::open(global, args.timeout).await?;
-    session.check_read(&args.bucket, args.r, args.pr)?;
-    session.check_write(&args.bucket, args.w, args.pw)?;
+    session.check_read(&args.bucket, args.read.r, args.read.pr)?;
+    session.check_write(&args.bucket, args.write.w, args.write.pw)?;
     let files = OutputFiles::create(args.histogram.as_deref(), args.chart.as_deref())?;
     let (measurement, report) = match args.http {
         None => run_once(&args, &session, None, global, out).await?,
@@ -273,10 +264,10 @@ fn report(args: &BenchArgs, measurement: &Measurement, left_out: usize, not_foun
         left_out,
         not_found,
         value_size_bytes: args.value_size.as_u64(),
-        r: args.r.to_string(),
-        pr: args.pr.to_string(),
-        w: args.w.to_string(),
-        pw: args.pw.to_string(),
+        r: args.read.r.to_string(),
+        pr: args.read.pr.to_string(),
+        w: args.write.w.to_string(),
+        pw: args.write.pw.to_string(),
         rate: args.rate,
         warm_up_ms: millis(args.warm_up),
         elapsed_ms: millis(measured.elapsed),

@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use clap::{Args, Subcommand};
 use starling_admin::names::natural;
+use starling_admin::units::millis;
 use starling_chaos::outcome::FORMAT;
 use starling_chaos::{ChaosError, Experiment, Fault, Finding, Outcome, Stage, Target, Workload};
 use starling_core::quorum::Level;
@@ -18,7 +19,7 @@ use starling_local::{ClusterView, LocalCluster, LocalError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, parse_duration};
-use crate::commands::chaos::progress::{Screen, is_redrawn};
+use crate::commands::chaos::progress::Screen;
 use crate::output::{FAILED, Failure, Kind, Out, UNDECIDED, json_line};
 use crate::report::chaos::{ChaosReport, FaultsReport, PlanReport};
 
@@ -182,7 +183,7 @@ impl RunArgs {
             seed: self.seed.unwrap_or_else(|| rand::random_range(1..1_000_000)),
             target,
             nodes,
-            duration_ms: u64::try_from(self.duration.as_millis()).unwrap_or(u64::MAX),
+            duration_ms: millis(self.duration),
             faults,
             workload: self.workload,
             r: self.r.to_string(),
@@ -312,7 +313,7 @@ async fn wait_for_interrupts(
         Stage::Healing | Stage::Judging => "the data is being checked; ctrl-C again ends it without a verdict",
     };
     // A redrawn view already shows this remark.
-    if !is_redrawn(out) {
+    if !out.can_redraw() {
         out.note(remark);
     }
     // Without a receiver the faults are already over.

@@ -2,7 +2,6 @@
 //! and each fault.
 
 use std::cell::Cell;
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use starling_admin::units::{age, count, latency};
@@ -18,10 +17,6 @@ pub struct Screen<'a> {
     last: Option<Progress>,
 }
 
-pub fn is_redrawn(out: &Out) -> bool {
-    io::stdout().is_terminal() && !out.is_json()
-}
-
 impl<'a> Screen<'a> {
     pub fn new(experiment: &'a Experiment, interrupted: &'a Cell<bool>, out: &'a Out) -> Screen<'a> {
         Screen { experiment, out, interrupted, last: None }
@@ -29,7 +24,7 @@ impl<'a> Screen<'a> {
 
     pub fn show(&mut self, live: starling_chaos::Progress) {
         let progress = Progress::new(self.experiment, live, self.interrupted.get());
-        if is_redrawn(self.out) {
+        if self.out.can_redraw() {
             // The experiment continues even if the output cannot be written.
             drop(self.out.redraw(self.last.as_ref(), &progress));
         } else {
@@ -48,7 +43,7 @@ impl<'a> Screen<'a> {
 
     pub fn clear(&self) -> Result<(), Failure> {
         match &self.last {
-            Some(last) if is_redrawn(self.out) => self.out.erase(last),
+            Some(last) if self.out.can_redraw() => self.out.erase(last),
             _ => Ok(()),
         }
     }

@@ -175,14 +175,11 @@ pub async fn run_replace(args: ReplaceArgs, global: &Global, out: &Out) -> Resul
 
 async fn stage_on(session: &AdminSession, changes: Vec<Change>, out: &Out) -> Result<(), Failure> {
     let plan = session.control.stage(changes, STAGE_TIMEOUT).await.map_err(|error| {
-        let failure = session.failure(error, Intent::Write(None));
-        match failure.kind {
-            Kind::Refused => failure.hint(
-                "nothing was staged; `starling cluster status` shows members and new nodes, `starling cluster transfers` a \
+        session.failure(error, Intent::Write(None)).hint_for(
+            Kind::Refused,
+            "nothing was staged; `starling cluster status` shows members and new nodes, `starling cluster transfers` a \
                  change in progress",
-            ),
-            _ => failure,
-        }
+        )
     })?;
     out.print(&report(session, &plan).await)
 }
@@ -285,14 +282,13 @@ async fn has_staged_changes(peer: &PeerView) -> bool {
 /// Nothing is staged on this node. The hint names a node that has staged changes.
 async fn staged_plan(session: &AdminSession) -> Result<Plan, Failure> {
     let impossible = |error| {
-        let failure = session.failure(error, Intent::Write(None));
-        match failure.kind {
-            Kind::Refused => failure.hint(format!(
+        session.failure(error, Intent::Write(None)).hint_for(
+            Kind::Refused,
+            format!(
                 "your changes are still staged on {}; `starling cluster unstage` discards them",
                 session.view.seen_by
-            )),
-            _ => failure,
-        }
+            ),
+        )
     };
     match session.control.plan(STAGE_TIMEOUT).await.map_err(impossible)? {
         Some(plan) => Ok(plan),

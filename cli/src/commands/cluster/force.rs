@@ -1,7 +1,6 @@
 //! `starling cluster force-remove`.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use clap::Args;
@@ -50,7 +49,9 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
         Some(cluster) => cluster,
         None => {
             let plan = session.control.force_plan(dead.clone(), STAGE_TIMEOUT).await;
-            let plan = plan.map_err(|error| not_planned(failure(error)))?;
+            let plan = plan.map_err(|error| {
+                failure(error).hint_for(Kind::Refused, "nothing was done; `starling cluster status` shows the members")
+            })?;
             // During an unfinished forced removal, the layout for reads still has the old cluster id.
             let status = session.control.status(STATUS_LIMIT).await.map_err(failure)?;
             let cluster = status.cluster.unwrap_or(plan.before.cluster());
@@ -82,7 +83,7 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
 /// # Errors
 /// The user has typed something else, or there is no terminal.
 pub fn confirm(cluster: ClusterId, command: &str, out: &Out) -> Result<(), Failure> {
-    if out.is_json() || !io::stdin().is_terminal() {
+    if !out.can_ask() {
         return Err(Failure::new(Kind::Refused, "nothing was done: there is no terminal to ask for a confirmation")
             .hint(format!("`{command} --cluster {cluster}` does it without a question; this cannot be undone")));
     }
@@ -91,19 +92,12 @@ pub fn confirm(cluster: ClusterId, command: &str, out: &Out) -> Result<(), Failu
     if typed.is_ok_and(|typed| typed == cluster) { Ok(()) } else { Err(Failure::failed("nothing was done")) }
 }
 
-fn not_planned(failure: Failure) -> Failure {
-    match failure.kind {
-        Kind::Refused => failure.hint("nothing was done; `starling cluster status` shows the members"),
-        _ => failure,
-    }
-}
-
 fn not_finished(failure: Failure) -> Failure {
-    match failure.kind {
-        Kind::Refused => failure.hint("`starling cluster status` shows the members, `history` the changes so far"),
-        Kind::Incomplete => failure.hint(
-            "the same command continues; until then, the nodes that have agreed take part in no other change of the ring",
-        ),
-        _ => failure,
-    }
+    failure
+        .hint_for(Kind::Refused, "`starling cluster status` shows the members, `history` the changes so far")
+        .hint_for(
+            Kind::Incomplete,
+            "the same command continues; until then, the nodes that have agreed take part in no other change of the \
+             ring",
+        )
 }

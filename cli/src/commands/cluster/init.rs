@@ -107,12 +107,9 @@ fn check(args: &InitArgs, peers: &[PeerView]) -> Result<(), Failure> {
 /// Creates layout version 1.
 pub async fn init(control: &ControlClient, init: Init, timeout: Duration) -> Result<Layout, Failure> {
     control.init(init, timeout).await.map_err(|error| {
-        let failure = Failure::from_client(error, Intent::Write(None), &Names::default());
-        match failure.kind {
-            Kind::Incomplete => failure.hint("when all members are up, run the same command again"),
-            Kind::Refused => failure.hint("`starling cluster status` shows the nodes and their clusters"),
-            _ => failure,
-        }
+        Failure::from_client(error, Intent::Write(None), &Names::default())
+            .hint_for(Kind::Incomplete, "when all members are up, run the same command again")
+            .hint_for(Kind::Refused, "`starling cluster status` shows the nodes and their clusters")
     })
 }
 

@@ -53,11 +53,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<(), Fa
     };
     let request = RestoreCopies { cluster: before, without: without.iter().cloned().collect() };
     let restored = session.control.restore_copies(request, COMMIT_TIMEOUT).await.map_err(|error| {
-        let failure = failure(error);
-        match failure.kind {
-            Kind::Refused => failure.hint("nothing was done; `starling doctor` shows the state of each member"),
-            _ => failure,
-        }
+        failure(error).hint_for(Kind::Refused, "nothing was done; `starling doctor` shows the state of each member")
     })?;
     out.print(&RestoreReport {
         cluster: restored.cluster.to_string(),

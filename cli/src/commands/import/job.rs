@@ -119,7 +119,7 @@ impl Worker {
         clock: ClusterClock,
         stop: Arc<AtomicBool>,
     ) -> Result<Worker, Failure> {
-        let store = Action::Store { replace: args.replace, w: args.w, pw: args.pw };
+        let store = Action::Store { replace: args.replace, w: args.write.w, pw: args.write.pw };
         Ok(Worker {
             bucket: session.bucket(&args.bucket)?,
             names: session.names.clone(),

@@ -27,7 +27,7 @@ use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_import::{Encoding, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
-use crate::args::{Global, parse_duration};
+use crate::args::{Global, WriteQuorum, parse_duration};
 use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
@@ -110,12 +110,8 @@ pub struct ImportArgs {
     /// The number of records that are imported concurrently
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
-    /// Replicas that have to store a record: a number, one, quorum, all or default
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    w: Level,
-    /// How many of the replicas that answer a read have to be primaries
-    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
-    pw: Level,
+    #[command(flatten)]
+    write: WriteQuorum,
     /// With --replace and --verify: replicas that have to answer a read
     #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true)]
     r: Level,
@@ -151,7 +147,7 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
     let source = input.records()?;
     let session = Session::open(global, args.timeout).await?;
     session.check_read(&args.bucket, args.r, args.pr)?;
-    session.check_write(&args.bucket, args.w, args.pw)?;
+    session.check_write(&args.bucket, args.write.w, args.write.pw)?;
     let clock = match format {
         RecordFormat::Export => ClusterClock::read(global, out).await?,
         RecordFormat::Jsonl | RecordFormat::Csv => ClusterClock::local(),

@@ -10,7 +10,6 @@ use futures::stream::{self, Stream, StreamExt as _};
 use starling_admin::units::{millis, plural};
 use starling_client::Many;
 use starling_import::{Fingerprint, Record, RecordFormat, RepeatedHeader, Source};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
@@ -21,7 +20,7 @@ use crate::commands::import::progress::{Position, Progress};
 use crate::commands::import::state::{Options, StateFile};
 use crate::commands::import::{ImportArgs, reading_options};
 use crate::connect::session::Session;
-use crate::output::{Failure, Kind, Out};
+use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
 
 const SAVE_EVERY: Duration = Duration::from_secs(1);
@@ -183,8 +182,7 @@ impl Import {
         let mut outcomes = pin!(outcomes);
         let mut halted = None;
         let mut saving = tokio::time::interval(SAVE_EVERY);
-        let mut interrupts =
-            signal(SignalKind::interrupt()).map_err(|error| Failure::io("listen for ctrl-C", &error))?;
+        let mut interrupts = listen_for_ctrl_c()?;
         loop {
             tokio::select! {
                 result = outcomes.next() => match result {

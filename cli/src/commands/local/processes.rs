@@ -1,6 +1,5 @@
 //! Stops, kills, pauses and resumes processes, and deletes their data.
 
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
@@ -47,7 +46,7 @@ pub fn stop(cluster: &mut LocalCluster, which: &[NodeRef], within: Duration) -> 
 
 pub fn wipe(args: WipeArgs, mut cluster: LocalCluster, out: &Out) -> Result<ProcessReport, Failure> {
     let ask = !args.yes;
-    if ask && (out.is_json() || !io::stdin().is_terminal()) {
+    if ask && !out.can_ask() {
         return Err(Failure::usage("there is no terminal to ask for a confirmation")
             .hint("use -y to delete the data without a question"));
     }
