@@ -1,7 +1,7 @@
 # The commands for developers. Every target works from a fresh checkout.
 
 .PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
-	simulation simulate trial figures doc soak fuzz mutants bench microbench fmt
+	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the binaries in this directory.
 export CARGO_TARGET_DIR = $(CURDIR)/target
@@ -109,6 +109,9 @@ figures: setup-test ## What a node costs and how soon it notices, as the process
 doc: setup       ## Doc tests, and docs without warnings
 	cargo test --doc --workspace
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+
+reference: setup-test ## Rewrite the generated pages of docs/reference from the code
+	STARLING_UPDATE_DOCS=1 cargo nextest run --workspace -E 'test(/reference_is_current$$/)'
 
 soak: setup-test ## The long variants of the process tests
 	STARLING_SOAK=1 cargo nextest run --workspace --profile soak -E 'package(starling-tests)' --no-capture

@@ -12,7 +12,7 @@ use crate::args::config_file::{ConfigText, variable};
 use crate::output::Failure;
 
 const USER: &str = "STARLING_USER";
-const HEADING: &str = "Logging in";
+pub const HEADING: &str = "Logging in";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -3,6 +3,8 @@
 mod completions;
 mod man;
 pub mod mistakes;
+#[cfg(test)]
+mod reference;
 
 use std::process::ExitCode;
 

@@ -1,10 +1,11 @@
 //! The documentation matches what the programs do.
 
 use std::process::Command;
+use std::{env, fs, iter};
 
 use starling_core::fault::Fault;
 use starling_core::settings::Setting;
-use starling_node::config::{KEYS, Settings, Source};
+use starling_node::config::{KEYS, Key, Settings};
 
 const SIMULATOR: &str = include_str!("../../../docs/reference/simulator.md");
 const CONFIGURATION: &str = include_str!("../../../docs/reference/configuration.md");
@@ -47,21 +48,31 @@ fn the_table_of_deliberate_faults_is_complete() {
 }
 
 #[test]
-fn the_table_of_node_settings_is_complete_and_has_the_defaults() {
-    let settings = collect(&[], &[("name", "NAME")]);
-    let default_of = |name| match settings.get(name) {
-        Some((value, Source::Default)) => value.to_owned(),
-        _ => String::new(),
+fn the_configuration_reference_is_current() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+    let page = fs::read_to_string(path).unwrap();
+    let rows: String = table_rows(&page, "Nodes").map(|row| format!("{row}\n")).collect();
+    let current = page.replacen(&rows, &KEYS.iter().map(row_of).collect::<String>(), 1);
+    if env::var("STARLING_UPDATE_DOCS").is_ok_and(|value| value == "1") {
+        fs::write(path, current).unwrap();
+    } else {
+        assert!(page == current, "{path} is stale: run `make reference`");
+    }
+}
+
+fn row_of(key: &Key) -> String {
+    let literal = key.default.filter(|default| !default.is_empty()).map(|default| format!("`{default}`"));
+    let (help, default) = match key.help.split_once(" [default: ") {
+        Some((help, default)) => (help, default.trim_end_matches(']')),
+        None => (key.help, literal.as_deref().unwrap_or_default()),
     };
-    let mut expected: Vec<(String, String)> =
-        KEYS.iter().map(|key| (key.name.to_owned(), default_of(key.name))).collect();
-    expected.sort();
-    assert_eq!(names_and_defaults("Nodes"), expected);
+    let details = key.details.map(|details| format!(" {details}.")).unwrap_or_default();
+    format!("| `{}` | {default} | {help}.{details} |\n", key.name)
 }
 
 #[test]
 fn the_table_of_bucket_settings_is_complete() {
-    let documented: Vec<String> = names_and_defaults("Buckets").into_iter().map(|(name, _)| name).collect();
+    let documented = names_in_table("Buckets");
     let mut expected = Setting::ALL.map(Setting::name);
     expected.sort_unstable();
     assert_eq!(documented, expected);
@@ -70,33 +81,23 @@ fn the_table_of_bucket_settings_is_complete() {
 /// A node warns about every unknown `STARLING_…` variable, so it has to know the variables of the CLI.
 #[test]
 fn a_node_accepts_the_variables_of_the_command_line() {
-    for (variable, _) in names_and_defaults("Command line") {
-        let settings = collect(&[(&variable, "x")], &[]);
+    for variable in names_in_table("Command line") {
+        let settings = Settings::collect(None, iter::once((variable.to_owned(), "x".to_owned())), iter::empty());
         assert_eq!((settings.mistakes, settings.warnings), (vec![], vec![]), "{variable}");
     }
 }
 
-/// The first two columns of the first table below a heading of `docs/reference/configuration.md`, sorted.
-fn names_and_defaults(heading: &str) -> Vec<(String, String)> {
-    let (_, section) = CONFIGURATION
-        .split_once(&format!("\n## {heading}\n"))
-        .expect("docs/reference/configuration.md has this section");
-    let table = section.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
-    let cell = |text: &str| text.trim().trim_matches('`').to_owned();
-    let pair = |row: &str| {
-        let mut cells = row.split('|').skip(1).map(cell);
-        (cells.next().unwrap_or_default(), cells.next().unwrap_or_default())
-    };
-    let mut pairs: Vec<(String, String)> = table.skip(2).map(pair).collect();
-    pairs.sort();
-    pairs
+/// The first column of the first table below a heading of `docs/reference/configuration.md`, sorted.
+fn names_in_table(heading: &str) -> Vec<&'static str> {
+    let mut names: Vec<&str> = table_rows(CONFIGURATION, heading).map(|row| row.split('`').nth(1).unwrap()).collect();
+    names.sort_unstable();
+    names
 }
 
-fn collect(environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Settings {
-    let owned = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
-    };
-    Settings::collect(None, owned(environment).into_iter(), owned(flags).into_iter())
+/// The rows of the first table below a heading, without the table's header.
+fn table_rows<'a>(page: &'a str, heading: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let (_, section) = page.split_once(&format!("\n## {heading}\n")).expect("the page has this section");
+    section.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|')).skip(2)
 }
 
 /// Translates `make simulate SEED=2 FAULT=…` to the arguments that the Makefile passes to the simulator.
@@ -107,5 +108,5 @@ fn flags(command: &str) -> Vec<String> {
         let (name, value) = word.split_once('=').expect("NAME=VALUE");
         format!("--{}={value}", name.to_lowercase())
     };
-    std::iter::once("run".to_owned()).chain(words.map(flag)).collect()
+    iter::once("run".to_owned()).chain(words.map(flag)).collect()
 }
