@@ -1,46 +1,129 @@
-//! Upgrades from the first release, and rolling restarts.
+//! Upgrades from both releases, and rolling restarts. The README.txt of each fixture says how it was made.
 
-use std::path::{Path, PathBuf};
+#[path = "../fixtures/5c3b54d/client.rs"]
+#[expect(dead_code, reason = "the tests call `run`, not `main`")]
+mod previous_client;
+
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
+use starling_client::{Context, Metadata};
+use starling_core::change::Change;
 use starling_core::ids::RequestId;
 use starling_proto::RpcError;
-use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
+use starling_proto::data::{GetRequest, GetReply, PutRequest, PutReply, RequestError};
+use starling_proto::hello::{
+    self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange, ServerHello,
+};
+use starling_proto::network::{Tcp, dial};
 use starling_tests::{
-    Cluster, DirectClient, Load, Recorder, Starling, eventually, first_release, level, list, put_request, texts,
+    Cluster, DirectClient, Load, Recorder, Starling, blocking, eventually, level, list, password_login,
+    previous_release, put_request, texts,
 };
 
+const ALICE: &str = "/buckets/carts/keys/alice";
+const VCLOCK: &str = "X-Riak-Vclock";
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_from_the_first_release_fails_no_request() {
-    let Some(first_release) = first_release() else { return };
-    let cluster = Cluster::start_build(5, first_release).await;
-    replace_builds(cluster, None).await;
+async fn a_rolling_upgrade_from_the_previous_release_fails_no_request() {
+    let Some(previous_release) = previous_release() else { return };
+    replace_builds(Cluster::builder(5).secure().program(previous_release).start().await, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_downgrade_to_the_first_release_fails_no_request() {
-    let Some(first_release) = first_release() else { return };
-    let cluster = Cluster::start(5).await;
-    replace_builds(cluster, Some(first_release)).await;
+async fn a_rolling_downgrade_to_the_previous_release_fails_no_request() {
+    let Some(previous_release) = previous_release() else { return };
+    replace_builds(Cluster::start(5).await, Some(previous_release)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_release_opens_the_directory_of_a_killed_node_only_after_a_clean_stop() {
-    let Some(first_release) = first_release() else { return };
+async fn the_previous_release_opens_the_directory_of_a_killed_node() {
+    let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start(1).await;
     cluster.client().await.bucket("carts").unwrap().put("alice", "apples").await.unwrap();
     cluster.kill(1);
-    let mut older = std::process::Command::new(&first_release);
-    older.args(["--name", "n1", "--listen", cluster.address(1), "--data-dir"]).arg(cluster.data_dir(1));
-    let refused = older.output().unwrap();
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("newer than this build"), "{refused:?}");
-    cluster.restart(1).await;
-    cluster.stop(1);
-    cluster.set_build(Some(first_release));
+    cluster.set_build(Some(previous_release));
     cluster.restart(1).await;
     assert!(cluster.verify(1).await > 0);
+    assert_eq!(texts(&cluster.client().await.bucket("carts").unwrap().get("alice").await.unwrap()), ["apples"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mixed_cluster_changes_its_users_and_its_ring() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::builder(5).secure().program(previous_release).start().await;
+    cluster.set_build(None);
+    for index in [1, 2] {
+        cluster.stop(index);
+        cluster.restart(index).await;
+    }
+    cluster.add_user("alice", &["read:carts", "write:carts"], None).await;
+    let recorder = Recorder::default();
+    let load = Load::on(&cluster, &recorder).await;
+    // A node of each build proposes that a node of the other build leaves.
+    for (through, leaver) in [(1, 5), (3, 2)] {
+        load.wait_for_rounds(100).await;
+        let version = cluster.change(through, vec![Change::Leave(Cluster::name(leaver))]).await;
+        cluster.wait_settled(through, version).await;
+        cluster.mark_left(leaver);
+    }
+    load.end().await;
+    recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_for_the_previous_client_runs_with_todays_client_on_nodes_of_both_builds() {
+    let builders = previous_release().map(|node| Cluster::builder(3).program(node)).into_iter();
+    for builder in builders.chain([Cluster::builder(3)]) {
+        let cluster = builder.secure().start().await;
+        previous_client::run(cluster.address(1), cluster.certs().path()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_built_against_the_previous_release_runs_on_todays_nodes() {
+    let Some(previous_release) = previous_release() else { return };
+    let cluster = Cluster::start_secure(3).await;
+    let mut client = Command::new(previous_release.with_file_name("client"));
+    let output = blocking(|| client.arg(cluster.address(1)).arg(cluster.certs().path()).output().unwrap());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_the_first_release_is_refused_in_both_directions_with_the_upgrade_path() {
+    let mut cluster = Cluster::start(2).await;
+    let n2 = cluster.status(2).await.unwrap();
+    let (node, features) = (NodeIdentity { node: n2.node, name: n2.name, run: n2.run }, Features((1 << 10) - 1));
+    cluster.kill(2);
+    let is_logged = async |event: &str| {
+        let log = cluster.log_of(1);
+        log.lines().any(|line| line.contains(event) && line.contains("to 5c3b54d first")).then_some(()).ok_or(log)
+    };
+
+    for class in [Class::Peer, Class::Bulk, Class::Control] {
+        let (protocols, from) = (ProtocolRange { oldest: 1, newest: 1 }, Some(node.clone()));
+        let hello = Hello { protocols, from, features, ..Hello::of_client(class, n2.cluster) };
+        let refused = dial(&Tcp, cluster.address(1), &hello, Duration::from_secs(30)).await.err();
+        assert!(matches!(refused, Some(HelloError::NotWelcome(HelloRefused::Protocol(_)))), "{refused:?}");
+    }
+    eventually("n1 logs why it refuses", || is_logged("refused a connection")).await;
+
+    let listener = Tcp::listen(cluster.address(2).parse().unwrap()).unwrap();
+    let answer = Ok(ServerHello { protocol: 1, cluster: n2.cluster, node, features, build: String::new() });
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            if hello::accept(&mut stream).await.is_ok() {
+                drop(hello::answer(&mut stream, &answer).await);
+            }
+        }
+    });
+    eventually("n1 logs why it does not connect", || is_logged("cannot connect")).await;
+    let doctor = Starling::of_node(&cluster, 1).run(&["doctor"]).text();
+    assert!(doctor.contains("5c3b54d"), "{doctor}");
 }
 
 /// Restarts each node with another program while clients read and write.
@@ -55,6 +138,8 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
         cluster.restart(index).await;
         load.wait_for_rounds(50).await;
         check_mixed_builds(&cluster, index).await;
+        check_write_options(&cluster, index).await;
+        check_admin_commands(&cluster, index).await;
     }
     load.end().await;
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
@@ -63,11 +148,33 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
     }
 }
 
-/// `first_release/README.txt` lists the commands that wrote the directories.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_the_previous_release_opens_with_its_users_metadata_and_contexts() {
+    let cluster = Cluster::builder(1).secure().start_on_fixture("5c3b54d").await;
+    let login = cluster.tls_with(password_login("bob", "the password of bob"));
+    let as_bob = cluster.client_with(login).await.unwrap().bucket("carts").unwrap();
+    let alice = as_bob.get("alice").await.unwrap();
+    assert_eq!(texts(&alice), ["2 apples"]);
+    assert_eq!(alice.metadata(0), Metadata::new([("content-type", "text/plain"), ("meta-shop", "north")]).unwrap());
+    assert_eq!(texts(&as_bob.get("bob").await.unwrap()), ["beans", "broccoli"]);
+    assert!(!as_bob.get("carol").await.unwrap().is_found());
+    assert!(as_bob.put("alice", "figs").await.unwrap_err().is_denied());
+
+    let client = cluster.client().await;
+    let session = client.bucket("sessions").unwrap().get("alice").await.unwrap();
+    assert_eq!((session.metadata(0).get("meta-device"), session.expires(0).is_some()), (Some("phone"), true));
+    let signed: Context = include_str!("../fixtures/5c3b54d/context.txt").trim().parse().unwrap();
+    let carts = client.bucket("carts").unwrap();
+    carts.put("alice", "3 apples").context(signed).await.unwrap();
+    assert_eq!(texts(&carts.get("alice").await.unwrap()), ["3 apples"]);
+    let props = cluster.http(1).get("/buckets/carts/props").await.expect(200).json();
+    assert_eq!(props["props"]["pw"], "one");
+    cluster.verify(1).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_the_first_release_open_with_all_their_data() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/227e1fb");
-    let cluster = Cluster::start_on_copy_of(&folder, 4).await;
+    let cluster = Cluster::builder(4).start_on_fixture("227e1fb").await;
     let client = cluster.client().await;
     let read = async |bucket: &str, key: String| {
         let bucket = client.bucket(bucket).unwrap();
@@ -87,6 +194,8 @@ async fn directories_of_the_first_release_open_with_all_their_data() {
     assert_eq!(read("cache", "page".into()).await, ["<p>hello</p>"]);
     assert_eq!(read("sessions", "alice".into()).await, ["logged in"]);
     assert_eq!(read("telemetry", "sensor-1".into()).await, ["21.5"]);
+    let over_http = cluster.http(1).get(ALICE).await.expect(200);
+    assert_eq!((over_http.text(), over_http.header("Content-Type")), ("2 apples".into(), "application/octet-stream"));
     let settings = Starling::of(&cluster).json(0, &["bucket", "show", "telemetry"]).to_string();
     assert!(settings.contains("3110400000000"), "the bucket keeps its time to live: {settings}");
     eventually("all hints are delivered", || cluster.hints_are_delivered()).await;
@@ -192,4 +301,39 @@ async fn check_mixed_builds(cluster: &Cluster, replaced: usize) {
     names.put("alice", "all of them").context(read.context()).await.unwrap();
     assert_eq!(texts(&names.get("alice").await.unwrap()), ["all of them"]);
     names.put("k".repeat(1_500), "a long key").await.unwrap();
+}
+
+/// A conditional write is forwarded to the first primary. Nodes 1 and 5 differ in their build until the last step.
+async fn check_write_options(cluster: &Cluster, replaced: usize) {
+    let client = cluster.client().await;
+    for (through, first_primary) in [(1, 5), (5, 1)] {
+        let mut keys = (0..).map(|number| format!("{replaced}-{number}"));
+        let key = keys.find(|key| cluster.primaries(&client, "options", key)[0] == first_primary).unwrap();
+        let (http, path) = (cluster.http(through), format!("/buckets/options/keys/{key}"));
+        let if_absent = [("Content-Type", "text/plain"), ("If-None-Match", "*")];
+        let written = http.send("PUT", &format!("{path}?w=all&ttl=1h"), &if_absent, "figs").await.expect(204);
+        http.send("PUT", &path, &if_absent, "dates").await.expect(412);
+        let bucket = client.bucket("options").unwrap();
+        let expires = bucket.get(key.clone()).r(level("all")).await.unwrap().expires(0);
+        let headers = [("Content-Type", "text/csv"), (VCLOCK, written.header(VCLOCK))];
+        http.send("PUT", &format!("{path}?w=all&ttl=keep"), &headers, "figs,milk").await.expect(204);
+
+        let read = bucket.get(key).r(level("all")).await.unwrap();
+        assert_eq!((texts(&read), read.metadata(0).content_type()), (vec!["figs,milk".to_owned()], "text/csv"));
+        assert!(expires.is_some() && read.expires(0) == expires, "{expires:?}, then {:?}", read.expires(0));
+    }
+    assert_eq!(client.bucket("options").unwrap().keys().await.unwrap().keys.len(), 2 * replaced);
+}
+
+async fn check_admin_commands(cluster: &Cluster, replaced: usize) {
+    for (through, other) in [(1, 5), (5, 1)] {
+        let bucket = format!("set-{replaced}-{through}");
+        Starling::of_node(cluster, through).json(0, &["bucket", "set", &bucket, "--ttl", "1h"]);
+        eventually("the setting reaches the other build", || async {
+            let settings = cluster.control(other).await.unwrap().settings(Duration::from_secs(30)).await.unwrap();
+            settings.of(&bucket.parse().unwrap()).ttl.ok_or(format!("{settings:?}"))
+        })
+        .await;
+    }
+    Starling::of(cluster).json(0, &["repair", "options", "--wait"]);
 }

@@ -93,12 +93,14 @@ impl Cluster {
     pub async fn start_all(&mut self) {
         blocking(|| self.processes.start_all().unwrap());
         self.wait_for_gossip(self.size()).await;
-        self.check_build().await;
+        if self.launch.binary.is_none() {
+            self.check_build().await;
+        }
     }
 
     /// Like [`Cluster::start`], with a relay between the nodes, so that the test can partition the network.
     pub async fn start_with_relay(nodes: usize) -> Cluster {
-        let mut cluster = Cluster::create(nodes, &[]);
+        let mut cluster = Cluster::create(nodes, Launch::default());
         let relay = Relay::start(cluster.processes.view().addresses()).await;
         cluster.addresses = (1..=nodes).map(|index| relay.address(index).to_string()).collect();
         cluster.relay = Some(relay);
@@ -112,25 +114,7 @@ impl Cluster {
 
     /// Like [`Cluster::start`], with nodes of another build.
     pub async fn start_build(nodes: usize, program: PathBuf) -> Cluster {
-        let mut cluster = Cluster::create_with(nodes, Launch { binary: Some(program), ..Launch::default() });
-        blocking(|| cluster.processes.start_all().unwrap());
-        cluster.wait_for_gossip(nodes).await;
-        cluster.init(BTreeMap::new()).await;
-        cluster
-    }
-
-    /// Starts a cluster on copies of its data directories: `n1`, `n2` and so on in the given directory.
-    pub async fn start_on_copy_of(folder: &Path, nodes: usize) -> Cluster {
-        let mut cluster = Cluster::create(nodes, &[]);
-        blocking(|| {
-            for index in 1..=nodes {
-                copy_folder(&folder.join(format!("n{index}")), &cluster.data_dir(index)).unwrap();
-            }
-            cluster.processes.start_all().unwrap();
-        });
-        let cluster = cluster.ready().await;
-        cluster.wait_connected().await;
-        cluster
+        Cluster::builder(nodes).program(program).start().await
     }
 
     /// Starts `nodes` nodes. The first `members` of them form a cluster, and the others can join it.
@@ -144,12 +128,7 @@ impl Cluster {
     }
 
     /// Prepares the processes without starting them.
-    fn create(nodes: usize, flags: &[&str]) -> Cluster {
-        let args = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Cluster::create_with(nodes, Launch { args, ..Launch::default() })
-    }
-
-    fn create_with(nodes: usize, launch: Launch) -> Cluster {
+    fn create(nodes: usize, launch: Launch) -> Cluster {
         let shape = Shape { nodes, zones: nodes.min(3), ports: Ports::Free, launch: launch.clone() };
         let processes = blocking(|| {
             remove_old_clusters();
@@ -378,18 +357,4 @@ impl Cluster {
     pub(crate) fn dir(&self) -> &Path {
         self.processes.view().dir()
     }
-}
-
-fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let (entry, to) = (entry?, to.to_owned());
-        let to = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &to)?
-        } else {
-            std::fs::copy(entry.path(), to).map(drop)?
-        }
-    }
-    Ok(())
 }

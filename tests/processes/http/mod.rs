@@ -11,7 +11,6 @@ mod proxies;
 mod riak_clients;
 mod siblings;
 mod trace_export;
-mod upgrades;
 mod wrong_input;
 
 const ALICE: &str = "/buckets/carts/keys/alice";

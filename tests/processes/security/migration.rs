@@ -12,7 +12,7 @@ use starling_proto::conditions::Protection;
 use starling_proto::connection::{client_limits, client_transport};
 use starling_proto::hello::{Class, Features, Hello};
 use starling_proto::network::{Tcp, dial};
-use starling_tests::{Cluster, Load, Recorder, Starling, eventually, first_release, program, texts};
+use starling_tests::{Cluster, Load, Recorder, Starling, eventually, previous_release, program, texts};
 
 use crate::security::WITHIN;
 
@@ -22,9 +22,9 @@ async fn an_open_cluster_becomes_secure_by_rolling_restarts_and_fails_no_request
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_the_first_release_is_upgraded_and_secured_in_the_same_restarts() {
-    let Some(first_release) = first_release() else { return };
-    let mut cluster = Cluster::start_build(3, first_release).await;
+async fn a_cluster_of_the_previous_release_is_upgraded_and_secured_in_the_same_restarts() {
+    let Some(previous_release) = previous_release() else { return };
+    let mut cluster = Cluster::start_build(3, previous_release).await;
     cluster.set_build(None);
     secure_under_load(cluster).await;
 }

@@ -1,9 +1,13 @@
 //! Starts a cluster with several options at once.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 
 use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
+use starling_local::Launch;
 
 use super::Cluster;
 
@@ -15,6 +19,7 @@ pub struct Builder {
     variables: BTreeMap<String, String>,
     buckets: BTreeMap<BucketName, BucketRules>,
     is_secure: bool,
+    program: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -26,6 +31,7 @@ impl Cluster {
             variables: BTreeMap::new(),
             buckets: BTreeMap::new(),
             is_secure: false,
+            program: None,
         }
     }
 
@@ -39,6 +45,11 @@ impl Builder {
     /// The nodes require TLS, with the certificates of [`Cluster::certs`]. The harness acts as root.
     pub fn secure(self) -> Builder {
         Builder { is_secure: true, ..self }
+    }
+
+    /// The nodes run this binary, and not the one of this build.
+    pub fn program(self, program: PathBuf) -> Builder {
+        Builder { program: Some(program), ..self }
     }
 
     /// Flags for each node.
@@ -78,9 +89,22 @@ impl Builder {
         cluster
     }
 
+    /// Starts the nodes on copies of the data directories `n1`, `n2` and so on in `tests/fixtures/{release}`.
+    pub async fn start_on_fixture(self, release: &str) -> Cluster {
+        let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures").join(release);
+        let mut cluster = self.create();
+        for index in 1..=cluster.size() {
+            copy_directory(&fixture.join(format!("n{index}")), &cluster.data_dir(index));
+        }
+        cluster.start_all().await;
+        cluster.wait_connected().await;
+        cluster
+    }
+
     /// Creates the cluster without starting any node.
     pub fn create(self) -> Cluster {
-        let mut cluster = Cluster::create(self.nodes, &self.flags.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut cluster =
+            Cluster::create(self.nodes, Launch { binary: self.program, args: self.flags, ..Launch::default() });
         cluster.up = (1..=self.members).collect();
         cluster.variables = self.variables;
         cluster.set_launch(cluster.launch.clone());
@@ -89,5 +113,19 @@ impl Builder {
             cluster.use_tls();
         }
         cluster
+    }
+}
+
+/// The copies are private to their owner. A node requires that of `security.json`, and git does not keep file modes.
+fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let copy = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy_directory(&entry.path(), &copy);
+        } else {
+            fs::copy(entry.path(), &copy).unwrap();
+            fs::set_permissions(copy, fs::Permissions::from_mode(0o600)).unwrap();
+        }
     }
 }
