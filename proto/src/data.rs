@@ -304,15 +304,15 @@ pub enum ReplicaContent {
     Unknown(String),
 }
 
-/// A reply whose body is a type that cannot gain fields, because programs construct it or take it apart.
+/// A message whose body cannot gain fields, because programs construct it or protocol 1 shares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WithOptions<T, O = NoOptions> {
     pub body: T,
     pub options: O,
 }
 
-impl<T, O: Default> WithOptions<T, O> {
-    pub fn new(body: T) -> WithOptions<T, O> {
+impl<T, O: Default> From<T> for WithOptions<T, O> {
+    fn from(body: T) -> WithOptions<T, O> {
         WithOptions { body, options: O::default() }
     }
 }

@@ -13,6 +13,8 @@ use starling_core::ids::{ClusterId, NodeId, Run};
 use starling_core::name::NodeName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+#[doc(hidden)]
+pub use crate::compat::releases::names::*;
 use crate::login::Denied;
 use crate::{BUILD, compat};
 
@@ -52,75 +54,16 @@ pub enum Class {
     Control,
 }
 
-/// Optional abilities, one bit each. Unknown bits are ignored.
+/// What a build can do, one bit each. Unknown bits are ignored.
 ///
-/// Every released build sets the bits up to [`Features::CHAOS`], so only later bits have to be checked. The earlier ones are
-/// still sent, because nodes of the first release check them.
+/// A new method or option needs no bit, because a node that does not know it refuses the request. Add a bit only for something that
+/// no node may use until every member understands it, such as a new kind of value. Bits 0 to 21 are in [`compat`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Features(pub u64);
 
 impl Features {
-    /// Takes part in tombstone GC.
-    pub const REAPING: Features = Features(1);
-    /// Stores values with an expiry time.
-    pub const EXPIRY: Features = Features(1 << 1);
-    /// Has plain bucket settings.
-    pub const SETTINGS: Features = Features(1 << 2);
-    /// Can remove members by force when no majority is left.
-    pub const FORCE: Features = Features(1 << 3);
-    /// Accepts messages of up to [`MAX_LARGE_BYTES`](crate::connection::MAX_LARGE_BYTES) where large objects are sent.
-    pub const LARGE: Features = Features(1 << 4);
-    /// Understands [`RequestError::Overloaded`](crate::data::RequestError::Overloaded).
-    pub const OVERLOAD: Features = Features(1 << 5);
-    /// Supports conditional writes.
-    pub const CONDITIONS: Features = Features(1 << 6);
-    /// Can be drained.
-    pub const DRAIN: Features = Features(1 << 7);
-    /// Reports [metrics](crate::control::NodeMetrics), and probes its peers.
-    pub const VITALS: Features = Features(1 << 8);
-    /// Injects faults, if it was started with `--chaos`.
-    pub const CHAOS: Features = Features(1 << 9);
-    /// Reports the expiry time of a new value, and can keep that of the present one.
-    pub const PUT_LASTING: Features = Features(1 << 10);
-    /// Takes the place of a member, and restores copies of directories, at an operator's word.
-    pub const RESTORATION: Features = Features(1 << 11);
-    /// Understands [`Change::Rename`](starling_core::change::Change::Rename).
-    pub const RENAMING: Features = Features(1 << 12);
-    /// Can silence connections, if it was started with `--chaos`.
-    pub const SILENCE: Features = Features(1 << 13);
-    /// Reports the [health of its peers](crate::control::PeerHealth).
-    pub const PEER_HEALTH: Features = Features(1 << 14);
-    /// Reports the [writes that it refused](crate::control::RefusedWrites).
-    pub const REFUSED_WRITES: Features = Features(1 << 15);
-    /// Reports [what its process has used](crate::control::ProcessUsage).
-    pub const PROCESS_USAGE: Features = Features(1 << 16);
-    /// Reports nodes that have lost their place to another directory.
-    pub const DISPLACED_NODES: Features = Features(1 << 17);
-    /// Answers a read with the clock of its copy alone.
-    pub const DIGEST_READS: Features = Features(1 << 18);
-    /// Stores values with metadata, and returns it.
-    pub const METADATA: Features = Features(1 << 19);
-    /// Reports its HTTP address, its busiest keys, and the spans of traces.
-    pub const TELEMETRY: Features = Features(1 << 20);
-    /// Has [users and keys](crate::access), and understands [`HelloRefused::NeedsTls`]. It does not say that TLS is on.
-    pub const SECURITY: Features = Features(1 << 21);
-    /// With [`Ttl::Keep`](crate::data::Ttl::Keep), takes the expiry time that the writer has read.
-    pub const READ_EXPIRY: Features = Features(1 << 22);
-    /// Reports [its own problems](crate::problems).
-    pub const PROBLEMS: Features = Features(1 << 23);
-    /// Explains [how it has read the caller's JWT](crate::access::OidcLogin).
-    pub const OIDC_LOGIN: Features = Features(1 << 24);
     /// All features of this build.
-    pub const ALL: Features = Features((1 << 25) - 1);
-
-    /// Not an ability, so it is not in [`Features::ALL`]. In a [`Hello`]: the dialer understands this bit in the answer. In a
-    /// [`ServerHello`]: the acceptor's disk is full, and it has not stored the dialer's run (R3).
-    pub const UNRECORDED_RUN: Features = Features(1 << 63);
-
-    #[must_use]
-    pub fn with(self, others: Features) -> Features {
-        Features(self.0 | others.0)
-    }
+    pub const ALL: Features = compat::releases::PREVIOUS_FEATURES;
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0
@@ -165,6 +108,22 @@ pub struct ServerHello {
     pub build: String,
 }
 
+/// In the features of a [`ServerHello`] since protocol 2: see [`ServerHello::has_recorded_run`].
+const UNRECORDED_RUN: u64 = 1 << 63;
+
+impl ServerHello {
+    /// Whether the acceptor has durably stored the dialer's run (R3). An acceptor with a full disk may not have.
+    pub fn has_recorded_run(&self) -> bool {
+        self.features.0 & UNRECORDED_RUN == 0
+    }
+
+    /// Tells the dialer that its run is not stored.
+    #[must_use]
+    pub fn with_unrecorded_run(self) -> ServerHello {
+        ServerHello { features: Features(self.features.0 | UNRECORDED_RUN), ..self }
+    }
+}
+
 /// Why the acceptor refuses a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HelloRefused {
@@ -183,7 +142,7 @@ pub enum HelloRefused {
     Busy,
     /// The acceptor is shutting down.
     Stopping,
-    /// The hello came in plain text, and the acceptor requires TLS. Sent only to dialers with [`Features::SECURITY`].
+    /// The hello came in plain text, and the acceptor requires TLS.
     NeedsTls,
     /// The dialer's hello names another node than its certificate.
     WrongName { certified: NodeName },
@@ -192,6 +151,7 @@ pub enum HelloRefused {
 impl std::fmt::Display for HelloRefused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
+            HelloRefused::Protocol(compat::releases::FIRST_RELEASE) => f.write_str(compat::releases::UPGRADE_PATH),
             HelloRefused::Protocol(range) => {
                 write!(f, "this build does not support its protocol versions {} to {}", range.oldest, range.newest)
             }
@@ -220,10 +180,6 @@ impl std::fmt::Display for HelloRefused {
 
 /// The acceptor's answer.
 pub type Reply = Result<ServerHello, HelloRefused>;
-
-/// Names of the first release.
-#[doc(hidden)]
-pub use self::{HelloRefused as NotWelcome, NodeIdentity as Introduction, ServerHello as Welcome};
 
 /// Why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -267,13 +223,14 @@ impl HelloError {
     }
 }
 
-/// Performs the dialer's side of the handshake.
+/// Performs the dialer's side of the handshake. Fails if the acceptor runs a release that is too old.
 ///
 /// # Errors
 /// [`HelloError`]. The stream cannot be used afterwards.
 pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, hello: &Hello) -> Result<ServerHello, HelloError> {
     HELLO.send(stream, hello).await?;
-    HELLO.receive::<Reply, S>(stream).await?.map_err(HelloError::NotWelcome)
+    let answer = HELLO.receive::<Reply, S>(stream).await?.map_err(HelloError::NotWelcome)?;
+    compat::releases::refusal_of_acceptor(&answer).map_or(Ok(answer), |refused| Err(HelloError::NotWelcome(refused)))
 }
 
 /// Reads the dialer's hello. The acceptor replies with [`answer`].

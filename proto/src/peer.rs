@@ -1,5 +1,8 @@
 //! The peer service: requests between nodes, on connections of class peer and bulk. Requests for data carry the
 //! sender's epoch, and a node in another epoch refuses them ([`Refusal::OtherLayout`]).
+//!
+//! Every request and every reply is a body that never changes, followed by [options](mod@starling_core::options). To give a message
+//! its first option, declare a struct of options and name it in the message's type: `WithOptions<List, ListOptions>`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +12,7 @@ use starling_core::clock::Clock;
 use starling_core::get::ReplicaState;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
+use starling_core::options::NoOptions;
 use starling_core::paxos::Ballot;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
@@ -17,58 +21,62 @@ use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 
-use crate::calls::client::Caller;
-use crate::compat::data::{ConditionalPut, Put, PutReply};
-use crate::data::RequestError;
+use crate::compat::peer::PeerStub;
+use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
+use crate::hello::Class;
+use crate::network::ByteStream;
 
 #[tarpc::service]
 pub trait PeerService {
-    /// Reads the node's own copy.
-    async fn read(request: Read) -> Result<ReadReply, PeerError>;
+    /// Reads the node's own copy, or only its clock.
+    async fn read(request: WithOptions<Read>) -> Reply<ReadReply>;
     /// Merges the object into the node's own copy. The node answers after the sync.
-    async fn store(request: Store) -> Result<(), PeerError>;
+    async fn store(request: WithOptions<Store>) -> Reply<()>;
     /// Coordinates a client's write in place of the node that received it.
-    async fn forward(request: Put) -> Result<PutReply, RequestError>;
-    /// Handoff: asks which of these objects the node does not have on disk yet.
-    async fn offer(request: Offer) -> Result<OfferReply, PeerError>;
-    async fn list(request: List) -> Result<ListReply, PeerError>;
-    async fn buckets(epoch: Epoch) -> Result<Vec<BucketName>, PeerError>;
+    async fn forward(request: WithOptions<PutRequest>) -> Reply<PutReply, RequestError>;
+    /// Hinted handoff: asks which of these objects the node does not have on disk yet.
+    async fn offer(request: WithOptions<Offer>) -> Reply<OfferReply>;
+    /// Lists the node's keys in some partitions.
+    async fn list(request: WithOptions<List>) -> Reply<ListReply>;
+    /// Lists the buckets in which the node has keys.
+    async fn buckets(request: WithOptions<Epoch>) -> Reply<Vec<BucketName>>;
     /// The node's clock, in milliseconds since the Unix epoch.
-    async fn clock() -> u64;
+    async fn clock(request: WithOptions<()>) -> WithOptions<u64>;
     /// Paxos, phase 1, for an entry of the layout log: promises to ignore earlier ballots. Returns what the node has
     /// already accepted.
-    async fn prepare(request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused>;
+    async fn prepare(request: WithOptions<Prepare>) -> Reply<Option<(Ballot, LogDecree)>, VoteRefused>;
     /// Paxos, phase 2: accepts an entry of the layout log. The node answers after the sync.
-    async fn accept(request: Accept) -> Result<(), VoteRefused>;
+    async fn accept(request: WithOptions<Accept>) -> Reply<(), VoteRefused>;
     /// What the node has completed of the current layout change, and synced.
-    async fn progress() -> Result<Progress, PeerError>;
+    async fn progress(request: WithOptions<()>) -> Reply<Progress>;
     /// A page of the data that the sender copies for the next layout.
-    async fn pull(request: PullPage) -> Result<PulledPage, PeerError>;
+    async fn pull(request: WithOptions<PullPage>) -> Reply<PulledPage>;
     /// Compares hash trees. Returns an answer for each branch, in their order, up to [`MAX_BRANCHES`].
-    async fn compare(request: Compare) -> Result<Vec<Answer>, PeerError>;
+    async fn compare(request: WithOptions<Compare>) -> Reply<Vec<Answer>>;
     /// Reads the node's copies of some keys, until the answer is full. Keys that it does not hold are left out.
-    async fn fetch(request: Fetch) -> Result<Fetched, PeerError>;
-    /// Like [`PeerService::store`], for an object that the sender has read earlier. Says how many rounds of tombstone
-    /// GC were over before the read, so that the node can refuse an object from before a later round (R11).
-    async fn store_read(request: StoreRead) -> Result<(), PeerError>;
-    /// The rounds of tombstone GC that are over in an epoch, by partition, as far as the node knows.
-    async fn rounds_over(epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError>;
-    /// A step of a round of tombstone GC. Returns the keys for which the node has done it, and synced that.
-    async fn reap(request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError>;
-    /// Like [`PeerService::forward`], for a conditional write.
-    async fn forward_if(request: ConditionalPut) -> Result<PutReply, RequestError>;
-    /// Like [`PeerService::read`], without the values. Requires [`Features::DIGEST_READS`].
-    ///
-    /// [`Features::DIGEST_READS`]: crate::hello::Features::DIGEST_READS
-    async fn read_digest(request: Read) -> Result<Digest, PeerError>;
+    async fn fetch(request: WithOptions<Fetch>) -> Reply<Fetched>;
+    /// The rounds of tombstone GC that have ended in an epoch, by partition, as far as the node knows.
+    async fn gc_fences(request: WithOptions<Epoch>) -> Reply<BTreeMap<Partition, GcFence>>;
+    /// A step of a round of tombstone GC. Returns the keys for which the node has durably done the step.
+    async fn gc_step(request: WithOptions<GcStep>) -> Reply<BTreeSet<ObjectKey>>;
 }
 
-/// Makes the calls of this service.
-pub type PeerClient = PeerServiceClient<Caller<PeerServiceRequest, PeerServiceResponse>>;
+/// The result of a call, followed by the options of the reply.
+pub type Reply<T, E = PeerError, O = NoOptions> = WithOptions<Result<T, E>, O>;
 
-/// Names of the first release.
-#[doc(hidden)]
-pub use self::{BranchSum as Compared, GcStep as Reap, MAX_BRANCHES as MOST_BRANCHES};
+/// Makes the calls of this service.
+pub type PeerClient = PeerServiceClient<PeerStub>;
+
+/// Opens the calling side of a connection, in the protocol that the handshake has agreed on. The calls are carried until the
+/// future is dropped. The future ends when the connection does.
+pub fn spawn_client<S: ByteStream>(
+    stream: S,
+    class: Class,
+    protocol: u16,
+) -> (PeerClient, impl Future<Output = ()> + Send + use<S>) {
+    let (stub, calls) = PeerStub::spawn(stream, class, protocol);
+    (PeerClient::from(stub), calls)
+}
 
 /// Most branches in one [`Compare`].
 pub const MAX_BRANCHES: usize = 64;
@@ -77,25 +85,42 @@ pub const MAX_BRANCHES: usize = 64;
 pub struct Read {
     pub epoch: Epoch,
     pub key: ObjectKey,
+    /// Asks for [`Content::Digest`] instead of [`Content::Object`].
+    pub digest_only: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadReply {
-    pub standing: ReplicaState,
-    pub object: Option<Object>,
-}
-
-/// Enough of a copy to compare it with another one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Digest {
     pub state: ReplicaState,
     /// None if the node has no copy.
-    pub clock: Option<Clock>,
+    pub content: Option<Content>,
 }
 
-impl Digest {
-    pub fn of((state, object): (ReplicaState, Option<Object>)) -> Digest {
-        Digest { state, clock: object.map(|object| object.clock().clone()) }
+/// What a node sends of its copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    Object(Object),
+    /// The clock alone, which is enough to compare two copies.
+    Digest(Clock),
+}
+
+impl Content {
+    pub fn of(object: Object, digest_only: bool) -> Content {
+        if digest_only { Content::Digest(object.clock().clone()) } else { Content::Object(object) }
+    }
+
+    pub fn into_object(self) -> Option<Object> {
+        match self {
+            Content::Object(object) => Some(object),
+            Content::Digest(_) => None,
+        }
+    }
+
+    pub fn into_clock(self) -> Clock {
+        match self {
+            Content::Object(object) => object.clock().clone(),
+            Content::Digest(clock) => clock,
+        }
     }
 }
 
@@ -104,15 +129,11 @@ pub struct Store {
     pub epoch: Epoch,
     pub key: ObjectKey,
     pub object: Object,
-    /// Whether the receiver stores it as a primary or as a fallback.
+    /// Whether the receiver stores the object as a primary or as a fallback.
     pub role: Role,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreRead {
-    pub store: Store,
-    /// The rounds of the key's partition that the sender knew to be over before it read the object.
-    pub over: GcFence,
+    /// The rounds of tombstone GC in the key's partition that had ended before the sender read the object. The receiver refuses
+    /// the object if a later round has ended since (R11).
+    pub gc_fence: GcFence,
 }
 
 /// A step of a round of tombstone GC ([`starling_core::tombstone_gc`]).
@@ -147,7 +168,7 @@ pub struct List {
     pub partitions: Vec<Partition>,
     pub prefix: Bytes,
     pub after: Option<Bytes>,
-    /// The node may stop after this many keys that seem to have a value. Nodes of earlier releases count all keys.
+    /// The node may stop after this many keys that seem to have a value.
     pub limit: usize,
 }
 

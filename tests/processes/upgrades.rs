@@ -15,7 +15,7 @@ use starling_client::{Context, Metadata};
 use starling_core::change::Change;
 use starling_core::ids::RequestId;
 use starling_proto::RpcError;
-use starling_proto::data::{GetRequest, GetReply, PutRequest, PutReply, RequestError};
+use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange, ServerHello,
 };

@@ -187,7 +187,7 @@ impl DataService for MockNode {
     }
 
     async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {
-        Ok(WithOptions::new(self.view.layout.clone().unwrap()))
+        Ok(WithOptions::from(self.view.layout.clone().unwrap()))
     }
 
     async fn keys(self, _: CallContext, _: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {

@@ -154,7 +154,7 @@ async fn failing(failures: usize, failure: Result<RequestError, ServerError>) ->
     let counted = Arc::clone(&attempts);
     let answer = move |layout: &Layout, request: Request| {
         if let Request::Layout { .. } = request {
-            return Ok(Response::Layout(Ok(WithOptions::new(layout.clone()))));
+            return Ok(Response::Layout(Ok(WithOptions::from(layout.clone()))));
         }
         let mut attempts = counted.lock().unwrap();
         *attempts += 1;

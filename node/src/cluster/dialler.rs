@@ -1,4 +1,4 @@
-//! Keeps the connections to the other members dialled. A connection that dies without a reset is replaced by a second one
+//! Dials the other members and keeps the connections open. A connection that dies without a reset is replaced
 //! ([`starling_proto::liveness`]).
 
 use std::mem;
@@ -13,11 +13,12 @@ use starling_core::fault::{self, Fault};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
+use starling_proto::data::WithOptions;
 use starling_proto::hello::{Class, Features, Hello, HelloError, HelloRefused, PROTOCOLS, ServerHello};
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, dial};
-use starling_proto::peer::PeerClient;
-use starling_proto::{BUILD, RpcError, call_within, calls};
+use starling_proto::peer::{PeerClient, spawn_client};
+use starling_proto::{BUILD, RpcError, call_within};
 use starling_storage::StoreError;
 
 use crate::cluster::Cluster;
@@ -49,15 +50,8 @@ struct Connection {
 impl Connection {
     fn new(stream: impl ByteStream, class: Class, peer: &ServerHello, cluster: Option<ClusterId>) -> Connection {
         let liveness = Liveness::new(WhenIdle::Ping);
-        let (caller, calls) = calls::client::spawn(Watched::new(stream, &liveness), class);
-        Connection {
-            client: PeerClient::from(caller),
-            calls: calls.boxed(),
-            liveness,
-            run: peer.node.run,
-            features: peer.features,
-            cluster,
-        }
+        let (client, calls) = spawn_client(Watched::new(stream, &liveness), class, peer.protocol);
+        Connection { client, calls: calls.boxed(), liveness, run: peer.node.run, features: peer.features, cluster }
     }
 }
 
@@ -78,8 +72,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until every reachable peer has checked this node's run. A peer that remembers a later run of this
-    /// directory has it retired before it serves (R3).
+    /// Waits until every reachable peer has checked this node's run. If a peer remembers a later run of this
+    /// directory, the directory is retired before the node serves (R3).
     pub async fn introduce(self: Arc<Self>) {
         let links = self.links.all(Class::Peer);
         let all_tried = async {
@@ -97,20 +91,25 @@ impl Cluster {
         let mut rings = self.watch_ring();
         let is_another = |ring: &Option<Arc<Ring>>| ring.as_ref().is_some_and(|ring| ring.cluster() != from);
         if rings.wait_for(is_another).await.is_err() {
-            // This node, which is borrowed here, holds the sender.
+            // This cannot happen, because `self` holds the sender.
             std::future::pending::<()>().await;
         }
     }
 
     async fn keep_connected(self: Arc<Self>, link: &Link) {
         let mut backoff = FIRST_BACKOFF;
+        let mut is_mismatch_logged = false;
         while !self.tasks.stopping.is_cancelled() && !link.dropped.is_cancelled() {
             match self.dial(link).await {
                 Ok(Some(connection)) => {
                     self.use_connection(link, connection).await;
-                    backoff = FIRST_BACKOFF;
+                    (backoff, is_mismatch_logged) = (FIRST_BACKOFF, false);
                 }
                 Ok(None) => {}
+                Err(HelloError::NotWelcome(reason @ HelloRefused::Protocol(_))) if !is_mismatch_logged => {
+                    tracing::warn!(peer = %link.name, class = ?link.class, %reason, "cannot connect to a peer");
+                    is_mismatch_logged = true;
+                }
                 Err(error) => tracing::debug!(peer = %link.node, class = ?link.class, %error, "cannot connect"),
             }
             link.tried.send_replace(true);
@@ -144,7 +143,7 @@ impl Cluster {
             protocols: PROTOCOLS,
             cluster,
             from: Some(self.node_identity()),
-            features: Features::ALL.with(Features::UNRECORDED_RUN),
+            features: Features::ALL,
             build: BUILD.to_owned(),
         };
         let dialled = tokio::select! {
@@ -158,7 +157,7 @@ impl Cluster {
         if !self.is_expected_peer(link, &welcome).await {
             return Ok(None);
         }
-        if !welcome.features.include(Features::UNRECORDED_RUN) || fault::is_on(Fault::CountUnrecordedRun) {
+        if welcome.has_recorded_run() || fault::is_on(Fault::CountUnrecordedRun) {
             self.note_run_recorded(link.node);
         }
         tracing::debug!(peer = %link.node, class = ?link.class, build = welcome.build, "connected");
@@ -170,8 +169,8 @@ impl Cluster {
             HelloRefused::OldCopy { .. } => {
                 self.store.retire(&format!("peer {} says that {refusal}", self.name_of(peer)))
             }
-            // One of the two is behind in the layout log. This node fetches it before it serves, because it may have
-            // been removed.
+            // One of the two nodes is behind in the layout log. This node fetches the log before it serves, because it may
+            // have been removed from the cluster.
             HelloRefused::NotAMember => {
                 self.suspect(peer);
                 if let Err(error) = self.catch_up_with(peer).await {
@@ -209,7 +208,8 @@ impl Cluster {
                 tracing::warn!(%peer, "a peer runs on an old copy of its directory; it is not used");
                 false
             }
-            // Reads have to go on. This is safe: a peer counts its run as recorded only if it has dialled itself (R3).
+            // Reads have to continue on a full disk. This is safe, because a peer counts its run as recorded only on
+            // connections that the peer has dialled (R3).
             Err(StoreError::Refused(Refusal::DiskFull)) => self.store.last_run_of(run.directory) == Some(run),
             Err(error) => {
                 tracing::warn!(peer = %self.name_of(link.node), %error, "cannot record a peer's run");
@@ -223,7 +223,7 @@ impl Cluster {
         loop {
             let Connection { client, calls, liveness, run, features, cluster } = &mut connection;
             link.connect(client.clone(), liveness, run.nonce, *features);
-            let ping = || client.clock(call_within(SILENCE));
+            let ping = || client.clock(call_within(SILENCE), ().into());
             let dial = || self.dial(link).map(|dialled| dialled.ok().flatten());
             let replacement = tokio::select! {
                 () = calls => None,
@@ -246,7 +246,7 @@ impl Cluster {
     async fn compare_clocks(&self, link: &Link) {
         loop {
             link.read_clock(|| self.uptime(), DIAL_TIMEOUT).await;
-            // Only now: a node that serves has to know what time it is (R12).
+            // The link counts as tried only now, because a node needs its peers' clocks before it serves (R12).
             link.tried.send_replace(true);
             self.wait_before_reading_clocks().await;
         }
@@ -266,7 +266,7 @@ impl Cluster {
     /// alone may be wrong: a few datagrams were lost, or somebody has forged them.
     async fn peer_gone<P>(&self, peer: NodeId, nonce: u64, liveness: &Liveness, ping: impl Fn() -> P)
     where
-        P: Future<Output = Result<u64, RpcError>>,
+        P: Future<Output = Result<WithOptions<u64>, RpcError>>,
     {
         loop {
             tokio::select! {
@@ -292,8 +292,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when gossip shows the peer in another run. What gossip said before the call may be out of date, so it does
-    /// not count.
+    /// Returns when gossip shows the peer in another run. The run that gossip shows at the start may be out of date, so
+    /// only a change counts.
     async fn peer_restarted(&self, peer: NodeId, nonce: u64) {
         let mut gossip = self.watch_gossip();
         let at_first = gossip.borrow().peer(peer).map(|peer| peer.announcement.run.nonce);
@@ -324,13 +324,13 @@ impl Cluster {
             registered.is_some_and(|registered| registered != directory)
         };
         if rings.wait_for(is_replaced).await.is_err() {
-            // This node, which is borrowed here, holds the sender.
+            // This cannot happen, because `self` holds the sender.
             std::future::pending::<()>().await;
         }
     }
 
-    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once most peers have,
-    /// the counters of earlier runs are safe to continue (R3).
+    /// A peer records this run before it welcomes the connection, unless its welcome says otherwise. Once a majority of the
+    /// peers has recorded the run, the counters of earlier runs are safe to continue (R3).
     fn note_run_recorded(&self, by: NodeId) {
         let others = self.store.layout().map_or(0, |layout| layout.members().len().saturating_sub(1));
         if self.count_run_recorded(by) == others / 2 + 1 {

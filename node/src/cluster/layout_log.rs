@@ -219,7 +219,7 @@ impl Cluster {
     async fn learn_gc_rounds_over(&self, peer: NodeId) {
         let (Ok(ring), Some(link)) = (self.serving_ring(), self.links.get(peer, Class::Peer)) else { return };
         let epoch = ring.epoch();
-        let call = |client: Arc<PeerClient>, context| async move { client.rounds_over(context, epoch).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.gc_fences(context, epoch.into()).await };
         match link.call(Trace::random(), GC_CALL_TIMEOUT, call).await.and_then(|reply| reply.map_err(peer_failure)) {
             Ok(over) => drop(self.store.learn_rounds_over(epoch, &over)),
             Err(failure) => tracing::debug!(%peer, %failure, "cannot learn which GC rounds have ended"),

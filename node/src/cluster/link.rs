@@ -1,25 +1,28 @@
 //! A connection to a peer and the calls made over it.
 //!
-//! A call needs an established connection. Without one it fails at once as unreachable, so that nobody waits for a dead
-//! node. The link is dialled again in the background (`dialler.rs`), also beside a connection that has fallen silent.
+//! A call needs an established connection. Without a connection it fails at once as unreachable, so that nobody waits for
+//! a dead node. `dialler.rs` replaces a connection that has ended or fallen silent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use starling_core::clock::Clock;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{NodeName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
-use starling_core::tombstone_gc::GcFence;
+use starling_core::ring::Epoch;
 use starling_core::wall::WallTime;
+use starling_proto::calls::not_understood;
 use starling_proto::connection::calls_at_once;
 use starling_proto::control::RecentRequests;
+use starling_proto::data::WithOptions;
 use starling_proto::hello::{Class, Features};
 use starling_proto::liveness::Liveness;
-use starling_proto::peer::{Digest, PeerClient, PeerError, Read, Store, StoreRead};
+use starling_proto::peer::{Content, PeerClient, PeerError, Read, ReadReply, Reply, Store};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, RpcError};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -130,40 +133,40 @@ impl Link {
         self.recent.count(Instant::now())
     }
 
-    /// The peer's copy of a key.
+    /// The peer's copy of a key. An object that is too large for this connection is read over the bulk connection.
     pub async fn read(
         &self,
-        request: Read,
+        epoch: Epoch,
+        key: ObjectKey,
         trace: Trace,
         timeout: Duration,
     ) -> Result<(ReplicaState, Option<Object>), Failure> {
-        let begun = Instant::now();
-        match (self.read_here(request.clone(), trace, timeout).await, &self.bulk) {
+        let (request, begun) = (Read { epoch, key, digest_only: false }, Instant::now());
+        let reply = match (self.send_read(request.clone(), trace, timeout).await, &self.bulk) {
             (Err(Failure::Refused(Refusal::TooLarge)), Some(bulk)) => {
-                bulk.read_here(request, trace, timeout.saturating_sub(begun.elapsed())).await
+                bulk.send_read(request, trace, timeout.saturating_sub(begun.elapsed())).await?
             }
-            (reply, _) => reply,
-        }
+            (reply, _) => reply?,
+        };
+        let object = reply.content.map(|content| content.into_object().ok_or(Failure::Refused(Refusal::Damaged)));
+        Ok((reply.state, object.transpose()?))
     }
 
     /// The clock of the peer's copy of a key.
-    pub async fn read_digest(&self, request: Read, trace: Trace, timeout: Duration) -> Result<Digest, Failure> {
-        if !self.features().include(Features::DIGEST_READS) {
-            return Box::pin(self.read(request, trace, timeout)).await.map(Digest::of);
-        }
-        let call = |client: Arc<PeerClient>, context| async move { client.read_digest(context, request).await };
-        self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)
-    }
-
-    async fn read_here(
+    pub async fn read_digest(
         &self,
-        request: Read,
+        epoch: Epoch,
+        key: ObjectKey,
         trace: Trace,
         timeout: Duration,
-    ) -> Result<(ReplicaState, Option<Object>), Failure> {
-        let call = |client: Arc<PeerClient>, context| async move { client.read(context, request).await };
-        let reply = self.timed(&self.reads, trace, timeout, call).await?;
-        reply.map(|reply| (reply.standing, reply.object)).map_err(peer_failure)
+    ) -> Result<(ReplicaState, Option<Clock>), Failure> {
+        let reply = self.send_read(Read { epoch, key, digest_only: true }, trace, timeout).await?;
+        Ok((reply.state, reply.content.map(Content::into_clock)))
+    }
+
+    async fn send_read(&self, request: Read, trace: Trace, timeout: Duration) -> Result<ReadReply, Failure> {
+        let call = |client: Arc<PeerClient>, context| async move { client.read(context, request.into()).await };
+        self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)
     }
 
     /// Whether the peer can receive an object.
@@ -173,28 +176,19 @@ impl Link {
 
     fn carrier_of(&self, key: &ObjectKey, object: &Object) -> Option<&Link> {
         let links = [Some(self), self.bulk.as_deref()];
-        links.into_iter().flatten().find(|link| Capacity::of(link.class, link.features()).takes(key, object))
+        links.into_iter().flatten().find(|link| Capacity::of(link.class).takes(key, object))
     }
 
-    /// Those of the run that was connected last. Before the first connection, a call fails as unreachable in any case.
+    /// The features of the peer's run that was connected last.
     pub fn features(&self) -> Features {
         Features(self.features.load(Ordering::Relaxed))
     }
 
-    /// Sends an object that the peer merges; success means durable. Large objects get an extra second for each MiB.
-    /// `gc_fence`: the rounds of tombstone GC that had ended in its partition before it was read (R11).
-    pub async fn store(
-        &self,
-        request: Store,
-        gc_fence: GcFence,
-        trace: Trace,
-        timeout: Duration,
-    ) -> Result<(), Failure> {
+    /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
+    pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
         let timeout = timeout + Duration::from_secs(request.object.value_bytes() as u64 >> 20);
-        let call = |client: Arc<PeerClient>, context| async move {
-            client.store_read(context, StoreRead { store: request, over: gc_fence }).await
-        };
+        let call = |client: Arc<PeerClient>, context| async move { client.store(context, request.into()).await };
         link.timed(&link.writes, trace, timeout, call).await?.map_err(peer_failure)
     }
 
@@ -207,7 +201,7 @@ impl Link {
     /// Reads the peer's clock. `uptime` is the time since the start of this node, by a clock that nobody can set.
     pub async fn read_clock(&self, uptime: impl Fn() -> Duration, timeout: Duration) {
         let before = uptime();
-        let call = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
         if let Ok(theirs) = self.call(Trace::random(), timeout, call).await {
             let midway = before + uptime().saturating_sub(before) / 2;
             self.clock_at_start.store(wall_at_start(WallTime(theirs), midway), Ordering::Relaxed);
@@ -220,7 +214,7 @@ impl Link {
         Some(self.clock_at_start.load(Ordering::Relaxed)).filter(|at_start| *at_start != UNKNOWN_CLOCK)
     }
 
-    /// Any call on the established connection.
+    /// Makes any call on the established connection, and returns the body of the reply.
     pub async fn call<T, F>(
         &self,
         trace: Trace,
@@ -228,7 +222,7 @@ impl Link {
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
     ) -> Result<T, Failure>
     where
-        F: Future<Output = Result<T, RpcError>>,
+        F: Future<Output = Result<WithOptions<T>, RpcError>>,
     {
         self.counted_call(trace, timeout, call, |_| true).await
     }
@@ -242,7 +236,7 @@ impl Link {
         is_served: impl FnOnce(&T) -> bool,
     ) -> Result<T, Failure>
     where
-        F: Future<Output = Result<T, RpcError>>,
+        F: Future<Output = Result<WithOptions<T>, RpcError>>,
     {
         let client = self.client.load_full().ok_or(Failure::Unreachable)?;
         let _permit = self.in_flight.try_acquire().map_err(|_| Failure::Refused(Refusal::Overloaded))?;
@@ -250,7 +244,8 @@ impl Link {
             return Err(Failure::Unreachable);
         }
         let mut in_flight = self.recent.begin_call();
-        let reply = call(client, trace.call_within(timeout)).await.map_err(|error| rpc_failure(&error));
+        let reply = call(client, trace.call_within(timeout)).await;
+        let reply = reply.map(|reply| reply.body).map_err(|error| rpc_failure(&error));
         in_flight.is_served = match &reply {
             Ok(reply) => Some(is_served(reply)),
             Err(Failure::Refused(_)) => Some(false),
@@ -281,7 +276,7 @@ impl Link {
         call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
     ) -> Result<Result<T, PeerError>, Failure>
     where
-        F: Future<Output = Result<Result<T, PeerError>, RpcError>>,
+        F: Future<Output = Result<Reply<T>, RpcError>>,
     {
         let is_served = |reply: &Result<T, PeerError>| !matches!(reply, Err(PeerError::Refused(Refusal::Overloaded)));
         let begun = Instant::now();
@@ -310,9 +305,14 @@ pub fn peer_failure(error: PeerError) -> Failure {
 }
 
 fn rpc_failure(error: &RpcError) -> Failure {
+    if let Some(reason) = not_understood(error) {
+        // Nothing was done, so a fallback can take the peer's place.
+        tracing::warn!(reason, "a peer does not understand a request");
+        return Failure::Unreachable;
+    }
     match error {
         RpcError::DeadlineExceeded => Failure::NoAnswer,
-        // tarpc itself answers only that the service has too many requests in flight.
+        // The only other error of the server is that the connection has too many calls in flight.
         RpcError::Server(_) => Failure::Refused(Refusal::Overloaded),
         RpcError::Shutdown | RpcError::Send(_) | RpcError::Channel(_) => Failure::Disconnected,
     }
@@ -320,8 +320,9 @@ fn rpc_failure(error: &RpcError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use starling_proto::calls;
+    use starling_proto::hello::PROTOCOLS;
     use starling_proto::liveness::WhenIdle;
+    use starling_proto::peer::spawn_client;
 
     use super::*;
 
@@ -329,11 +330,11 @@ mod tests {
     async fn after_many_unanswered_calls_only_a_probe_still_waits() {
         let link = Link::new(NodeId(2), "n2".parse().unwrap(), Class::Peer, None);
         let (near, _says_nothing) = tokio::io::duplex(1 << 20);
-        let (caller, calls) = calls::client::open(near, Class::Peer);
+        let (client, calls) = spawn_client(near, Class::Peer, PROTOCOLS.newest);
         tokio::spawn(calls);
-        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
+        link.connect(client, &Liveness::new(WhenIdle::Ping), 1, Features::ALL);
         let call = |timeout| {
-            let call = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
+            let call = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
             link.call(Trace::random(), timeout, call)
         };
         let hasty = futures::future::join_all((0..20).map(|_| call(Duration::from_millis(1)))).await;

@@ -52,7 +52,7 @@ pub struct Cluster {
     pub down_since: DownSince,
     started: Instant,
     names: Arc<Names>,
-    /// Newer than those in the store while the disk is full or slow.
+    /// The last addresses of the members. They are newer than the stored addresses while the disk is full or slow.
     last_addresses: ArcSwap<BTreeMap<NodeId, SocketAddr>>,
     /// Looks up the names that nodes advertise.
     network: Arc<dyn Network>,
@@ -140,8 +140,7 @@ impl Cluster {
     }
 
     /// Whether a node can probably be reached: gossip says so, or this node is connected to a run of it that gossip
-    /// has not seen alive yet. What gossip says of an earlier run, such as that it was leaving, does not apply to the new
-    /// one.
+    /// has not seen alive yet. Gossip about an earlier run, such as that it was leaving, does not apply to the new run.
     ///
     /// The connection has to answer. If the run dies before gossip has seen it, gossip never declares it dead, and TCP
     /// keeps the connection for a quarter of an hour.
@@ -157,15 +156,18 @@ impl Cluster {
         node == self.id() || is_willing || (has_new_run() && answers())
     }
 
-    /// Whether this node is connected to a run of a node from which gossip has not said yet for whom it holds hints.
+    /// Whether the connected run of a node is so new that gossip has not yet announced the targets of its hints.
     pub fn may_hold_unknown_hints(&self, node: NodeId) -> bool {
         let view = self.view();
         let known_run = view.peer(node).filter(|peer| peer.alive).map(|peer| peer.announcement.run.nonce);
         self.connected_run(node).is_some_and(|run| Some(run) != known_run)
     }
 
-    /// A member whose build lacks these features, by gossip or by its connection, which may know it sooner. A member that is
-    /// down and unknown does not count, because writes have to stay possible without it.
+    /// A member whose build lacks these features. Refuse a new kind of data while there is such a member, because that member
+    /// could not decode it.
+    ///
+    /// Checks gossip first, then the open connections, which may be more current. A member that is down and unknown to gossip does
+    /// not count, because writes have to stay possible without it.
     pub fn member_without(&self, features: Features) -> Option<NodeName> {
         let view = self.view();
         let mut lacking = view.peers.values().filter(|peer| !Features(peer.announcement.features).include(features));

@@ -182,7 +182,7 @@ impl DataService for Data {
 
     async fn keys(self, context: CallContext, keys: KeysRequest) -> Result<WithOptions<KeysPage>, RequestError> {
         let page = self.list(context, Verb::ListKeys, |coordinator, request| coordinator.list_keys(request, keys));
-        page.await.map(WithOptions::new)
+        page.await.map(WithOptions::from)
     }
 
     async fn buckets(
@@ -193,17 +193,17 @@ impl DataService for Data {
         let mut buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
         let rights = self.node.security.rights(&self.caller);
         buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
-        Ok(WithOptions::new(buckets))
+        Ok(WithOptions::from(buckets))
     }
 
     async fn locate(self, context: CallContext, locate: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
         let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
         let span = self.span("locate", &context);
-        Ok(WithOptions::new(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
+        Ok(WithOptions::from(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
     }
 
     async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {
         let rights = self.node.security.rights(&self.caller);
-        Ok(WithOptions::new(self.node.cluster.serving_ring()?.read().with_rules_of(|bucket| rights.sees(bucket))))
+        Ok(WithOptions::from(self.node.cluster.serving_ring()?.read().with_rules_of(|bucket| rights.sees(bucket))))
     }
 }

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use starling_proto::hello::{Class, Hello, HelloError, HelloRefused};
+use starling_proto::hello::{self, Class, Hello, HelloError, HelloRefused};
 use starling_proto::login;
 use starling_proto::network::BoxedStream;
 use starling_security::{Port, SecurityError, sniff};
 
 use crate::config::TlsMode;
 use crate::node::Node;
-use crate::server::plain_text;
+use crate::server::compat::plain_text;
 use crate::support::security::{Caller, Security};
 
 /// The stream that carries the hello, and who is at its other end. None if the connection was refused.
@@ -20,13 +20,19 @@ pub async fn log_in(
 ) -> Result<Option<(BoxedStream, Caller)>, HelloError> {
     let Some(tls) = security.tls() else { return Ok(Some((stream, security.anonymous(from)))) };
     // A port scanner or a load balancer may close the connection without a byte.
-    let Ok((stream, is_tls)) = sniff(stream).await else { return Ok(None) };
+    let Ok((mut stream, is_tls)) = sniff(stream).await else { return Ok(None) };
     if !is_tls && security.mode() == TlsMode::Prefer {
         return Ok(Some((stream, security.anonymous(from))));
     }
     if !is_tls {
         security.refuse_connection(from, "it uses plain text, and this node requires TLS");
-        return plain_text::turn_away(stream).await.map(|()| None);
+        let hello = hello::accept(&mut stream).await?;
+        if plain_text::knows_tls(&hello) {
+            hello::answer(&mut stream, &Err(HelloRefused::NeedsTls)).await?;
+        } else {
+            plain_text::turn_away(stream, &hello).await?;
+        }
+        return Ok(None);
     }
     let (mut stream, handshake) = tls.accept(stream, Port::Native).await.map_err(|error| match error {
         SecurityError::Broken(error) => HelloError::Io(error),
@@ -41,8 +47,8 @@ pub async fn log_in(
     Ok(caller.ok().map(|caller| (stream, caller)))
 }
 
-/// Only a node may introduce itself as one, and only as the one that its certificate names. With a shared certificate it
-/// may take any name, but the name still has to fit its id.
+/// Only a node may introduce itself as one, and only as the one that its certificate names. With a shared certificate a
+/// node may take any name, but the name still has to match its id.
 pub fn refusal_of_claim(node: &Node, caller: &Caller, hello: &Hello) -> Option<HelloRefused> {
     let claims_to_be_a_node = hello.from.is_some() || matches!(hello.class, Class::Peer | Class::Bulk);
     if claims_to_be_a_node && node.security.authorize_peer(caller, "connect").is_err() {

@@ -6,7 +6,6 @@ mod control_service;
 mod data_service;
 mod login;
 mod peer_service;
-mod plain_text;
 mod rights;
 
 use std::net::SocketAddr;
@@ -18,13 +17,14 @@ use starling_core::ids::{ClusterId, NodeId, RunVerdict};
 use starling_core::layout::MAX_MEMBERS;
 use starling_core::report::Refusal;
 use starling_core::ring::Membership;
+use starling_proto::BUILD;
+use starling_proto::compat::{PROTOCOL, releases};
 use starling_proto::connection::{ReceiveBudget, channel, drive};
 use starling_proto::control::NodeStanding;
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello,
 };
 use starling_proto::network::{BoxedStream, ByteStream, Listener};
-use starling_proto::{BUILD, calls};
 use starling_storage::StoreError;
 use tarpc::server::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -43,13 +43,13 @@ use crate::support::security::Caller;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that have not sent a hello yet. At the limit, the oldest one is closed.
 pub const MAX_HANDSHAKES: usize = 256;
-/// With TLS and a login, a handshake is closed only after this time, or clients that connect at once would end each other's.
+/// With TLS, a handshake is evicted only after this time. Otherwise clients that connect at once would evict each other.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
-/// For each other member one of class peer, one of class bulk, and a short one of class control. Clients cannot keep a peer out.
+/// Each other member has a peer, a bulk and a short control connection. This limit is separate, so clients cannot lock out a peer.
 const MAX_PEER_CONNECTIONS: usize = 3 * MAX_MEMBERS;
-/// Clients cannot keep an operator out either. A user who may not operate counts as a client.
+/// Operators have a separate limit too. A user without the permission `operate` counts as a client.
 pub const MAX_CONTROL_CONNECTIONS: usize = 64;
-/// Refused connections get one line of the log in this time.
+/// Refused connections are logged at most once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Server {
@@ -74,13 +74,12 @@ struct Accepted {
     stream: BoxedStream,
     caller: Caller,
     class: Class,
+    protocol: u16,
     slot: Slot,
     /// The node at the other end, unless it is a client.
     node: Option<NodeId>,
     /// The cluster that the other side belongs to, if it knows one.
     cluster: Option<ClusterId>,
-    features: Features,
-    protocol: u16,
 }
 
 /// Accepts connections until the node stops.
@@ -148,7 +147,7 @@ impl Server {
     }
 
     async fn serve_calls(&self, accepted: Accepted) {
-        let Accepted { stream, caller, class, slot, node, cluster, features, protocol } = accepted;
+        let Accepted { stream, caller, class, protocol, slot, node, cluster } = accepted;
         match (class, slot) {
             (Class::Data, Slot::Client(slot)) => {
                 let evicted = slot.evicted.clone();
@@ -161,18 +160,9 @@ impl Server {
             }
             (Class::Peer | Class::Bulk, _slot) => {
                 let (Some(node), Some(cluster)) = (node, cluster) else { return };
-                let service =
-                    Peer::new(&self.node, node, cluster, Capacity::of(class, features), self.peer_budget.unsent());
-                // A peer reads this node's clock as soon as it uses a connection.
-                let mut is_first = class == Class::Peer;
-                let handle = |context, request| {
-                    if std::mem::take(&mut is_first) {
-                        self.node.health.note_call(node);
-                    }
-                    service.clone().answer(context, request)
-                };
+                let service = Peer::new(&self.node, node, cluster, Capacity::of(class), self.peer_budget.unsent());
                 tokio::select! {
-                    () = calls::server::serve(stream, class, &self.peer_budget, handle) => {}
+                    () = service.serve_connection(stream, class, protocol, &self.peer_budget) => {}
                     () = self.node.cluster.cluster_id_changed(cluster) => {}
                 }
             }
@@ -187,7 +177,7 @@ impl Server {
 
     async fn serve_control(&self, stream: impl ByteStream, caller: Caller, protocol: u16) {
         let service = Control::new(&self.node, caller);
-        if protocol == starling_proto::compat::PROTOCOL {
+        if protocol == PROTOCOL {
             let answer = tarpc::server::serve(move |_, request| compat::control::answer(service, request));
             drive(channel(stream, Class::Control, &self.client_budget).execute(answer)).await;
         } else {
@@ -207,16 +197,20 @@ impl Server {
             return Ok(None);
         };
         let hello = hello::accept(&mut stream).await?;
-        // From here on, delays are caused by this node.
+        // Further delays are caused by this node, so the handshake can no longer be evicted.
         drop(handshake);
-        // The claim comes first: `refusal` records the run of a peer.
+        if let Some(refusal) = releases::refusal_of_dialer(&hello) {
+            self.log_refused(&releases::UPGRADE_PATH);
+            return hello::answer(&mut stream, &Err(refusal)).await.map(|()| None);
+        }
+        // The dialer's claimed identity is checked first, because `refusal` records the run of a peer.
         let refused = match login::refusal_of_claim(&self.node, &caller, &hello) {
             None => refusal(&self.node.cluster, &hello).await,
             refused => refused,
         };
         let slot = match refused {
             Some(refusal) => Err(refusal),
-            // Only now: a refused connection must not replace another one.
+            // The slot is taken last, so that a refused connection does not evict another connection.
             None => self.slot_for(hello.class, &caller).ok_or(HelloRefused::Busy),
         };
         let slot = match slot {
@@ -237,21 +231,13 @@ impl Server {
             protocol,
             cluster: store.cluster(),
             node: self.node.cluster.node_identity(),
-            features: if is_unrecorded { Features::ALL.with(Features::UNRECORDED_RUN) } else { Features::ALL },
+            features: Features::ALL,
             build: BUILD.to_owned(),
         };
+        let welcome = if is_unrecorded { welcome.with_unrecorded_run() } else { welcome };
         hello::answer(&mut stream, &Ok(welcome)).await?;
-        let Hello { class, cluster, from, features, .. } = hello;
-        Ok(Some(Accepted {
-            stream,
-            caller,
-            class,
-            slot,
-            node: from.map(|from| from.node),
-            cluster,
-            features,
-            protocol,
-        }))
+        let Hello { class, cluster, from, .. } = hello;
+        Ok(Some(Accepted { stream, caller, class, protocol, slot, node: from.map(|from| from.node), cluster }))
     }
 
     fn slot_for(&self, class: Class, caller: &Caller) -> Option<Slot> {
@@ -303,7 +289,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
             Some(HelloRefused::OtherCluster(ours))
         }
         Class::Peer | Class::Bulk => match &hello.from {
-            Some(from) => peer_refusal(cluster, from, hello.features).await,
+            Some(from) => peer_refusal(cluster, from, hello.protocols.newest).await,
             None => Some(HelloRefused::NotAMember),
         },
     }
@@ -311,7 +297,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
 
 /// A peer has to be a member with its registered directory, in a run that is not older than the last known one. The run
 /// is recorded durably before the peer is accepted (R3). If a full disk prevents that, the welcome says so.
-async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, features: Features) -> Option<HelloRefused> {
+async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, protocol: u16) -> Option<HelloRefused> {
     if matches!(cluster.standing(), NodeStanding::Excluded(_) | NodeStanding::Failed(_)) {
         return Some(HelloRefused::Retired);
     }
@@ -329,9 +315,9 @@ async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, features: Features
             tracing::warn!(peer = %from.node, name = %from.name, "refused a peer on an old copy of its directory");
             Some(HelloRefused::OldCopy { remembered: cluster.store.last_run_of(run.directory).unwrap_or(run) })
         }
-        // A node of an earlier release would count any welcome as a record of its run.
+        // Protocol 1 cannot tell the peer that its run is not recorded.
         Err(StoreError::Refused(Refusal::DiskFull))
-            if features.include(Features::UNRECORDED_RUN) && cluster.store.last_run_of(run.directory) == Some(run) =>
+            if protocol > PROTOCOL && cluster.store.last_run_of(run.directory) == Some(run) =>
         {
             None
         }

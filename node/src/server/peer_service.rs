@@ -1,15 +1,15 @@
 //! The peer service: translates the calls of other nodes for this node's services.
 //!
-//! A handler is dropped at the caller's deadline. A change that the store's writer has started by then continues. One
-//! that it has not started is never applied.
+//! A handler is dropped at the caller's deadline. A change that the store's writer has started by then continues. A
+//! change that has not started is never applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use starling_core::get::ReplicaState;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -20,24 +20,26 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
 use starling_core::tree::Answer;
-use starling_proto::CallContext;
-use starling_proto::compat::data::{ConditionalPut, Put, PutReply};
-use starling_proto::connection::UnsentAnswers;
-use starling_proto::data::{PutRequest, RequestError, Ttl};
+use starling_proto::calls::server::serve;
+use starling_proto::compat::PROTOCOL;
+use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
+use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
+use starling_proto::hello::Class;
+use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
-    Accept, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, PeerService,
+    Accept, Compare, Content, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
-    Store, StoreRead, VoteRefused,
+    Store, VoteRefused,
 };
 use starling_proto::trace::{SpanKind, Trace};
+use starling_proto::{CallContext, ServerError};
 use starling_storage::StoreError;
-use tarpc::ServerError;
-use tarpc::server::Serve as _;
 use tracing::{Instrument, Span};
 
 use crate::cluster::capacity::Capacity;
 use crate::local_store::listing::{ScanLimits, list_partitions, stored_buckets};
 use crate::node::Node;
+use crate::server::compat;
 use crate::services::tombstone_gc::epoch_of;
 use crate::support::telemetry::tracer::OpenSpan;
 
@@ -46,8 +48,8 @@ pub struct Peer {
     node: Arc<Node>,
     /// The node at the other end.
     from: NodeId,
-    /// The id of the cluster when the connection was made. A node that has another id now may have another layout log
-    /// of the same length.
+    /// The id of the cluster when the connection was made. If the id has changed since, the peer may have another layout
+    /// log of the same length.
     cluster: ClusterId,
     capacity: Capacity,
     unsent: Arc<UnsentAnswers>,
@@ -64,34 +66,170 @@ impl Peer {
         Peer { node: Arc::clone(node), from, cluster, capacity, unsent }
     }
 
-    /// Answers a call. The future of tarpc's `serve` is as large as that of the largest method, so the frequent ones get
-    /// their own.
-    pub fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
-        match request {
-            Request::ReadDigest { request } => {
-                self.read_digest(context, request).map(|reply| Ok(Response::ReadDigest(reply))).boxed()
+    /// Answers the calls of a connection until it closes.
+    pub async fn serve_connection(&self, stream: BoxedStream, class: Class, protocol: u16, budget: &ReceiveBudget) {
+        // A peer reads this node's clock as soon as it uses a connection, so the first call shows that its requests arrive.
+        let mut is_first = class == Class::Peer;
+        let mut service = || {
+            if std::mem::take(&mut is_first) {
+                self.node.health.note_call(self.from);
             }
-            Request::StoreRead { request } => {
-                self.store_read(context, request).map(|reply| Ok(Response::StoreRead(reply))).boxed()
-            }
-            other => self.serve().serve(context, other).boxed(),
+            self.clone()
+        };
+        if protocol == PROTOCOL {
+            serve(stream, class, budget, |context, request| compat::peer::answer(service(), context, request).boxed())
+                .await;
+        } else {
+            serve(stream, class, budget, |context, request| service().answer(context, request)).await;
         }
     }
 
-    async fn read_copy(
-        &self,
-        context: &CallContext,
-        Read { epoch, key }: Read,
-    ) -> Result<(ReplicaState, Option<Object>), PeerError> {
-        self.ring(epoch).await?;
-        tracing::debug!(?key, "reading a copy");
-        let step = self.step("read", context);
-        let copy = self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error);
-        step.end_with(&copy);
-        copy
+    /// Each method is boxed separately. One future for all methods would be as large as the largest method.
+    fn answer(self, context: CallContext, request: Request) -> BoxFuture<'static, Result<Response, ServerError>> {
+        match request {
+            Request::Read { request } => respond(Response::Read, self.read(context, request.body)),
+            Request::Store { request } => respond(Response::Store, self.store(context, request.body)),
+            Request::Forward { request } => respond(Response::Forward, self.forward(context, request.body)),
+            Request::Offer { request } => respond(Response::Offer, self.offer(context, request.body)),
+            Request::List { request } => respond(Response::List, self.list(context, request.body)),
+            Request::Buckets { request } => respond(Response::Buckets, self.buckets(context, request.body)),
+            Request::Clock { .. } => respond(Response::Clock, ready(self.clock())),
+            Request::Prepare { request } => respond(Response::Prepare, self.prepare(request.body)),
+            Request::Accept { request } => respond(Response::Accept, self.accept(request.body)),
+            Request::Progress { .. } => respond(Response::Progress, ready(self.progress())),
+            Request::Pull { request } => respond(Response::Pull, self.pull(context, request.body)),
+            Request::Compare { request } => respond(Response::Compare, self.compare(context, request.body)),
+            Request::Fetch { request } => respond(Response::Fetch, self.fetch(context, request.body)),
+            Request::GcFences { request } => respond(Response::GcFences, self.gc_fences(request.body)),
+            Request::GcStep { request } => respond(Response::GcStep, self.gc_step(context, request.body)),
+        }
     }
 
-    /// The ring, if this node serves in the caller's epoch. If it is behind, it first fetches the newer entries from
+    pub async fn read(
+        self,
+        context: CallContext,
+        Read { epoch, key, digest_only }: Read,
+    ) -> Result<ReadReply, PeerError> {
+        let span = self.span("read", &context);
+        async move {
+            self.ring(epoch).await?;
+            tracing::debug!(?key, "reading a copy");
+            let (step, key_bytes) = (self.step("read", &context), key.key().len());
+            let copy = self.node.cluster.store.read_copy(epoch, key).await.map_err(peer_error);
+            step.end_with(&copy);
+            let (state, object) = copy?;
+            if !digest_only {
+                self.check_room(key_bytes, object.as_ref().map_or(0, Object::value_bytes))?;
+            }
+            Ok(ReadReply { state, content: object.map(|object| Content::of(object, digest_only)) })
+        }
+        .instrument(span)
+        .await
+    }
+
+    pub async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
+        let span = self.span("store", &context);
+        async move {
+            let Store { epoch, key, object, role, gc_fence } = request;
+            self.ring(epoch).await?;
+            tracing::debug!(?key, ?role, "storing a copy");
+            let step = self.step("store", &context);
+            let stored = self.node.replica.store(epoch, gc_fence, key, object, role).await.map_err(peer_error);
+            step.end_with(&stored);
+            stored
+        }
+        .instrument(span)
+        .await
+    }
+
+    pub async fn forward(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
+        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "forwarded put",
+            request = %put.request_id, trace = %Trace::of_call(&context));
+        async move {
+            self.check_cluster().map_err(RequestError::Refused)?;
+            let step = self.step("coordinate", &context);
+            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+            let written = Arc::clone(&self.node.coordinator).put_forwarded(request, put).await;
+            step.end_with(&written);
+            written
+        }
+        .instrument(span)
+        .await
+    }
+
+    pub async fn offer(self, context: CallContext, request: Offer) -> Result<OfferReply, PeerError> {
+        self.ring(request.epoch).await?;
+        let span = self.span("offer", &context);
+        let wanted = self.node.replica.wanted(request).instrument(span.clone()).await;
+        Ok(OfferReply { wanted: wanted.map_err(|error| span.in_scope(|| peer_error(error)))? })
+    }
+
+    pub async fn list(self, context: CallContext, request: List) -> Result<ListReply, PeerError> {
+        self.ring(request.epoch).await?;
+        let (span, epoch) = (self.span("list", &context), request.epoch);
+        let scan = ScanLimits::new(context.deadline, self.node.cluster.store.wall(), Instant::now);
+        let listed = self.node.cluster.store.read_in(epoch, move |store| list_partitions(store, &request, &scan)).await;
+        listed.map_err(|error| span.in_scope(|| peer_error(error)))
+    }
+
+    pub async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
+        let ring = self.ring(epoch).await?;
+        let span = self.span("buckets", &context);
+        let listed = self.node.cluster.store.read_in(epoch, move |store| stored_buckets(store, ring.read())).await;
+        listed.map_err(|error| span.in_scope(|| peer_error(error)))
+    }
+
+    pub fn clock(&self) -> u64 {
+        self.node.cluster.store.wall().0
+    }
+
+    pub async fn prepare(self, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
+        self.catch_up_to(request.epoch).await;
+        let Prepare { epoch, ballot } = request;
+        self.node.proposer.vote(move |store| store.promise(self.cluster, epoch, ballot)).await
+    }
+
+    pub async fn accept(self, request: Accept) -> Result<(), VoteRefused> {
+        self.catch_up_to(request.epoch).await;
+        let Accept { epoch, ballot, decree } = request;
+        self.node.proposer.vote(move |store| store.accept(self.cluster, epoch, ballot, decree)).await
+    }
+
+    pub fn progress(&self) -> Result<Progress, PeerError> {
+        self.check_cluster().map_err(PeerError::Refused)?;
+        self.node.cluster.store.progress().map_err(peer_error)
+    }
+
+    pub async fn pull(self, context: CallContext, request: PullPage) -> Result<PulledPage, PeerError> {
+        self.ring(request.epoch).await?;
+        let span = self.span("pull", &context);
+        self.node.streaming.answer_pull(self.from, request, self.capacity).instrument(span).await
+    }
+
+    pub async fn compare(self, context: CallContext, request: Compare) -> Result<Vec<Answer>, PeerError> {
+        self.ring(request.epoch).await?;
+        let span = self.span("compare", &context);
+        self.node.tree_sync.answer_exchange(request).instrument(span).await
+    }
+
+    pub async fn fetch(self, context: CallContext, request: Fetch) -> Result<Fetched, PeerError> {
+        self.ring(request.epoch).await?;
+        let span = self.span("fetch", &context);
+        self.node.tree_sync.answer_fetch(request, self.capacity).instrument(span).await
+    }
+
+    pub async fn gc_fences(self, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {
+        self.ring(epoch).await?;
+        Ok(self.node.cluster.store.fences().all(epoch))
+    }
+
+    pub async fn gc_step(self, context: CallContext, request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError> {
+        let ring = self.ring(epoch_of(&request)).await?;
+        let span = self.span("gc_step", &context);
+        self.node.tombstone_gc.take_part(&ring, request).instrument(span).await.map_err(peer_error)
+    }
+
+    /// The ring, if this node serves in the caller's epoch. If this node is behind, it first fetches the newer entries from
     /// the caller.
     async fn ring(&self, epoch: Epoch) -> Result<Arc<Ring>, PeerError> {
         let mut ring = self.node.cluster.serving_ring()?;
@@ -120,19 +258,15 @@ impl Peer {
         }
     }
 
-    async fn coordinate(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
-        let span = tracing::debug_span!(parent: self.node.cluster.tasks.span(), "forwarded put",
-            request = %put.request_id, trace = %Trace::of_call(&context));
-        async move {
-            self.check_cluster().map_err(RequestError::Refused)?;
-            let step = self.step("coordinate", &context);
-            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
-            let written = Arc::clone(&self.node.coordinator).put_forwarded(request, put).await;
-            step.end_with(&written);
-            written.map(PutReply::from)
+    /// Whether an object fits into one message, and into the memory for answers that are not sent yet.
+    fn check_room(&self, key_bytes: usize, value_bytes: usize) -> Result<(), PeerError> {
+        if key_bytes + value_bytes > self.capacity.payload {
+            return Err(PeerError::Refused(Refusal::TooLarge));
         }
-        .instrument(span)
-        .await
+        if !self.unsent.has_room_for(value_bytes) {
+            return Err(PeerError::Refused(Refusal::Overloaded));
+        }
+        Ok(())
     }
 
     /// This node's part in the trace of a client's request.
@@ -145,121 +279,11 @@ impl Peer {
     }
 }
 
-impl PeerService for Peer {
-    async fn read(self, context: CallContext, request: Read) -> Result<ReadReply, PeerError> {
-        let (standing, object) =
-            self.read_copy(&context, request.clone()).instrument(self.span("read", &context)).await?;
-        if object.as_ref().is_some_and(|object| !self.capacity.takes(&request.key, object)) {
-            return Err(PeerError::Refused(Refusal::TooLarge));
-        }
-        if !self.unsent.has_room_for(object.as_ref().map_or(0, Object::value_bytes)) {
-            return Err(PeerError::Refused(Refusal::Overloaded));
-        }
-        Ok(ReadReply { standing, object })
-    }
-
-    async fn read_digest(self, context: CallContext, request: Read) -> Result<Digest, PeerError> {
-        self.read_copy(&context, request).instrument(self.span("read", &context)).await.map(Digest::of)
-    }
-
-    async fn store(self, context: CallContext, request: Store) -> Result<(), PeerError> {
-        self.store_read(context, StoreRead { store: request, over: GcFence(0) }).await
-    }
-
-    async fn store_read(self, context: CallContext, request: StoreRead) -> Result<(), PeerError> {
-        let span = self.span("store", &context);
-        async move {
-            let StoreRead { store: Store { epoch, key, object, role }, over: gc_fence } = request;
-            self.ring(epoch).await?;
-            tracing::debug!(?key, ?role, "storing a copy");
-            let step = self.step("store", &context);
-            let stored = self.node.replica.store(epoch, gc_fence, key, object, role).await.map_err(peer_error);
-            step.end_with(&stored);
-            stored
-        }
-        .instrument(span)
-        .await
-    }
-
-    async fn forward(self, context: CallContext, put: Put) -> Result<PutReply, RequestError> {
-        self.coordinate(context, put.upgrade(Ttl::Never, None)).await
-    }
-
-    async fn forward_if(self, context: CallContext, write: ConditionalPut) -> Result<PutReply, RequestError> {
-        self.coordinate(context, write.put.upgrade(Ttl::Never, Some(write.condition))).await
-    }
-
-    async fn offer(self, context: CallContext, request: Offer) -> Result<OfferReply, PeerError> {
-        self.ring(request.epoch).await?;
-        let span = self.span("offer", &context);
-        let wanted = self.node.replica.wanted(request).instrument(span.clone()).await;
-        Ok(OfferReply { wanted: wanted.map_err(|error| span.in_scope(|| peer_error(error)))? })
-    }
-
-    async fn list(self, context: CallContext, request: List) -> Result<ListReply, PeerError> {
-        self.ring(request.epoch).await?;
-        let (span, epoch) = (self.span("list", &context), request.epoch);
-        let scan = ScanLimits::new(context.deadline, self.node.cluster.store.wall(), Instant::now);
-        let listed = self.node.cluster.store.read_in(epoch, move |store| list_partitions(store, &request, &scan)).await;
-        listed.map_err(|error| span.in_scope(|| peer_error(error)))
-    }
-
-    async fn buckets(self, context: CallContext, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {
-        let ring = self.ring(epoch).await?;
-        let span = self.span("buckets", &context);
-        let listed = self.node.cluster.store.read_in(epoch, move |store| stored_buckets(store, ring.read())).await;
-        listed.map_err(|error| span.in_scope(|| peer_error(error)))
-    }
-
-    async fn clock(self, _: CallContext) -> u64 {
-        self.node.cluster.store.wall().0
-    }
-
-    async fn prepare(self, _: CallContext, request: Prepare) -> Result<Option<(Ballot, LogDecree)>, VoteRefused> {
-        self.catch_up_to(request.epoch).await;
-        let Prepare { epoch, ballot } = request;
-        self.node.proposer.vote(move |store| store.promise(self.cluster, epoch, ballot)).await
-    }
-
-    async fn accept(self, _: CallContext, request: Accept) -> Result<(), VoteRefused> {
-        self.catch_up_to(request.epoch).await;
-        let Accept { epoch, ballot, decree } = request;
-        self.node.proposer.vote(move |store| store.accept(self.cluster, epoch, ballot, decree)).await
-    }
-
-    async fn progress(self, _: CallContext) -> Result<Progress, PeerError> {
-        self.check_cluster().map_err(PeerError::Refused)?;
-        self.node.cluster.store.progress().map_err(peer_error)
-    }
-
-    async fn pull(self, context: CallContext, request: PullPage) -> Result<PulledPage, PeerError> {
-        self.ring(request.epoch).await?;
-        let span = self.span("pull", &context);
-        self.node.streaming.answer_pull(self.from, request, self.capacity).instrument(span).await
-    }
-
-    async fn compare(self, context: CallContext, request: Compare) -> Result<Vec<Answer>, PeerError> {
-        self.ring(request.epoch).await?;
-        let span = self.span("compare", &context);
-        self.node.tree_sync.answer_exchange(request).instrument(span).await
-    }
-
-    async fn fetch(self, context: CallContext, request: Fetch) -> Result<Fetched, PeerError> {
-        self.ring(request.epoch).await?;
-        let span = self.span("fetch", &context);
-        self.node.tree_sync.answer_fetch(request, self.capacity).instrument(span).await
-    }
-
-    async fn rounds_over(self, _: CallContext, epoch: Epoch) -> Result<BTreeMap<Partition, GcFence>, PeerError> {
-        self.ring(epoch).await?;
-        Ok(self.node.cluster.store.fences().all(epoch))
-    }
-
-    async fn reap(self, context: CallContext, request: GcStep) -> Result<BTreeSet<ObjectKey>, PeerError> {
-        let ring = self.ring(epoch_of(&request)).await?;
-        let span = self.span("reap", &context);
-        self.node.tombstone_gc.take_part(&ring, request).instrument(span).await.map_err(peer_error)
-    }
+fn respond<T>(
+    method: impl FnOnce(WithOptions<T>) -> Response + Send + 'static,
+    reply: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<'static, Result<Response, ServerError>> {
+    reply.map(|reply| Ok(method(reply.into()))).boxed()
 }
 
 fn peer_error(error: StoreError) -> PeerError {

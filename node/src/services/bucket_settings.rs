@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use starling_core::ids::{ClusterId, NodeId};
-use starling_core::settings::{Registers, Setting, SettingsChecksum};
+use starling_core::settings::{Registers, SettingsChecksum};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, NodeStanding, SettingsChange, call};
-use starling_proto::hello::Features;
 use starling_storage::SetError;
 
 use crate::cluster::Cluster;
@@ -64,14 +63,6 @@ impl SettingsSync {
     /// they may not be durable.
     pub async fn set(&self, SettingsChange { bucket, changes }: SettingsChange) -> Result<Registers, ControlError> {
         self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
-        let sets = |setting: Setting| changes.get(setting.name()).is_some_and(Option::is_some);
-        if (sets(Setting::Pr) || sets(Setting::Pw))
-            && let Some(member) = self.cluster.member_without(Features::METADATA)
-        {
-            let reason =
-                format!("{member} runs an earlier build, which ignores a bucket's pr and pw: finish the upgrade");
-            return Err(ControlError::Invalid(reason));
-        }
         let names: Vec<String> = changes.keys().cloned().collect();
         let (named, now) = (bucket.clone(), self.cluster.store.wall());
         let settings = self.cluster.store.change(move |store| store.set(&named, &changes, now)).await;

@@ -13,7 +13,7 @@ use starling_proto::control::{
     ClusterView, HintBacklog, HintsFor, InjectedFaults, NodeMetrics, NodeStatus, PeerProbe, PeerView, ProcessUsage,
     Usage,
 };
-use starling_proto::hello::HelloError;
+use starling_proto::hello::{HelloError, HelloRefused};
 use starling_proto::{BUILD, problems};
 use starling_storage::directory;
 use tokio::time::sleep;
@@ -197,7 +197,8 @@ impl Stats {
                     None => Ok(took),
                 }
             }
-            // A node that refuses the connection can be reached.
+            Err(HelloError::NotWelcome(mismatch @ HelloRefused::Protocol(_))) => Err(mismatch.to_string()),
+            // A node that refuses the connection for another reason can be reached.
             Err(HelloError::NotWelcome(_)) => Ok(began.elapsed()),
             Err(error) => Err(error.to_string()),
         };

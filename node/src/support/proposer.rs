@@ -13,7 +13,7 @@ use starling_core::report::Failure;
 use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_proto::control::ControlError;
 use starling_proto::hello::Class;
-use starling_proto::peer::{Accept, PeerClient, Prepare, VoteRefused};
+use starling_proto::peer::{Accept, PeerClient, Prepare, Reply, VoteRefused};
 use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, NoVote, Store};
 
@@ -203,7 +203,8 @@ impl LayoutProposer {
                 this.vote(move |store| store.promise(cluster, epoch, ballot)).await
             } else {
                 let request = Prepare { epoch, ballot };
-                let call = |client: Arc<PeerClient>, context| async move { client.prepare(context, request).await };
+                let call =
+                    |client: Arc<PeerClient>, context| async move { client.prepare(context, request.into()).await };
                 this.call_acceptor(to, call).await
             };
             vote_of(to, ballot, epoch, answer, |accepted| Event::Promised { by: to, ballot, accepted })
@@ -224,7 +225,8 @@ impl LayoutProposer {
                 this.vote(move |store| store.accept(cluster, epoch, ballot, decree)).await
             } else {
                 let request = Accept { epoch, ballot, decree };
-                let call = |client: Arc<PeerClient>, context| async move { client.accept(context, request).await };
+                let call =
+                    |client: Arc<PeerClient>, context| async move { client.accept(context, request.into()).await };
                 this.call_acceptor(to, call).await
             };
             vote_of(to, ballot, epoch, answer, |()| Event::Accepted { by: to, ballot })
@@ -237,7 +239,7 @@ impl LayoutProposer {
         call: impl FnOnce(Arc<PeerClient>, starling_proto::CallContext) -> F,
     ) -> Result<T, VoteRefused>
     where
-        F: Future<Output = Result<Result<T, VoteRefused>, starling_proto::RpcError>>,
+        F: Future<Output = Result<Reply<T, VoteRefused>, starling_proto::RpcError>>,
     {
         let unavailable = |failure: Failure| VoteRefused::Unavailable(format!("the node {failure}"));
         let link = self.cluster.links.get(to, Class::Peer).ok_or_else(|| unavailable(Failure::Unreachable))?;

@@ -77,7 +77,7 @@ impl TreeSync {
         let branches = self.read_trees(epoch, sums).await;
         let branches = branches.map_err(|error| SyncError::Local(store_failure(error)))?;
         let request = Compare { epoch, branches: branches.clone() };
-        let call = |client: Arc<PeerClient>, context| async move { client.compare(context, request).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.compare(context, request.into()).await };
         let answers = link.call(Trace::random(), CALL_TIMEOUT, call).await;
         let answers = answers.and_then(|answers| answers.map_err(peer_failure)).map_err(SyncError::Remote)?;
         if answers.len() != branches.len() {
@@ -140,7 +140,7 @@ impl TreeSync {
     ) -> Result<(Vec<(ObjectKey, Object)>, usize), Failure> {
         let asked = keys.len();
         let request = Fetch { epoch, keys, bytes: PAGE_BYTES };
-        let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request.into()).await };
         let fetched = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         self.cluster.store.pace.wait_for(fetched.objects.len()).await;
         let damaged = Failure::Refused(Refusal::Damaged);

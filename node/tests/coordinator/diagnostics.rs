@@ -1,10 +1,12 @@
 //! What the coordinator tells operators and clients about itself.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use starling_proto::control::{KeyLimit, UndeliveredHints};
 use starling_proto::data::{ReplicaContent, RequestError};
 use starling_proto::deadline_in;
+use starling_proto::hello::Features;
 use starling_proto::trace::Trace;
 
 use crate::clock::{ms, settle, timed};
@@ -64,4 +66,16 @@ async fn the_time_of_a_request_is_recorded_and_tells_rejected_clients_when_to_re
         let times = if kind == "write" { &coordinator.writes } else { &coordinator.reads };
         assert_eq!((times.snapshot().0, node.node.admission.retry_after()), (vec![(40_000, 1)], ms(120)), "{kind}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_a_feature_is_found_by_gossip_or_by_its_connection() {
+    let node = TestNode::start().await;
+    let (peer, lacking) = (&node.peers[0], || node.node.cluster.member_without(Features::ALL));
+    assert_eq!(lacking(), None);
+    peer.connect(&node.link(peer), Features::default());
+    assert_eq!(lacking(), Some("n2".parse().unwrap()));
+    peer.connect(&node.link(peer), Features::ALL);
+    node.gossip(peer, |peer| Arc::make_mut(&mut peer.announcement).features = 0);
+    assert_eq!(lacking(), Some("n2".parse().unwrap()));
 }

@@ -8,20 +8,20 @@ use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
+use starling_core::options::NoOptions;
 use starling_core::quorum::{Quorum, ReplicaCount, Tally};
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
-use starling_proto::compat::data::{Put, PutReply};
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
-use starling_proto::data::RequestError;
-use starling_proto::hello::Features;
+use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
+use starling_proto::hello::{Features, PROTOCOLS};
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::peer::{
-    Digest, List, ListReply, PeerClient, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response,
-    Read, ReadReply, StoreRead,
+    Content, List, ListReply, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read,
+    ReadReply, Store, spawn_client,
 };
 use starling_proto::{CallContext, calls};
 
@@ -91,13 +91,13 @@ impl MockPeer {
     pub fn connect(&self, link: &Link, features: Features) {
         let (near, far) = tokio::io::duplex(1 << 20);
         let (peer, class) = (self.clone(), link.class);
-        let (caller, calls) = calls::client::open(near, class);
+        let (client, calls) = spawn_client(near, class, PROTOCOLS.newest);
         tokio::spawn(calls);
         tokio::spawn(async move {
             let handle = |context, request| Box::pin(peer.clone().answer(context, request));
             calls::server::serve(far, class, &ReceiveBudget::new(MAX_LARGE_BYTES), handle).await;
         });
-        link.connect(PeerClient::from(caller), &Liveness::new(WhenIdle::Sleep), RUN, features);
+        link.connect(client, &Liveness::new(WhenIdle::Sleep), RUN, features);
     }
 
     async fn answer(self, context: CallContext, request: Request) -> Result<Response, tarpc::ServerError> {
@@ -112,20 +112,16 @@ impl MockPeer {
 impl Script {
     fn answer(&mut self, request: Request) -> Response {
         match request {
-            Request::Read { request } => Response::Read(self.read(&request)),
-            Request::ReadDigest { request } => {
-                self.calls.push(Call::Digest);
-                Response::ReadDigest(self.read(&request).map(|reply| Digest::of((reply.standing, reply.object))))
-            }
-            Request::StoreRead { request } => Response::StoreRead(self.store(request)),
-            Request::Forward { request } => Response::Forward(self.coordinate(&request)),
-            Request::ForwardIf { request } => Response::ForwardIf(self.coordinate(&request.put)),
-            Request::List { request } => Response::List(self.list(request)),
-            Request::Buckets { epoch } => Response::Buckets(self.buckets(epoch)),
-            Request::Clock {} => Response::Clock(self.clock),
-            Request::RoundsOver { .. } => {
+            Request::Read { request } => Response::Read(self.read(&request.body).into()),
+            Request::Store { request } => Response::Store(self.store(request.body).into()),
+            Request::Forward { request } => Response::Forward(self.coordinate(&request.body).into()),
+            Request::List { request } => Response::List(self.list(request.body).into()),
+            Request::Buckets { request } => Response::Buckets(self.buckets(request.body).into()),
+            Request::Clock { .. } => Response::Clock(self.clock.into()),
+            Request::GcFences { .. } => {
                 self.calls.push(Call::CatchUp);
-                Response::RoundsOver(Ok(partitions().all().map(|at| (at, GcFence(self.gc_round))).collect()))
+                let fences = partitions().all().map(|at| (at, GcFence(self.gc_round)));
+                Response::GcFences(Ok(fences.collect()).into())
             }
             other => panic!("a coordinator does not call {other:?}"),
         }
@@ -138,25 +134,28 @@ impl Script {
     }
 
     fn read(&mut self, read: &Read) -> Result<ReadReply, PeerError> {
+        self.calls.extend(read.digest_only.then_some(Call::Digest));
         self.accept(Call::Read, read.epoch)?;
-        Ok(ReadReply { standing: ReplicaState::Complete, object: self.objects.get(&read.key).cloned() })
+        let content = self.objects.get(&read.key).map(|object| Content::of(object.clone(), read.digest_only));
+        Ok(ReadReply { state: ReplicaState::Complete, content })
     }
 
-    fn store(&mut self, StoreRead { store, over }: StoreRead) -> Result<(), PeerError> {
+    fn store(&mut self, store: Store) -> Result<(), PeerError> {
         self.accept(Call::Store, store.epoch)?;
-        if over.0 < self.gc_round {
+        if store.gc_fence.0 < self.gc_round {
             return Err(PeerError::Refused(Refusal::Reaped));
         }
         self.objects.entry(store.key).or_default().merge(&store.object);
         Ok(())
     }
 
-    fn coordinate(&mut self, put: &Put) -> Result<PutReply, RequestError> {
+    fn coordinate(&mut self, put: &PutRequest) -> Result<PutReply, RequestError> {
         self.calls.push(Call::Forward);
         self.refusal.map_or(Ok(()), |refusal| Err(RequestError::Refused(refusal)))?;
         let quorum = Quorum::of_write(put.w, put.pw, ReplicaCount::DEFAULT).unwrap();
         let acknowledged = Tally { primaries: 2, fallbacks: 0 };
-        Ok(PutReply { siblings: 1, context: None, repeated: false, quorum, acknowledged, replicas: Vec::new() })
+        let (expiry, replicas, options) = (Expiry::Unknown, Vec::new(), NoOptions {});
+        Ok(PutReply { siblings: 1, context: None, repeated: false, expiry, quorum, acknowledged, replicas, options })
     }
 
     /// Answers a listing. Deleted keys count towards the limit.

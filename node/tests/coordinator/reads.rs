@@ -4,7 +4,6 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_proto::data::{GetRequest, RequestError};
-use starling_proto::hello::Features;
 
 use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
@@ -204,12 +203,10 @@ async fn a_read_with_a_short_deadline_has_time_to_pass_over_a_silent_peer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_sends_only_its_clock_unless_its_build_is_too_old_for_that() {
-    let (node, Placed { key, primaries, .. }) = with_apples().await;
+async fn a_peer_sends_only_its_clock() {
+    let (node, Placed { key, .. }) = with_apples().await;
     assert_eq!(node.values(&key).await, ["apples"]);
-    primaries[0].connect(&node.link(&primaries[0]), Features::default());
-    assert_eq!(node.values(&key).await, ["apples"]);
-    assert_eq!((node.calls(Call::Read), node.calls(Call::Digest)), (2, 1));
+    assert_eq!((node.calls(Call::Read), node.calls(Call::Digest)), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

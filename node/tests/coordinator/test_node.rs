@@ -224,7 +224,7 @@ impl TestNode {
     pub async fn open_breaker(&self, peer: &MockPeer) {
         peer.script().delay = SILENT;
         let link = self.link(peer);
-        let ping = |client: Arc<PeerClient>, context| async move { client.clock(context).await };
+        let ping = |client: Arc<PeerClient>, context| async move { client.clock(context, ().into()).await };
         join_all((0..20).map(|_| link.call(Trace::random(), ms(500), ping))).await;
         assert!(link.is_silent());
     }

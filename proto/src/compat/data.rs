@@ -202,19 +202,19 @@ async fn call_translated(
         }
         Request::Keys { request: KeysRequest { bucket_type, bucket, prefix, after, limit, options } } => {
             check_expressible(bucket_type, &options)?;
-            Response::Keys(node.keys(context, Keys { bucket, prefix, after, limit }).await?.map(WithOptions::new))
+            Response::Keys(node.keys(context, Keys { bucket, prefix, after, limit }).await?.map(WithOptions::from))
         }
         Request::Buckets { request } => {
             check_expressible(request.bucket_type, &request.options)?;
-            Response::Buckets(node.buckets(context).await?.map(WithOptions::new))
+            Response::Buckets(node.buckets(context).await?.map(WithOptions::from))
         }
         Request::Locate { request } => {
             check_expressible(request.bucket_type, &request.options)?;
-            Response::Locate(node.locate(context, request.key).await?.map(WithOptions::new))
+            Response::Locate(node.locate(context, request.key).await?.map(WithOptions::from))
         }
         Request::Layout { options } => {
             check_expressible(BucketType::Default, &options)?;
-            Response::Layout(node.layout(context).await?.map(WithOptions::new))
+            Response::Layout(node.layout(context).await?.map(WithOptions::from))
         }
     })
 }

@@ -2,10 +2,9 @@
 //! translation between those services and today's. Their bytes never change.
 
 pub mod control;
-
 pub mod data;
-
 pub mod peer;
+pub mod releases;
 
 /// The protocol version of both releases.
 pub const PROTOCOL: u16 = 1;

@@ -53,10 +53,10 @@ fn add_responses(table: &mut Table) {
     every!(table, DataServiceResponse {
         Get => DataServiceResponse::Get(Ok(found())),
         Put => DataServiceResponse::Put(Ok(PutReply { expiry: Expiry::At(LATER), ..written().into() })),
-        Keys => DataServiceResponse::Keys(Ok(WithOptions::new(page))),
-        Buckets => DataServiceResponse::Buckets(Ok(WithOptions::new(vec![bucket()]))),
-        Locate => DataServiceResponse::Locate(Ok(WithOptions::new(location()))),
-        Layout => DataServiceResponse::Layout(Ok(WithOptions::new(layout()))),
+        Keys => DataServiceResponse::Keys(Ok(WithOptions::from(page))),
+        Buckets => DataServiceResponse::Buckets(Ok(WithOptions::from(vec![bucket()]))),
+        Locate => DataServiceResponse::Locate(Ok(WithOptions::from(location()))),
+        Layout => DataServiceResponse::Layout(Ok(WithOptions::from(layout()))),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };

@@ -15,15 +15,16 @@ mod errors;
 mod examples;
 mod hello;
 mod peer;
+mod peer_2;
 mod table;
 
 use std::time::Instant;
 
 use futures::SinkExt as _;
 use starling_proto::compat::data::DataServiceRequest;
+use starling_proto::compat::peer::PeerServiceResponse;
 use starling_proto::connection::client_transport;
 use starling_proto::hello::Class;
-use starling_proto::peer::PeerServiceResponse;
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::io::AsyncReadExt as _;
 

@@ -1,4 +1,4 @@
-//! The peer service.
+//! The peer service of protocol 1.
 
 use starling_core::get::ReplicaState;
 use starling_core::ids::DirectoryId;
@@ -9,9 +9,10 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, Fingerprint, Position, ReplicationClass, Sum};
+use starling_proto::compat::peer::{PeerServiceRequest, PeerServiceResponse};
 use starling_proto::peer::{
-    Accept, BranchSum, Compare, Digest, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError,
-    PeerServiceRequest, PeerServiceResponse, Prepare, PullPage, PulledPage, Read, ReadReply, Store, StoreRead,
+    Accept, BranchSum, Compare, Fetch, Fetched, GcStep, List, ListReply, Offer, OfferReply, PeerError, Prepare,
+    PullPage, PulledPage, Store,
 };
 
 use crate::examples::{ballot, bucket, bytes, clock, conditional, fallback, key, object, put, written};
@@ -21,10 +22,8 @@ pub fn add_rows(table: &mut Table) {
     let epoch = Epoch(1);
     table.heading("peer: requests");
     every!(table, PeerServiceRequest {
-        Read => PeerServiceRequest::Read { request: Read { epoch, key: key() } },
-        Store => PeerServiceRequest::Store {
-            request: Store { epoch, key: key(), object: object(), role: fallback() },
-        },
+        Read => PeerServiceRequest::Read { epoch, key: key() },
+        Store => PeerServiceRequest::Store { epoch, key: key(), object: object(), role: fallback() },
         Forward => PeerServiceRequest::Forward { request: put() },
         Offer => PeerServiceRequest::Offer { request: Offer { epoch, hints: vec![(key(), clock())] } },
         List => PeerServiceRequest::List { request: list() },
@@ -44,20 +43,16 @@ pub fn add_rows(table: &mut Table) {
         },
         Fetch => PeerServiceRequest::Fetch { request: Fetch { epoch, keys: vec![key()], bytes: 1000 } },
         StoreRead => PeerServiceRequest::StoreRead {
-            request: StoreRead {
-                store: Store { epoch, key: key(), object: object(), role: Role::Primary },
-                over: GcFence(3),
-            },
+            request: Store { epoch, key: key(), object: object(), role: Role::Primary, gc_fence: GcFence(3) },
         },
         RoundsOver => PeerServiceRequest::RoundsOver { epoch },
         Reap => PeerServiceRequest::Reap { request: GcStep::Ask(round()) },
         ForwardIf => PeerServiceRequest::ForwardIf { request: conditional() },
-        ReadDigest => PeerServiceRequest::ReadDigest { request: Read { epoch, key: key() } },
+        ReadDigest => PeerServiceRequest::ReadDigest { epoch, key: key() },
     });
     table.heading("peer: responses");
-    let reply = ReadReply { standing: ReplicaState::Complete, object: Some(object()) };
     every!(table, PeerServiceResponse {
-        Read => PeerServiceResponse::Read(Ok(reply)),
+        Read => PeerServiceResponse::Read(Ok((ReplicaState::Complete, Some(object())))),
         Store => PeerServiceResponse::Store(Ok(())),
         Forward => PeerServiceResponse::Forward(Ok(written())),
         Offer => PeerServiceResponse::Offer(Ok(OfferReply { wanted: vec![true, false] })),
@@ -78,7 +73,7 @@ pub fn add_rows(table: &mut Table) {
         RoundsOver => PeerServiceResponse::RoundsOver(Ok([(Partition(300), GcFence(3))].into())),
         Reap => PeerServiceResponse::Reap(Ok([key()].into())),
         ForwardIf => PeerServiceResponse::ForwardIf(Ok(written())),
-        ReadDigest => PeerServiceResponse::ReadDigest(Ok(Digest::of((ReplicaState::Complete, Some(object()))))),
+        ReadDigest => PeerServiceResponse::ReadDigest(Ok((ReplicaState::Complete, Some(object().clock().clone())))),
     });
     let (id, keys) = (round().id, std::collections::BTreeSet::from([key()]));
     table.heading("Reap");

@@ -5,7 +5,7 @@ use starling_core::name::ObjectKey;
 use starling_core::report::Role;
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
-use starling_proto::peer::{GcStep, PeerServiceRequest, PeerServiceResponse, Store, StoreRead};
+use starling_proto::peer::{Content, GcStep, PeerServiceRequest, PeerServiceResponse, Store};
 use starling_storage::{engine::Change, inspect};
 
 use crate::message_decoder::Body;
@@ -65,25 +65,19 @@ impl MessageDescriber<'_> {
 
     fn peer_request(&self, request: &PeerServiceRequest) -> Option<String> {
         match request {
-            PeerServiceRequest::Read { request } => Some(format!("read {}", names::key(&request.key))),
-            PeerServiceRequest::ReadDigest { request } => {
-                Some(format!("read the clock of {}", names::key(&request.key)))
+            PeerServiceRequest::Read { request } => {
+                let part = if request.body.digest_only { "the clock of " } else { "" };
+                Some(format!("read {part}{}", names::key(&request.body.key)))
             }
-            PeerServiceRequest::Store { request }
-            | PeerServiceRequest::StoreRead { request: StoreRead { store: request, .. } } => Some(self.store(request)),
-            PeerServiceRequest::Reap { request } => Some(gc_step(request)),
-            PeerServiceRequest::Forward { request } => {
-                Some(format!("forwards: {}", put(&request.clone().upgrade(Ttl::Never, None))))
-            }
-            PeerServiceRequest::ForwardIf { request } => {
-                Some(format!("forwards: {}", put(&request.put.clone().upgrade(Ttl::Never, Some(request.condition)))))
-            }
+            PeerServiceRequest::Store { request } => Some(self.store(&request.body)),
+            PeerServiceRequest::GcStep { request } => Some(gc_step(&request.body)),
+            PeerServiceRequest::Forward { request } => Some(format!("forwards: {}", put(&request.body))),
             PeerServiceRequest::Offer { request } => {
-                let hints = request.hints.iter();
+                let hints = request.body.hints.iter();
                 let hints = hints.map(|(key, clock)| format!("{} {}", names::key(key), self.names.clock(clock)));
                 Some(format!("offers {}", hints.collect::<Vec<String>>().join(", ")))
             }
-            PeerServiceRequest::Fetch { request } => Some(format!("fetches {}", list(&request.keys))),
+            PeerServiceRequest::Fetch { request } => Some(format!("fetches {}", list(&request.body.keys))),
             PeerServiceRequest::List { .. }
             | PeerServiceRequest::Buckets { .. }
             | PeerServiceRequest::Clock { .. }
@@ -92,7 +86,7 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::Progress { .. }
             | PeerServiceRequest::Pull { .. }
             | PeerServiceRequest::Compare { .. }
-            | PeerServiceRequest::RoundsOver { .. } => None,
+            | PeerServiceRequest::GcFences { .. } => None,
         }
     }
 
@@ -106,36 +100,33 @@ impl MessageDescriber<'_> {
 
     fn peer_response(&self, response: &PeerServiceResponse) -> Option<String> {
         let keys = self.keys();
-        match response {
-            PeerServiceResponse::Read(Ok(reply)) => Some(match &reply.object {
-                Some(object) => format!("has {keys} = {}", self.names.object(object)),
-                None => format!("has no {keys}"),
-            }),
-            PeerServiceResponse::ReadDigest(Ok(digest)) => Some(match &digest.clock {
-                Some(clock) => format!("has {keys} at {}", self.names.clock(clock)),
-                None => format!("has no {keys}"),
-            }),
-            PeerServiceResponse::Read(Err(error)) | PeerServiceResponse::ReadDigest(Err(error)) => {
-                Some(format!("cannot read {keys}: {error}"))
-            }
-            PeerServiceResponse::Store(Ok(())) | PeerServiceResponse::StoreRead(Ok(())) => {
-                Some(format!("stored {keys}"))
-            }
-            PeerServiceResponse::Store(Err(error)) | PeerServiceResponse::StoreRead(Err(error)) => {
-                Some(format!("did not store {keys}: {error}"))
-            }
-            PeerServiceResponse::Reap(Ok(accepted)) => Some(format!("accepts this for [{}]", list(accepted))),
-            PeerServiceResponse::Reap(Err(error)) => Some(format!("does not accept this for {keys}: {error}")),
-            PeerServiceResponse::Forward(Ok(_)) | PeerServiceResponse::ForwardIf(Ok(_)) => {
-                Some(format!("wrote {keys}"))
-            }
-            PeerServiceResponse::Forward(Err(error)) | PeerServiceResponse::ForwardIf(Err(error)) => {
-                Some(format!("{keys}: {error}"))
-            }
-            PeerServiceResponse::Offer(Ok(reply)) => Some(self.offer_reply(&reply.wanted)),
-            PeerServiceResponse::Offer(Err(error)) => Some(format!("refuses the offer: {error}")),
-            PeerServiceResponse::Fetch(Ok(_)) => Some(format!("sends its copies of {keys}")),
-            PeerServiceResponse::Fetch(Err(error)) => Some(format!("does not send {keys}: {error}")),
+        Some(match response {
+            PeerServiceResponse::Read(reply) => match reply.body.as_ref().map(|reply| &reply.content) {
+                Ok(Some(Content::Object(object))) => format!("has {keys} = {}", self.names.object(object)),
+                Ok(Some(Content::Digest(clock))) => format!("has {keys} at {}", self.names.clock(clock)),
+                Ok(None) => format!("has no {keys}"),
+                Err(error) => format!("cannot read {keys}: {error}"),
+            },
+            PeerServiceResponse::Store(reply) => match &reply.body {
+                Ok(()) => format!("stored {keys}"),
+                Err(error) => format!("did not store {keys}: {error}"),
+            },
+            PeerServiceResponse::GcStep(reply) => match &reply.body {
+                Ok(accepted) => format!("accepts this for [{}]", list(accepted)),
+                Err(error) => format!("does not accept this for {keys}: {error}"),
+            },
+            PeerServiceResponse::Forward(reply) => match &reply.body {
+                Ok(_) => format!("wrote {keys}"),
+                Err(error) => format!("{keys}: {error}"),
+            },
+            PeerServiceResponse::Offer(reply) => match &reply.body {
+                Ok(reply) => self.offer_reply(&reply.wanted),
+                Err(error) => format!("refuses the offer: {error}"),
+            },
+            PeerServiceResponse::Fetch(reply) => match &reply.body {
+                Ok(_) => format!("sends its copies of {keys}"),
+                Err(error) => format!("does not send {keys}: {error}"),
+            },
             PeerServiceResponse::List(_)
             | PeerServiceResponse::Buckets(_)
             | PeerServiceResponse::Clock(_)
@@ -144,8 +135,8 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::Progress(_)
             | PeerServiceResponse::Pull(_)
             | PeerServiceResponse::Compare(_)
-            | PeerServiceResponse::RoundsOver(_) => None,
-        }
+            | PeerServiceResponse::GcFences(_) => return None,
+        })
     }
 
     fn offer_reply(&self, wanted: &[bool]) -> String {

@@ -69,21 +69,17 @@ impl MessageObserver {
 
 fn requested_keys(body: &Body) -> Option<Vec<String>> {
     let keys = match body {
-        Body::PeerRequest(PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request }) => {
-            vec![names::key(&request.key)]
-        }
-        Body::PeerRequest(PeerServiceRequest::Store { request }) => vec![names::key(&request.key)],
-        Body::PeerRequest(PeerServiceRequest::StoreRead { request }) => vec![names::key(&request.store.key)],
-        Body::PeerRequest(PeerServiceRequest::Forward { request }) => vec![names::key(&request.key)],
-        Body::PeerRequest(PeerServiceRequest::ForwardIf { request }) => vec![names::key(&request.put.key)],
-        Body::PeerRequest(PeerServiceRequest::Reap { request }) => match request {
+        Body::PeerRequest(PeerServiceRequest::Read { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::Store { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::Forward { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::GcStep { request }) => match &request.body {
             GcStep::Ask(round) => round.tombstones.keys().map(names::key).collect(),
             GcStep::Mark { keys, .. } | GcStep::End { keys, .. } => keys.iter().map(names::key).collect(),
         },
         Body::PeerRequest(PeerServiceRequest::Offer { request }) => {
-            request.hints.iter().map(|(key, _)| names::key(key)).collect()
+            request.body.hints.iter().map(|(key, _)| names::key(key)).collect()
         }
-        Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.keys.iter().map(names::key).collect(),
+        Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.body.keys.iter().map(names::key).collect(),
         Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
         _ => return None,

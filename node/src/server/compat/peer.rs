@@ -1,1 +1,46 @@
-//! Serves the peer service of protocol 1.
+//! Serves the peer service of protocol 1, for nodes of 5c3b54d.
+
+use starling_proto::calls::refusal;
+use starling_proto::compat::data::{ConditionalPut, downgrade_error};
+use starling_proto::compat::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
+use starling_proto::data::Ttl;
+use starling_proto::peer::{Content, Read};
+use starling_proto::{BUILD, CallContext, ServerError};
+
+use crate::server::peer_service::Peer;
+
+pub async fn answer(service: Peer, context: CallContext, request: Request) -> Result<Response, ServerError> {
+    Ok(match request {
+        Request::Read { epoch, key } => {
+            let reply = service.read(context, Read { epoch, key, digest_only: false }).await;
+            Response::Read(reply.map(|reply| (reply.state, reply.content.and_then(Content::into_object))))
+        }
+        Request::ReadDigest { epoch, key } => {
+            let reply = service.read(context, Read { epoch, key, digest_only: true }).await;
+            Response::ReadDigest(reply.map(|reply| (reply.state, reply.content.map(Content::into_clock))))
+        }
+        Request::Store { .. } => return Err(refusal(BUILD, "only nodes of 227e1fb store without a GC fence")),
+        Request::StoreRead { request } => Response::StoreRead(service.store(context, request).await),
+        // The value of a forwarded write already has its expiry time, so the TTL is not used.
+        Request::Forward { request } => {
+            let reply = service.forward(context, request.upgrade(Ttl::Never, None)).await;
+            Response::Forward(reply.map(Into::into).map_err(downgrade_error))
+        }
+        Request::ForwardIf { request: ConditionalPut { put, condition } } => {
+            let reply = service.forward(context, put.upgrade(Ttl::Never, Some(condition))).await;
+            Response::ForwardIf(reply.map(Into::into).map_err(downgrade_error))
+        }
+        Request::Offer { request } => Response::Offer(service.offer(context, request).await),
+        Request::List { request } => Response::List(service.list(context, request).await),
+        Request::Buckets { epoch } => Response::Buckets(service.buckets(context, epoch).await),
+        Request::Clock {} => Response::Clock(service.clock()),
+        Request::Prepare { request } => Response::Prepare(service.prepare(request).await),
+        Request::Accept { request } => Response::Accept(service.accept(request).await),
+        Request::Progress {} => Response::Progress(service.progress()),
+        Request::Pull { request } => Response::Pull(service.pull(context, request).await),
+        Request::Compare { request } => Response::Compare(service.compare(context, request).await),
+        Request::Fetch { request } => Response::Fetch(service.fetch(context, request).await),
+        Request::RoundsOver { epoch } => Response::RoundsOver(service.gc_fences(epoch).await),
+        Request::Reap { request } => Response::Reap(service.gc_step(context, request).await),
+    })
+}

@@ -271,8 +271,8 @@ impl AntiEntropy {
             return Ok(false);
         }
         self.cluster.store.pace.wait_for(object.value_bytes()).await;
-        let store = Store { epoch, key, object, role: Role::Primary };
-        match link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await {
+        let store = Store { epoch, key, object, role: Role::Primary, gc_fence };
+        match link.store(store, Trace::random(), CALL_TIMEOUT).await {
             Ok(()) => {
                 self.counters.objects_repaired.add(1);
                 Ok(true)

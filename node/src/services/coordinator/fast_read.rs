@@ -15,7 +15,6 @@ use starling_core::report::Failure;
 use starling_core::ring::Phase;
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
-use starling_proto::peer::{Digest, Read};
 
 use self::Abandoned::NoReply;
 use crate::cluster::link::Link;
@@ -122,12 +121,12 @@ impl Coordinator {
         get: &GetRequest,
         patience: Duration,
     ) -> Result<PrimaryReply, Abandoned> {
-        let (began, read) = (Instant::now(), Read { epoch: request.ring.epoch(), key: get.key.clone() });
+        let began = Instant::now();
         let leg = self.telemetry.leg(request.trace, LegCall::Read, link.node);
-        let digest = link.read_digest(read, leg.trace(), patience).await;
+        let digest = link.read_digest(request.ring.epoch(), get.key.clone(), leg.trace(), patience).await;
         leg.end(digest.as_ref().err().copied());
         match digest {
-            Ok(Digest { state, clock }) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
+            Ok((state, clock)) => Ok(PrimaryReply { node: link.node, state, clock, took: began.elapsed() }),
             Err(Failure::NoAnswer) => {
                 // This sample makes the next reads ask another peer, long before the silent peer counts as dead.
                 link.reads.note(began.elapsed());

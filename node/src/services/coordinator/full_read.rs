@@ -12,7 +12,7 @@ use starling_core::quorum::{InvalidQuorum, Quorum};
 use starling_core::report::{Failure, Role};
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::hello::Class;
-use starling_proto::peer::{Read, Store};
+use starling_proto::peer::Store;
 use tokio::sync::oneshot;
 
 use crate::local_store::store_failure;
@@ -120,7 +120,7 @@ impl Task {
                 cluster.store.read_copy(epoch, key).await.map_err(store_failure)
             } else {
                 match cluster.links.get(node, Class::Peer) {
-                    Some(link) => link.read(Read { epoch, key }, leg.trace(), cluster.config.replica_timeout).await,
+                    Some(link) => link.read(epoch, key, leg.trace(), cluster.config.replica_timeout).await,
                     None => Err(Failure::Unreachable),
                 }
             };
@@ -152,8 +152,8 @@ impl Task {
             } else {
                 match cluster.links.get(node, Class::Peer) {
                     Some(link) => {
-                        let store = Store { epoch, key, object, role };
-                        link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await
+                        let store = Store { epoch, key, object, role, gc_fence };
+                        link.store(store, leg.trace(), cluster.config.replica_timeout).await
                     }
                     None => Err(Failure::Unreachable),
                 }

@@ -204,7 +204,7 @@ impl Coordinator {
             return listed.await.map_err(store_failure);
         }
         let link = self.cluster.links.get(node, Class::Bulk).ok_or(Failure::Unreachable)?;
-        let call = |client: Arc<PeerClient>, context| async move { client.list(context, list).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.list(context, list.into()).await };
         link.call(request.trace, timeout(request), call).await?.map_err(peer_failure)
     }
 
@@ -216,7 +216,7 @@ impl Coordinator {
             return own.map_err(store_failure);
         }
         let link = self.cluster.links.get(node, Class::Bulk).ok_or(Failure::Unreachable)?;
-        let call = |client: Arc<PeerClient>, context| async move { client.buckets(context, epoch).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.buckets(context, epoch.into()).await };
         link.call(request.trace, timeout(request), call).await?.map_err(peer_failure)
     }
 }

@@ -8,7 +8,6 @@ use starling_core::report::Failure;
 use starling_core::token::Token;
 use starling_proto::data::{GetReply, Location, ReplicaContent, ReplicaView, RequestError};
 use starling_proto::hello::Class;
-use starling_proto::peer::Read;
 use starling_storage::StoreError;
 
 use crate::services::coordinator::response::reply_to_get;
@@ -50,7 +49,7 @@ impl Coordinator {
         } else {
             match self.cluster.links.get(node, Class::Peer) {
                 Some(link) => {
-                    let read = link.read(Read { epoch: request.ring.epoch(), key }, request.trace, timeout).await;
+                    let read = link.read(request.ring.epoch(), key, request.trace, timeout).await;
                     read.map(|(_, object)| object).map_err(|failure| failure.to_string())
                 }
                 None => Err(Failure::Unreachable.to_string()),

@@ -131,13 +131,13 @@ impl Task {
         role: Role,
         object: &Object,
     ) -> BoxFuture<'a, StepResult> {
-        let store = Store { epoch: self.epoch(), key: self.key.clone(), object: object.as_sent(), role };
-        let (leg, gc_fence) =
-            (coordinator.telemetry.leg(self.request.trace, LegCall::Store, to), self.gc_rounds_over());
+        let gc_fence = self.gc_rounds_over();
+        let store = Store { epoch: self.epoch(), key: self.key.clone(), object: object.as_sent(), role, gc_fence };
+        let leg = coordinator.telemetry.leg(self.request.trace, LegCall::Store, to);
         async move {
             let cluster = &coordinator.cluster;
             let stored = match cluster.links.get(to, Class::Peer) {
-                Some(link) => link.store(store, gc_fence, leg.trace(), cluster.config.replica_timeout).await,
+                Some(link) => link.store(store, leg.trace(), cluster.config.replica_timeout).await,
                 None => Err(Failure::Unreachable),
             };
             leg.end(stored.err());

@@ -12,7 +12,7 @@ use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event,
 use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
-use starling_proto::{CallContext, RpcError, compat};
+use starling_proto::{CallContext, RpcError};
 
 use crate::services::coordinator::{Coordinator, Request};
 use crate::support::telemetry::labels::LegCall;
@@ -123,17 +123,7 @@ impl Coordinator {
         let (put, deadline) = (put.clone(), request.deadline);
         let call = |client: Arc<PeerClient>, mut context: CallContext| {
             context.deadline = deadline;
-            let forwarded = async move {
-                let condition = put.condition;
-                let put = compat::data::Put::try_from(put)?;
-                let reply = match condition {
-                    None => client.forward(context, put).await,
-                    Some(condition) => {
-                        client.forward_if(context, compat::data::ConditionalPut { put, condition }).await
-                    }
-                };
-                Ok(reply?.map(PutReply::from))
-            };
+            let forwarded = async move { client.forward(context, put.into()).await };
             // The primary may continue until the deadline when this node has lost patience.
             tokio::time::timeout(patience, forwarded).map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
         };

@@ -164,7 +164,7 @@ impl HintedHandoff {
         let epoch = self.epoch()?;
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch, hints };
-        let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer.into()).await };
         let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         let deliver = |(hint, wanted)| self.deliver_hint(link, epoch, hint, wanted);
         stream::iter(page.into_iter().zip(reply.wanted))
@@ -216,8 +216,8 @@ impl HintedHandoff {
         }
         let (clock, bytes) = (object.clock().clone(), object.value_bytes());
         self.cluster.store.pace.wait_for(bytes).await;
-        let store = Store { epoch, key: key.clone(), object, role: Role::Primary };
-        let stored = link.store(store, gc_fence, Trace::random(), CALL_TIMEOUT).await;
+        let store = Store { epoch, key: key.clone(), object, role: Role::Primary, gc_fence };
+        let stored = link.store(store, Trace::random(), CALL_TIMEOUT).await;
         if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
             // Skip this object next time, so that the objects after it get through.
             self.skipped().note(link.node, key.clone(), Instant::now());

@@ -116,7 +116,7 @@ impl Phases {
             return self.cluster.store.progress().map_err(|_| Failure::Refused(Refusal::NotAMember));
         }
         let link = self.cluster.links.get(node, Class::Peer).ok_or(Failure::Unreachable)?;
-        let call = |client: Arc<PeerClient>, context| async move { client.progress(context).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.progress(context, ().into()).await };
         link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
     }
 }

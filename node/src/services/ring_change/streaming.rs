@@ -284,7 +284,7 @@ impl Streaming {
     async fn fetch_page(&self, epoch: Epoch, pull: &Pull, after: Option<ObjectKey>) -> Result<Page, Failure> {
         let link = self.cluster.links.get(pull.source, Class::Bulk).ok_or(Failure::Unreachable)?;
         let request = PullPage { epoch, partition: pull.partition, after, bytes: PAGE_BYTES };
-        let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request.into()).await };
         let pulled = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         self.cluster.store.pace.wait_for(pulled.objects.len()).await;
         let page = Page::decode(&pulled).ok_or(Failure::Refused(Refusal::Damaged))?;

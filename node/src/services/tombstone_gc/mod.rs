@@ -338,7 +338,7 @@ impl TombstoneGc {
             return self.take_part(ring, request).await.map_err(store_failure);
         }
         let link = self.cluster.links.get(member, Class::Bulk).ok_or(Failure::Unreachable)?;
-        let call = |client: Arc<PeerClient>, context| async move { client.reap(context, request).await };
+        let call = |client: Arc<PeerClient>, context| async move { client.gc_step(context, request.into()).await };
         link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)
     }
 

@@ -14,6 +14,7 @@ use starling_proto::call_within;
 use starling_proto::calls::client::{self, Caller};
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use starling_proto::compat::data::{DataServiceRequest as OldData, DataServiceResponse as OldDataResponse};
+use starling_proto::compat::peer::{PeerServiceRequest as OldPeer, PeerServiceResponse as OldPeerResponse};
 use starling_proto::control::{ControlRequest, ControlResponse};
 use starling_proto::data::{DataServiceRequest as Data, DataServiceResponse};
 use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange};
@@ -29,6 +30,7 @@ use crate::security::WITHIN;
 
 const GOLDEN: &str = include_str!("../../../../proto/tests/wire.golden");
 const DATA_GOLDEN: &str = include_str!("../../../../proto/tests/data.golden");
+const PEER_GOLDEN: &str = include_str!("../../../../proto/tests/peer.golden");
 const CONTROL_GOLDEN: &str = include_str!("../../../../proto/tests/control.golden");
 
 /// The bucket of all examples is `carts`.
@@ -184,8 +186,14 @@ async fn the_peer_service_answers_a_member_and_not_even_root() {
             assert!(matches!(refused, Some(HelloError::NotWelcome(HelloRefused::NotAMember))), "{refused:?}");
         }
         let member = open::<Peer, PeerServiceResponse>(&cluster, &*network_of_node(&cluster, 2), &as_member).await;
-        for example in examples::<Peer>("[peer: requests]") {
+        for example in rows(PEER_GOLDEN, "[peer: requests]") {
             assert_eq!(call(&member, &example).await, Ok(()), "{}", decode::<Peer>(&example).name());
+        }
+        let as_old_member = Hello { protocols: ProtocolRange { oldest: 1, newest: 1 }, ..as_member };
+        let member = open::<OldPeer, OldPeerResponse>(&cluster, &*network_of_node(&cluster, 2), &as_old_member).await;
+        // Method 1 was called only by nodes of 227e1fb.
+        for example in examples::<OldPeer>("[peer: requests]").iter().filter(|example| example[0] != 1) {
+            assert_eq!(call(&member, example).await, Ok(()), "{}", decode::<OldPeer>(example).name());
         }
     }
 }

@@ -11,8 +11,8 @@ use starling_core::object::{SiblingMode, Value};
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
-use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, Ttl};
-use starling_proto::peer::{PeerServiceRequest, PeerServiceResponse, Store};
+use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, WithOptions};
+use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Store};
 
 use super::ledger::Supersedes;
 use super::{Invariant, QuorumSize, Witness};
@@ -73,19 +73,13 @@ impl Witness {
 
     fn peer_request(&mut self, from: HostId, call: CallId, request: &PeerServiceRequest, link: &str) {
         match request {
-            PeerServiceRequest::Forward { request } => {
-                self.write_requested(call, &request.clone().upgrade(Ttl::Never, None), None)
+            PeerServiceRequest::Forward { request } => self.write_requested(call, &request.body, None),
+            PeerServiceRequest::Read { request } => {
+                self.pending_calls.insert(call, PendingCall::PeerRead(request.body.key.clone()));
             }
-            PeerServiceRequest::ForwardIf { request } => {
-                self.write_requested(call, &request.put.clone().upgrade(Ttl::Never, None), None)
-            }
-            PeerServiceRequest::Read { request } | PeerServiceRequest::ReadDigest { request } => {
-                self.pending_calls.insert(call, PendingCall::PeerRead(request.key.clone()));
-            }
-            PeerServiceRequest::Store { request } => self.store_requested(from, request, link),
-            PeerServiceRequest::StoreRead { request } => self.store_requested(from, &request.store, link),
+            PeerServiceRequest::Store { request } => self.store_requested(from, &request.body, link),
             PeerServiceRequest::Offer { request } => {
-                request.hints.iter().for_each(|(key, clock)| self.check_clock(key, clock, link));
+                request.body.hints.iter().for_each(|(key, clock)| self.check_clock(key, clock, link));
             }
             _ => {}
         }
@@ -103,14 +97,15 @@ impl Witness {
         match (self.pending_calls.remove(&call), response) {
             (
                 Some(PendingCall::Put { request, quorum }),
-                PeerServiceResponse::Forward(Ok(reply)) | PeerServiceResponse::ForwardIf(Ok(reply)),
-            ) => self.check_write_context(&quorum.key, request, &reply.clone().into(), link),
-            (Some(PendingCall::PeerRead(key)), PeerServiceResponse::ReadDigest(Ok(digest))) => {
-                digest.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
+                PeerServiceResponse::Forward(WithOptions { body: Ok(reply), .. }),
+            ) => {
+                self.check_write_context(&quorum.key, request, reply, link);
             }
-            (Some(PendingCall::PeerRead(key)), PeerServiceResponse::Read(Ok(reply))) => {
-                if let Some(object) = &reply.object {
-                    self.check_object(&key, object, link);
+            (Some(PendingCall::PeerRead(key)), PeerServiceResponse::Read(WithOptions { body: Ok(reply), .. })) => {
+                match &reply.content {
+                    Some(Content::Object(object)) => self.check_object(&key, object, link),
+                    Some(Content::Digest(clock)) => self.check_clock(&key, clock, link),
+                    None => {}
                 }
             }
             _ => {}

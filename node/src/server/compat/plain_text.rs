@@ -1,7 +1,7 @@
-//! Tells a client that uses plain text what a node that requires TLS needs.
+//! Tells a client of 227e1fb that the node requires TLS.
 //!
-//! A present client understands [`HelloRefused::NeedsTls`]. An earlier one knows no refusal that fits, but prints the error with which
-//! its first call for data is answered. So it gets a hello that says nothing about this node, and an error for each call.
+//! That client cannot decode `HelloRefused::NeedsTls`, but it prints the error of its first data call. So it gets a hello that
+//! says nothing about this node, and an error for each call.
 
 use std::future::ready;
 use std::io::ErrorKind;
@@ -11,7 +11,7 @@ use starling_proto::calls::server::serve;
 use starling_proto::compat::data::{DataServiceRequest, DataServiceResponse};
 use starling_proto::connection::ReceiveBudget;
 use starling_proto::data::RequestError;
-use starling_proto::hello::{self, Class, Features, HelloError, HelloRefused, NodeIdentity, PROTOCOLS, ServerHello};
+use starling_proto::hello::{self, Class, Features, Hello, HelloError, NodeIdentity, PROTOCOLS, ServerHello};
 use starling_proto::network::BoxedStream;
 use tarpc::ServerError;
 use tokio::io::AsyncReadExt as _;
@@ -21,12 +21,13 @@ const MAX_BYTES: usize = 4096;
 const NEEDS_TLS: &str = "the cluster requires TLS and a login, which this client is too old for: upgrade it, and give it the \
                          cluster's certificates";
 
+/// Whether the dialer knows `HelloRefused::NeedsTls`.
+pub fn knows_tls(hello: &Hello) -> bool {
+    hello.features.include(Features::SECURITY)
+}
+
 /// Returns when the dialer has closed the connection. The caller sets the timeout.
-pub async fn turn_away(mut stream: BoxedStream) -> Result<(), HelloError> {
-    let hello = hello::accept(&mut stream).await?;
-    if hello.features.include(Features::SECURITY) {
-        return hello::answer(&mut stream, &Err(HelloRefused::NeedsTls)).await;
-    }
+pub async fn turn_away(mut stream: BoxedStream, hello: &Hello) -> Result<(), HelloError> {
     if hello.class != Class::Data {
         return Ok(());
     }
