@@ -2,74 +2,127 @@
 
 use std::fmt::Display;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
 use starling_proto::access::{AccessReply, NewToken, OidcLogin, Whoami};
 
+use crate::declaration::{Declaration, Declared, Permission, Topic};
 use crate::units::moment;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+const USER_NAME: &str = "^[A-Za-z0-9._@+|-]{1,128}$";
+const ROLE_NAME: &str = "^[a-z0-9][a-z0-9._-]*$";
+const GRANT: &str = "^((read|write|list|settings)(:.+)?|metrics|operate|admin)$";
+const TOKEN_ID: &str = "^[0-9a-f]{16}$";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Whoami")]
 pub struct WhoamiReport {
-    /// None for a caller without a login.
+    /// The name of the user; `null` without authentication.
     pub user: Option<String>,
+    /// How the caller authenticated. `node` is the certificate of a node.
+    #[schemars(extend("enum" = ["none", "node", "certificate", "password", "token", "oidc"]))]
     pub method: String,
+    /// The roles of the user.
+    #[schemars(inner(regex(pattern = ROLE_NAME)))]
     pub roles: Vec<String>,
+    /// The permissions that these roles give.
+    #[schemars(inner(regex(pattern = GRANT)))]
     pub grants: Vec<String>,
-    /// Only for a login with a JWT.
+    /// Only for authentication with a JWT.
+    #[schemars(with = "Oidc")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub oidc: Option<OidcLogin>,
+    pub oidc: Option<Oidc>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Oidc {
+    /// The issuer's name for the user, before any mapping (docs/guide/openid-connect.md).
+    pub subject: String,
+    /// Why roles of the JWT grant nothing.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Users")]
 pub struct UsersReport {
+    /// All users, by name.
     pub users: Vec<User>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct User {
+    /// The name of the user.
+    #[schemars(regex(pattern = USER_NAME))]
     pub name: String,
+    /// The roles of the user.
+    #[schemars(inner(regex(pattern = ROLE_NAME)))]
     pub roles: Vec<String>,
+    /// The user has a password.
     pub has_password: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Roles")]
 pub struct RolesReport {
+    /// All roles, by name.
     pub roles: Vec<Role>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Role {
+    /// The name of the role.
+    #[schemars(regex(pattern = ROLE_NAME))]
     pub name: String,
+    /// Its permissions. After a colon comes a bucket, or a prefix with `*`.
+    #[schemars(inner(regex(pattern = GRANT)))]
     pub grants: Vec<String>,
+    /// The role exists in every cluster, and cannot be changed.
     pub built_in: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Tokens")]
 pub struct TokensReport {
+    /// All tokens, without their secrets.
     pub tokens: Vec<Token>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Token {
+    /// The id with which the token is revoked.
+    #[schemars(regex(pattern = TOKEN_ID))]
     pub id: String,
+    /// The user that the token authenticates.
+    #[schemars(regex(pattern = USER_NAME))]
     pub user: String,
+    /// When the token expires.
+    #[schemars(extend("format" = "date-time"))]
     pub expires: String,
+    /// The label that it was created with.
     pub label: String,
 }
 
 /// The result of a change that a majority of the members has stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "AccessChange")]
 pub struct ChangeReport {
+    /// The new token of `token create`; `null` for all other changes.
     pub token: Option<CreatedToken>,
-    /// Members that have not confirmed the change yet.
+    /// The members that have not confirmed the change yet.
     pub missing: Vec<String>,
 }
 
-/// The only place in which a token is ever shown.
-#[derive(Clone, PartialEq, Eq, Serialize)]
+/// A new token.
+#[derive(Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CreatedToken {
+    /// The id with which the token is revoked.
+    #[schemars(regex(pattern = TOKEN_ID))]
     pub id: String,
+    /// The secret. It is never shown again.
     pub token: String,
+    /// When the token expires.
+    #[schemars(extend("format" = "date-time"))]
     pub expires: String,
 }
 
@@ -79,8 +132,29 @@ impl std::fmt::Debug for CreatedToken {
     }
 }
 
+impl Declared for WhoamiReport {
+    const DECLARATION: Declaration =
+        Declaration::new("whoami", "Show the login and its rights", Topic::Access, Permission::Login).command("whoami");
+}
+
+impl Declared for UsersReport {
+    const DECLARATION: Declaration =
+        Declaration::new("users", "List the users", Topic::Access, Permission::Admin).command("user list");
+}
+
+impl Declared for RolesReport {
+    const DECLARATION: Declaration =
+        Declaration::new("roles", "List the roles", Topic::Access, Permission::Admin).command("role list");
+}
+
+impl Declared for TokensReport {
+    const DECLARATION: Declaration =
+        Declaration::new("tokens", "List the tokens", Topic::Access, Permission::Admin).command("token list");
+}
+
 impl WhoamiReport {
     pub fn new(Whoami { user, method, roles, grants }: Whoami, oidc: Option<OidcLogin>) -> WhoamiReport {
+        let oidc = oidc.map(|login| Oidc { subject: login.subject, warnings: login.warnings });
         WhoamiReport { user, method: method.as_str().to_owned(), roles: texts(roles), grants: texts(grants), oidc }
     }
 }

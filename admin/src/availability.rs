@@ -47,7 +47,7 @@ impl Writes {
         if cut_off.is_empty() { Writes::Succeed } else { Writes::FailThrough(cut_off) }
     }
 
-    /// None while all succeed.
+    /// None while all writes succeed.
     pub fn problem(&self) -> Option<String> {
         match self {
             Writes::Succeed => None,
@@ -74,7 +74,8 @@ pub fn unreadable(layout: &Layout, answers: &[(PeerView, Answer)]) -> f64 {
     (failing as f64 / f64::from(layout.partitions().get()) * 1e4).round() / 1e4
 }
 
-/// The members that serve, and that requests of this node do not reach. Nodes that have just started may still connect.
+/// The serving members that the requests of this node do not reach. Nodes that have just started are left out, because they
+/// may still connect.
 pub fn unconnected<'a>(
     status: &NodeStatus,
     answers: &'a [(PeerView, Answer)],
@@ -100,7 +101,7 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
     statuses.filter(serves).filter(|status| layout.member(status.node).is_some()).collect()
 }
 
-/// Members that refuse to tell their state, but seem to serve. A node whose certificate has expired refuses its peers too, so
+/// Members that refuse to report their state, but seem to serve. A node whose certificate has expired refuses its peers too, so
 /// such a member counts only if a serving peer is connected to it.
 fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iterator<Item = NodeId> {
     let denying = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(|reason| is_denial(reason)));
@@ -109,7 +110,7 @@ fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iter
     denying.map(|(peer, _)| peer.node).filter(|node| layout.member(*node).is_some()).filter(is_reached)
 }
 
-/// A node that has just started may still connect.
+/// Whether the node is connected to the other node, or has just started and may still connect.
 fn may_reach(status: &NodeStatus, other: &NodeId) -> bool {
     status.uptime <= NOTICED || status.connected.contains(other)
 }

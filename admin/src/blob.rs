@@ -1,10 +1,12 @@
 //! Keys and values: bytes that may be text or not.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -23,6 +25,23 @@ impl Serialize for Blob {
             Err(_) => map.serialize_entry("base64", &STANDARD.encode(&self.0))?,
         }
         map.end()
+    }
+}
+
+impl JsonSchema for Blob {
+    fn schema_name() -> Cow<'static, str> {
+        "Bytes".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let base64 = json_schema!({ "type": "string", "contentEncoding": "base64" });
+        json_schema!({
+            "description": "Text if the bytes are UTF-8, otherwise base64.",
+            "oneOf": [
+                { "type": "object", "required": ["utf8"], "properties": { "utf8": { "type": "string" } } },
+                { "type": "object", "required": ["base64"], "properties": { "base64": base64 } },
+            ],
+        })
     }
 }
 
@@ -76,7 +95,7 @@ impl Blob {
     }
 }
 
-/// A byte within `$'…'`. It always has two digits, so the next byte is not read as a third one.
+/// A byte within `$'…'`. An escape always has two digits, so the next byte is not read as a third digit.
 fn ansi_c(byte: u8) -> String {
     match byte {
         b'\'' | b'\\' => format!("\\{}", char::from(byte)),

@@ -2,47 +2,73 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::settings::{Registers, Settings};
 
+use crate::declaration::{Declaration, Declared, Parameters, Permission, Topic};
 use crate::names::Names;
 use crate::units::moment;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Buckets")]
 pub struct BucketsReport {
-    /// Buckets with rules or settings of their own, by name.
+    /// The buckets with rules or settings of their own, by name.
     pub buckets: Vec<BucketReport>,
+    /// The rules of all other buckets.
     pub others: Rules,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// `bucket set` prints the same for a change of settings, and the same as `cluster join` for a change of rules.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Bucket")]
 pub struct BucketReport {
     pub bucket: String,
+    /// The bucket has rules of its own.
     pub own_rules: bool,
     #[serde(flatten)]
     pub rules: Rules,
-    /// The settings that were ever changed, by name.
+    /// Each setting that was ever changed, by name.
     pub settings: Vec<BucketSetting>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Rules {
-    /// Not more than there are members.
+    /// The number of copies of each object, at most one for each member.
     pub replicas: usize,
+    /// With `keep`, concurrent writes are kept until a later write replaces them. With `last-write-wins`, only one is
+    /// kept.
+    #[schemars(extend("enum" = ["keep", "last-write-wins"]))]
     pub siblings: &'static str,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BucketSetting {
+    /// `r`, `w`, `ttl`, `max_siblings`, `max_object_size`, or one of the further properties in docs/reference/http.md.
     pub setting: String,
-    /// As nodes store it: a level, a number, milliseconds or bytes. None if it was cleared.
+    /// As text: a level, a number, bytes, or milliseconds for `ttl`; `null` if the setting was cleared.
     pub value: Option<String>,
+    /// When the setting was changed.
+    #[schemars(extend("format" = "date-time"))]
     pub set_at: String,
-    /// None if the node has left, or has another directory now.
+    /// The node that took the change; `null` if that node has left, or has another directory now.
     pub set_on: Option<String>,
+}
+
+impl Declared for BucketsReport {
+    const DECLARATION: Declaration =
+        Declaration::new("buckets", "List the rules and settings of buckets", Topic::Buckets, Permission::Login)
+            .command("bucket list");
+}
+
+impl Declared for BucketReport {
+    const DECLARATION: Declaration =
+        Declaration::new("buckets", "Show the rules and settings of a bucket", Topic::Buckets, Permission::See)
+            .parameters(Parameters::Bucket)
+            .command("bucket show");
 }
 
 impl BucketsReport {

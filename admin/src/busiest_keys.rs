@@ -2,38 +2,57 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::name::ObjectKey;
 use starling_proto::control::{BusiestKeys, BusyKey};
 
 use crate::SilentNode;
 use crate::blob::Blob;
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
+use crate::probe::STATUS_LIMIT;
+use crate::survey::{NodeAddress, Replies, Survey};
 
 /// Longest list of keys.
 const MAX_KEYS: usize = 20;
 
-#[derive(Debug, PartialEq, Serialize)]
+/// Estimates of the most requested keys of the last seconds. It lists only the keys of buckets on which the user has
+/// the permission `list`.
+#[derive(Debug, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "BusiestKeys")]
 pub struct BusiestKeysReport {
-    /// The busiest one first.
+    /// Up to 20 keys, the busiest first.
     pub keys: Vec<KeyRates>,
+    /// The nodes that did not answer.
     pub silent: Vec<SilentNode>,
 }
 
-/// Lower bounds, summed over all nodes.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, JsonSchema)]
 pub struct KeyRates {
     pub bucket: String,
     pub key: Blob,
+    /// A lower bound of the reads per second, summed over all nodes.
     pub reads_a_second: f64,
+    /// The same for writes.
     pub writes_a_second: f64,
 }
 
-impl BusiestKeysReport {
-    pub fn new(answers: impl IntoIterator<Item = BusiestKeys>, silent: Vec<SilentNode>) -> BusiestKeysReport {
+impl Declared for BusiestKeysReport {
+    const DECLARATION: Declaration = Declaration::of_cluster("busiest-keys", "List the keys with the most requests");
+}
+
+impl Surveyed for BusiestKeysReport {
+    type Answers = Replies<BusiestKeys>;
+
+    async fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
+        Ok(survey.call_each(nodes, |node| async move { node.busiest_keys(STATUS_LIMIT).await }).await)
+    }
+
+    fn combine(Replies { answers, silent, .. }: Self::Answers, viewer: Viewer<'_>) -> BusiestKeysReport {
         let mut rates: BTreeMap<ObjectKey, (f64, f64)> = BTreeMap::new();
-        for BusiestKeys { window, keys } in answers {
+        for (_, BusiestKeys { window, keys }) in answers {
             let seconds = window.as_secs_f64().max(1.0);
-            for BusyKey { key, reads, writes } in keys {
+            for BusyKey { key, reads, writes } in keys.into_iter().filter(|busy| viewer.may_see(&busy.key)) {
                 let sum = rates.entry(key).or_default();
                 *sum = (sum.0 + reads as f64 / seconds, sum.1 + writes as f64 / seconds);
             }
@@ -64,9 +83,10 @@ mod tests {
             reads,
             writes,
         };
-        let node = |seconds, keys| BusiestKeys { window: Duration::from_secs(seconds), keys };
-        let answers = [node(10, vec![busy("a", 30, 0), busy("b", 20, 0)]), node(20, vec![busy("b", 20, 10)])];
-        let keys = BusiestKeysReport::new(answers, Vec::new()).keys;
+        let node = |seconds, keys| (String::new(), BusiestKeys { window: Duration::from_secs(seconds), keys });
+        let answers = vec![node(10, vec![busy("a", 30, 0), busy("b", 20, 0)]), node(20, vec![busy("b", 20, 10)])];
+        let replies = Replies { answers, silent: Vec::new(), names: Default::default() };
+        let keys = BusiestKeysReport::combine(replies, Viewer::Asker).keys;
         let rates: Vec<_> = keys.iter().map(|key| (key.key.line(), key.reads_a_second, key.writes_a_second)).collect();
         assert_eq!(rates, [("b".to_owned(), 3.0, 0.5), ("a".to_owned(), 3.0, 0.0)]);
     }

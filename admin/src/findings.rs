@@ -9,15 +9,15 @@ use starling_proto::control::{NodeMetrics, PeerView};
 use crate::probe::{Answer, NodeStats};
 use crate::units::{latency, millis};
 
-/// By this time gossip has spread the start of a node: nodes that see others try further addresses every 2 s, and look up a
-/// name that did not resolve after 5 s.
+/// Gossip needs at most this time to announce a node that has started. A node tries unconnected addresses every 2 s, and
+/// repeats a failed DNS lookup after 5 s.
 pub const NOTICED: Duration = Duration::from_secs(10);
 
-/// Advice for clusters whose nodes know each other.
+/// Advice for two clusters that share one gossip network.
 pub const SEPARATE_CLUSTERS: &str =
     "give each cluster a `cluster_name` of its own, and remove the nodes of the other one from its `seeds`";
 
-/// Positive if the clock is ahead of its peers'.
+/// The clock skew of a node. It is positive if the node's clock is ahead of its peers' clocks.
 pub fn clock_ms(metrics: &NodeMetrics) -> Option<i64> {
     let signed = |duration| i64::try_from(millis(duration)).unwrap_or(i64::MAX);
     metrics.clock.map(|skew| signed(skew.ahead) - signed(skew.behind))
@@ -28,7 +28,7 @@ pub fn clock_finding(node: &str, ms: i64) -> String {
     format!("the clock of {node} is {by} {}", if ms > 0 { "ahead" } else { "behind" })
 }
 
-/// None while all nodes have the same build. Takes the build and the name of each node.
+/// Takes the build and the name of each node. Returns None if all nodes have the same build.
 pub fn mixed_builds<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let mut builds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (build, node) in nodes {
@@ -54,8 +54,8 @@ pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) 
     (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
 }
 
-/// A member whose setting `zone` is not the zone for which the layout places its copies. The setting counts only when the
-/// node joins. With advice.
+/// The finding and the advice for a member whose setting `zone` differs from its zone in the layout. The layout takes over
+/// the setting only when the node joins.
 pub fn misplaced(peer: &PeerView, layout: &Layout) -> Option<(String, String)> {
     let PeerView { name, zone, .. } = peer;
     let placed = &layout.member(peer.node)?.zone;

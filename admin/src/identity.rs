@@ -10,8 +10,8 @@ use starling_core::layout::Layout;
 use starling_core::ring::LogEntry;
 use starling_proto::control::{NodeStatus, PeerView};
 
-/// The present id of a cluster, and those that it had before removals by force. Empty before `cluster init`: then every id
-/// counts as its own.
+/// The current id of a cluster, and the ids that it had before removals by force. The set is empty before `cluster init`, and
+/// then no id counts as that of another cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterIds(BTreeSet<ClusterId>);
 
@@ -33,11 +33,11 @@ impl ClusterIds {
         self.other(peer.cluster).is_some() && !layout.is_some_and(is_member)
     }
 
-    /// Checks that the node `found` at the address of `meant` is that node. With a new disk it has a new id and its old name,
-    /// after a rename its old id.
+    /// Checks that the node `found` at the address of `meant` is that node. The id or the name has to match, because a new
+    /// disk changes the id and a rename changes the name.
     ///
     /// # Errors
-    /// The node that answers instead.
+    /// A sentence that names the node that answers instead.
     pub fn check(&self, meant: &PeerView, found: &NodeStatus) -> Result<(), String> {
         if found.node != meant.node && found.name != meant.name {
             return Err(format!("{} answers at its address", found.name));

@@ -4,11 +4,12 @@
 //! 2. **Switch** to it, once every member has it. A member without it could not read what the others send.
 //! 3. **Retire** the older keys, once every member has switched.
 //!
-//! The nodes take a repeated step as done, and name the members that have not confirmed it. So a step is repeated until
-//! none is missing, and a rotation that has stopped before the switch continues with the same key.
+//! Each step is idempotent, and its reply names the members that have not confirmed it. So a step is repeated until
+//! no member is missing, and a rotation that has stopped before the switch continues with the same key.
 
 use std::time::{Duration, Instant};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_client::{ClientError, ControlClient};
 use starling_core::keyring::{Generation, KeyPurpose};
@@ -17,17 +18,19 @@ use starling_proto::deadline_in;
 
 use crate::probe::STATUS_LIMIT;
 
-/// Time for one step. The node waits for the other members.
+/// The time limit of one step, in which the node waits for the other members.
 const STEP_LIMIT: Duration = Duration::from_secs(15);
 /// The pause before a step is repeated. Each repetition is a line of the audit log.
 const PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct RotationReport {
+    /// The kind of key.
+    #[schemars(extend("enum" = ["gossip key", "context key"]))]
     pub purpose: String,
-    /// The generation of the key with which the members seal or sign.
+    /// The generation of the key with which all members seal or sign.
     pub in_use: u32,
-    /// The generations of all keys that they accept.
+    /// The generations of all keys that the members accept.
     pub accepted: Vec<u32>,
 }
 
@@ -73,7 +76,8 @@ where
     Ok(())
 }
 
-/// Repeats a step until every member has confirmed it. `stopped` describes the keys if they do not.
+/// Repeats a step until every member has confirmed it. `stopped` describes the state of the keys, for the error after the
+/// deadline.
 async fn everywhere<F>(
     change: &impl Fn(AccessRequest) -> F,
     step: AccessRequest,

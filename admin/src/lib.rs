@@ -1,8 +1,9 @@
-//! Reports about a cluster, which the command line prints and the HTTP interface serves.
+//! Reports about a cluster, which the CLI prints and the HTTP interface serves.
 //!
-//! A [`Survey`](survey::Survey) finds the nodes through one of them, and asks each ([`probe`]). A report, such as
-//! [`status`], combines the answers. It is made without any connection, and serde writes it as the JSON of `docs/reference/json.md`.
-//! All connections are opened through [`network`], which has the login of the process.
+//! A [`Survey`](survey::Survey) finds the nodes through one of them, and asks each node ([`probe`]). A report combines the
+//! answers without any connection. Each report is declared once ([`declaration`]) and listed in the [`catalog`], from which a node
+//! derives its routes and its OpenAPI document. [`hints`] is the simplest report, and [`doctor`] the largest.
+//! All connections are opened through [`network`], which holds the credentials of the process.
 //!
 //! Left out on purpose: tables and colours (`cli`), and changes of a cluster, except the steps of [`key_rotation`].
 
@@ -11,6 +12,8 @@ pub mod availability;
 pub mod blob;
 pub mod bucket;
 pub mod busiest_keys;
+pub mod declaration;
+pub mod doctor;
 pub mod findings;
 pub mod hints;
 pub mod identity;
@@ -20,7 +23,9 @@ pub mod names;
 pub mod network;
 pub mod probe;
 pub mod ring;
+pub mod ring_change;
 pub mod security;
+pub mod shared;
 pub mod small_zones;
 pub mod state;
 pub mod status;
@@ -30,22 +35,41 @@ pub mod top;
 pub mod transfers;
 pub mod units;
 
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 
-/// A node that did not answer, and why.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+use crate::declaration::Entry;
+
+/// All reports that are served under `/v1/`.
+pub fn catalog() -> Vec<Entry> {
+    vec![
+        Entry::surveyed::<status::ClusterReport>(),
+        Entry::surveyed::<doctor::DoctorReport>(),
+        Entry::surveyed::<transfers::TransfersReport>(),
+        Entry::surveyed::<hints::HintsReport>(),
+        Entry::surveyed::<tombstones::TombstonesReport>(),
+        Entry::surveyed::<top::TopReport>(),
+        Entry::surveyed::<busiest_keys::BusiestKeysReport>(),
+        Entry::of_one_node::<ring::RingsReport>(),
+        Entry::of_one_node::<locate::LocateReport>(),
+        Entry::of_one_node::<bucket::BucketsReport>(),
+        Entry::of_one_node::<bucket::BucketReport>(),
+        Entry::of_one_node::<access::WhoamiReport>(),
+        Entry::of_one_node::<access::UsersReport>(),
+        Entry::of_one_node::<access::RolesReport>(),
+        Entry::of_one_node::<access::TokensReport>(),
+    ]
+}
+
+/// A node that did not answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SilentNode {
     pub node: String,
+    /// Why the node did not answer.
     pub reason: String,
 }
 
-/// A JSON list with an entry for each item.
-pub fn list<T>(items: impl IntoIterator<Item = T>, json: impl Fn(T) -> Value) -> Value {
-    items.into_iter().map(json).collect()
-}
-
-// The examples name this crate as other crates do.
+// `cli` includes the examples too, so they refer to this crate by its name.
 #[cfg(test)]
 extern crate self as starling_admin;
 #[cfg(test)]

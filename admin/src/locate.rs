@@ -1,5 +1,6 @@
 //! The replicas of a key: where they are, and what each holds.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::clock::{Clock, History};
 use starling_core::ids::NodeId;
@@ -9,44 +10,67 @@ use starling_core::name::ObjectKey;
 use starling_proto::data::{Location, ReplicaContent};
 
 use crate::blob::Blob;
+use crate::declaration::{Declaration, Declared, Parameters, Permission, Topic};
 use crate::names::Names;
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Location")]
 pub struct LocateReport {
     pub bucket: String,
     pub key: Blob,
+    /// The position of the key on the ring, as 16 hexadecimal digits.
+    #[schemars(regex(pattern = "^[0-9a-f]{16}$"))]
     pub token: String,
+    /// The partition of the key.
     pub partition: u16,
+    /// The number of all partitions.
     pub partitions: u32,
+    /// What happens to concurrent writes.
+    #[schemars(extend("enum" = ["siblings", "last_write_wins"]))]
     pub mode: &'static str,
     /// In order of preference: primaries, then fallbacks.
     pub replicas: Vec<Replica>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Replica {
     pub node: String,
     pub id: String,
     pub zone: Option<String>,
+    #[schemars(extend("enum" = ["primary", "fallback"]))]
     pub role: &'static str,
-    /// None if the node was not asked.
+    /// Whether gossip considers the node alive; `null` if the node was not asked.
     pub alive: Option<bool>,
+    /// What the node holds for the key.
+    #[schemars(extend("enum" = ["copy", "nothing", "unknown"]))]
     pub holds: &'static str,
+    /// The number of siblings in its copy; 0 for a deleted key.
     pub siblings: Option<usize>,
+    /// The clock of its copy, with an entry for each history of writes.
     pub clock: Vec<ClockEntry>,
-    /// Another copy has seen writes that this one has not.
+    /// Another copy has writes that this copy lacks.
     pub behind: Option<bool>,
-    /// Why it is not known what the replica holds.
+    /// Why `holds` is `unknown`.
     pub reason: Option<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct ClockEntry {
-    /// The owner of the directory.
+    /// The member that owns the directory; `null` if no member does any more.
     pub node: Option<String>,
+    /// The id of the data directory that coordinated these writes.
     pub directory: String,
+    /// The id of the history.
     pub birth: String,
+    /// The number of its last write.
     pub counter: u64,
+}
+
+impl Declared for LocateReport {
+    const DECLARATION: Declaration =
+        Declaration::new("locate", "Show what each replica of a key holds", Topic::Cluster, Permission::Read)
+            .parameters(Parameters::Key)
+            .command("locate");
 }
 
 impl LocateReport {

@@ -56,7 +56,7 @@ impl Names {
         }
     }
 
-    /// The id, if the name is not known.
+    /// The name of a node, or its id if the name is not known.
     pub fn node(&self, node: NodeId) -> String {
         self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string())
     }

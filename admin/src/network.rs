@@ -1,4 +1,5 @@
-//! The network over which this process reaches nodes. A program has one login, so it installs its network once, at its start.
+//! The network over which this process reaches nodes. A process has one set of credentials, so it installs its network
+//! once, at its start.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;

@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use starling_client::ClientError;
-use starling_proto::control::{
-    BusiestKeys, NodeMetrics, NodeStatus, PeerView, RebuildProgress, Tombstones, Transfers, Transition,
-};
+use starling_client::{ClientError, ControlClient};
+use starling_proto::control::{NodeMetrics, NodeStatus, PeerView, RebuildProgress, Transfers, Transition};
 
 use crate::network::connect;
 
-/// Time for a node to answer.
+/// The time limit for a simple call to one node.
 pub const STATUS_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStats {
     pub status: NodeStatus,
-    /// Earlier builds have none.
+    /// None if the node answered only the question about its status.
     pub metrics: Option<NodeMetrics>,
 }
 
@@ -41,22 +39,12 @@ pub async fn ask_status(address: &str) -> Result<NodeStatus, String> {
 }
 
 pub async fn ask_stats(address: &str) -> Answer {
-    let asked = async {
-        let control = connect(address).await?;
-        let (status, metrics) = tokio::join!(control.status(STATUS_LIMIT), control.metrics(STATUS_LIMIT));
-        Ok(NodeStats { status: status?, metrics: metrics.ok() })
-    };
-    asked.await.map_err(reason)
+    stats_of(&connect(address).await.map_err(reason)?).await
 }
 
-pub async fn ask_tombstones(address: &str) -> Result<Tombstones, String> {
-    let asked = async { connect(address).await?.tombstones(STATUS_LIMIT).await };
-    asked.await.map_err(|error: ClientError| error.to_string())
-}
-
-pub async fn ask_busiest_keys(address: &str) -> Result<BusiestKeys, String> {
-    let asked = async { connect(address).await?.busiest_keys(STATUS_LIMIT).await };
-    asked.await.map_err(reason)
+pub(crate) async fn stats_of(control: &ControlClient) -> Answer {
+    let (status, metrics) = tokio::join!(control.status(STATUS_LIMIT), control.metrics(STATUS_LIMIT));
+    Ok(NodeStats { status: status.map_err(reason)?, metrics: metrics.ok() })
 }
 
 pub async fn ask_moves(peers: &[PeerView]) -> Vec<PeerMoves> {
@@ -68,7 +56,6 @@ pub async fn ask_moves_and_denials(peers: &[PeerView]) -> (Vec<PeerMoves>, BTree
     let ask = async |peer: &PeerView| {
         let control = connect(&peer.address).await?;
         let (status, transfers) = futures::try_join!(control.status(STATUS_LIMIT), control.transfers(STATUS_LIMIT))?;
-        // Earlier builds do not know this call, and never recover data.
         let rebuild = control.rebuild_progress(STATUS_LIMIT).await.unwrap_or_default();
         Ok::<_, ClientError>(NodeMoves { status, transfers, rebuild })
     };
@@ -96,12 +83,12 @@ pub async fn ask_transition(moves: &[PeerMoves]) -> Option<Transition> {
     None
 }
 
-/// Whether the node with this [`reason`] runs, and has refused the login or the call.
+/// Whether this [`reason`] means that the node runs, but has refused the credentials or the call.
 pub fn is_denial(reason: &str) -> bool {
     ClientError::Invalid(reason.to_owned()).is_denied()
 }
 
-/// Why a single node has not answered, without its address.
+/// Why a node has not answered. The text leaves out the node's address.
 pub fn reason(error: ClientError) -> String {
     match error {
         ClientError::Unavailable { tried } | ClientError::DeadlinePassed { tried } => {

@@ -1,5 +1,6 @@
 //! The ring: which member holds which part of it.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
@@ -7,55 +8,88 @@ use starling_core::layout::{BucketRules, Layout, Member};
 use starling_core::name::BucketName;
 use starling_core::token::Partition;
 
+use crate::declaration::{Declaration, Declared};
 use crate::names::natural;
 use crate::small_zones::{SmallZone, small_zones};
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Ring")]
+pub struct RingsReport {
+    /// The layout that reads use. The CLI prints only this part.
+    #[serde(flatten)]
+    pub read: RingReport,
+    /// The next layout, during a change of the ring.
+    pub coming: Option<RingReport>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Layout")]
 pub struct RingReport {
+    #[serde(flatten)]
+    pub summary: RingSummary,
+    /// The primaries of each partition, in order of preference. `cluster init` leaves this field out.
+    pub ring: Vec<Vec<String>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct RingSummary {
+    /// The id of the cluster.
     pub cluster: String,
+    /// The version of the layout.
     pub version: u64,
+    /// The number of partitions.
     pub partitions: u32,
+    /// The number of copies of each object. A member holds at most one of them.
     pub replicas: usize,
-    /// Those with rules of their own.
+    /// The buckets with rules of their own.
     pub buckets: Vec<RingBucket>,
-    /// By name.
+    /// Sorted by name.
     pub members: Vec<RingMember>,
-    /// The primaries of each partition; none in a summary.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ring: Option<Vec<Vec<String>>>,
     #[serde(skip)]
     pub small_zones: Vec<SmallZone>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct RingBucket {
     pub bucket: String,
+    /// The number of copies of each object in this bucket.
     pub replicas: usize,
+    /// What happens to concurrent writes.
+    #[schemars(extend("enum" = ["siblings", "last_write_wins"]))]
     pub mode: &'static str,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct RingMember {
     pub node: String,
     pub id: String,
     pub zone: String,
+    /// A member with twice the weight gets twice the share.
     pub weight: u32,
     pub address: String,
-    /// The partitions that have it among their primaries, and those that have it first.
+    /// The number of its partition replicas.
     pub held: u32,
+    /// The number of partitions of which it is the first primary.
     pub first: usize,
+    /// Its part of all partition replicas.
     pub share: f64,
+}
+
+impl Declared for RingsReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("ring", "Show the primaries of each partition").command("cluster ring");
 }
 
 impl RingReport {
     pub fn new(layout: &Layout) -> RingReport {
         let name = |node| layout.member(node).map(|member| member.name.to_string());
         let primaries = |partition| layout.primaries(partition, layout.replicas()).filter_map(name).collect();
-        RingReport { ring: Some(layout.partitions().all().map(primaries).collect()), ..RingReport::summary(layout) }
+        RingReport { summary: RingSummary::new(layout), ring: layout.partitions().all().map(primaries).collect() }
     }
+}
 
-    /// Without the primaries of each partition.
-    pub fn summary(layout: &Layout) -> RingReport {
+impl RingSummary {
+    pub fn new(layout: &Layout) -> RingSummary {
         let first = |partition: Partition| layout.primaries(partition, layout.replicas()).next();
         let bucket = |(bucket, rules): (&BucketName, &BucketRules)| RingBucket {
             bucket: bucket.to_string(),
@@ -74,14 +108,13 @@ impl RingReport {
         };
         let mut members: Vec<RingMember> = layout.members().iter().zip(layout.shares()).map(member).collect();
         members.sort_by_key(|member| natural(&member.node));
-        RingReport {
+        RingSummary {
             cluster: layout.cluster().to_string(),
             version: layout.version().0,
             partitions: layout.partitions().get(),
             replicas: layout.replicas().get(),
             buckets: layout.buckets().iter().map(bucket).collect(),
             members,
-            ring: None,
             small_zones: small_zones(layout),
         }
     }

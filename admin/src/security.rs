@@ -8,7 +8,7 @@ use starling_proto::control::NodeStatus;
 
 use crate::units::{age, moment};
 
-/// The problems with which a node asks for a new certificate.
+/// The problems that mean that a node needs a new certificate.
 const RENEWAL_DUE: [&str; 2] = ["certificate_overdue", "certificate_expiring"];
 
 /// What an operator should know about the security of these nodes, in sentences.
@@ -53,7 +53,8 @@ pub fn failed_reload(status: &NodeStatus) -> Option<String> {
     })
 }
 
-/// Earlier builds do not judge their certificates, and do not report the lifetimes. A fixed time applies to them.
+/// Warns if the node asks for a new certificate. A node that does not report its problems is warned of at a fixed time before
+/// its certificate expires.
 pub fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
     let expires = status.security()?.certificate_expires?;
     let left = Duration::from_millis(expires.0.saturating_sub(now.0));
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn secure_nodes_nodes_on_loopback_and_earlier_builds_get_no_warning() {
+    fn secure_nodes_nodes_on_loopback_and_nodes_that_report_no_protection_get_no_warning() {
         let (secure, local) = (node(1, Protection::Require, Some(131)), node(2, Protection::Loopback, None));
         assert_eq!(warnings(&[&secure, &local, &status(3, NodeStanding::Serving)], NOW), [""; 0]);
     }
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_of_an_earlier_build_is_warned_of_from_thirty_days_before_its_end() {
+    fn a_node_that_reports_no_problems_gets_a_warning_thirty_days_before_its_certificate_expires() {
         let found = warnings(&[&node(1, Protection::Require, Some(130)), &node(2, Protection::Require, Some(99))], NOW);
         let [soon, over] = &found[..] else { panic!("{found:?}") };
         assert!(soon.contains("n1") && soon.contains("expires in 30d 0h"), "{soon}");

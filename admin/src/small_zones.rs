@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::{Layout, Member};
 use starling_core::name::{NodeName, Zone};
@@ -10,15 +11,18 @@ use starling_core::name::{NodeName, Zone};
 use crate::units::{percent, plural};
 
 /// A zone that gets a copy of every key, and whose members hold more than others.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct SmallZone {
+    #[schemars(with = "String")]
     pub zone: Zone,
+    /// The members in the zone.
+    #[schemars(with = "Vec<String>")]
     pub members: Vec<NodeName>,
-    /// The part of all keys that each of its members holds, on average.
+    /// The part of all keys that each of these members holds, on average.
     pub share_of_keys: f64,
 }
 
-/// The replicas of partitions that some members hold together.
+/// The total weight and the partition replicas of a group of members.
 #[derive(Debug, Clone, Copy)]
 struct Load {
     weight: u64,
@@ -62,7 +66,7 @@ fn has_every_key(zone: &Zone, layout: &Layout) -> bool {
 }
 
 impl SmallZone {
-    /// The consequence, and the way out.
+    /// The consequence and the remedy, for people.
     pub fn describe(&self) -> String {
         let SmallZone { zone, members, share_of_keys } = self;
         match members.as_slice() {

@@ -2,27 +2,37 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_proto::control::{NodeStanding, NodeStatus};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// The state of a node. A node reports its own state, except `silent` and `denied`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "NodeState")]
 #[serde(rename_all = "snake_case")]
 pub enum State {
+    /// It belongs to no cluster yet.
     Uninitialised,
+    /// It serves all requests.
     Serving,
-    /// Its disk is full: it refuses new values.
+    /// Its disk is full: it answers reads and refuses new values.
     Full,
     /// It coordinates no requests.
     Drained,
-    /// It recovers data, and counts for reads only where it has all of it.
-    Filling,
+    /// It rebuilds lost data, and does not count in reads of that data yet.
+    #[serde(rename = "filling")]
+    Rebuilding,
+    /// The cluster does not accept its data directory.
     Excluded,
+    /// Its store has failed.
     Failed,
+    /// It is shutting down.
     Stopping,
+    /// It has left the cluster.
     Left,
     /// It does not answer.
     Silent,
-    /// It runs, and refuses the login or the question.
+    /// It runs, but refuses the credentials or the call.
     Denied,
 }
 
@@ -40,7 +50,7 @@ impl State {
             NodeStanding::Uninitialised => (State::Uninitialised, None),
             NodeStanding::Serving if conditions.is_disk_full => (State::Full, Some(DISK_FULL.to_owned())),
             NodeStanding::Serving if conditions.is_drained => (State::Drained, restored),
-            NodeStanding::Serving if conditions.rebuilding_partitions > 0 => (State::Filling, restored),
+            NodeStanding::Serving if conditions.rebuilding_partitions > 0 => (State::Rebuilding, restored),
             NodeStanding::Serving => (State::Serving, restored),
             NodeStanding::Excluded(reason) => (State::Excluded, Some(reason.clone())),
             NodeStanding::Failed(reason) => (State::Failed, Some(reason.clone())),

@@ -1,42 +1,66 @@
 //! The state of a cluster, node by node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::ids::NodeId;
 use starling_core::layout::{Layout, LayoutVersion};
-use starling_core::wall::WallTime;
+use starling_core::ring::Phase;
 use starling_proto::conditions::ChaosMode;
 use starling_proto::control::{ClusterView, NodeMetrics, NodeStanding, NodeStatus, PeerView};
 
 use crate::availability::{Writes, unconnected, unreadable};
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::findings::{
     NOTICED, SEPARATE_CLUSTERS, clock_finding, clock_ms, displaced, misplaced, mixed_builds, sees_cluster,
 };
 use crate::hints::hint_count;
+use crate::identity::ClusterIds;
 use crate::names::{Names, natural};
-use crate::probe::{Answer, is_denial};
+use crate::probe::{Answer, STATUS_LIMIT, is_denial};
 use crate::ring::share_of;
 use crate::security::warnings;
 use crate::state::State;
-use crate::units::{age, millis, moment, plural, size};
+use crate::survey::{NodeAddress, Survey, answers_of};
+use crate::units::{age, millis, moment, plural, size, wall_time};
 
-#[derive(Serialize)]
+/// The fields about the layout are `null` before `cluster init`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Cluster")]
+pub struct ClusterReport {
+    /// The CLI prints only this part as JSON.
+    #[serde(flatten)]
+    pub status: StatusReport,
+    /// What needs attention, for people.
+    remarks: Vec<String>,
+}
+
+/// The fields about the layout are `null` before `cluster init`.
+#[derive(Clone, Serialize, JsonSchema)]
 pub struct StatusReport {
+    /// The node that reported the members.
     pub seen_by: String,
-    /// None before `cluster init`. The same holds for the other facts about the layout.
+    /// The id of the cluster.
     pub cluster: Option<String>,
+    /// The version of the layout.
     pub layout: Option<u64>,
-    /// The layout that takes over, during a change of the ring.
+    /// The version of the next layout, during a change of the ring.
     pub coming: Option<u64>,
+    /// The number of members.
     pub members: Option<usize>,
+    /// The number of partitions.
     pub partitions: Option<u32>,
+    /// The number of copies of each object.
     pub replicas: Option<usize>,
+    /// The part of all keys for which default reads fail, because no majority of their primaries serves.
     pub unreadable: Option<f64>,
     #[serde(skip)]
     pub writes: Option<Writes>,
+    /// Members and other nodes, sorted by name. What only a node itself knows is `null` if it does not answer.
     pub nodes: Vec<Node>,
+    /// For each target, the hints that all nodes hold for it.
     pub kept: Vec<PendingHints>,
     /// Nodes that were started in another zone than the layout has, or beside another directory of the same member.
     #[serde(skip)]
@@ -49,63 +73,111 @@ pub struct StatusReport {
     pub security_warnings: Vec<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 pub struct Node {
     pub node: String,
     pub id: String,
     pub zone: String,
     pub address: String,
+    /// The node is a member.
     pub member: bool,
-    /// Gossip considers it alive.
+    /// Gossip considers the node alive.
     pub alive: bool,
-    /// How long other nodes have not heard from it, at least.
+    /// If the node is not alive: for how long other nodes have not heard from it, at least.
     pub away_ms: Option<u64>,
     pub state: State,
+    /// Why the node is in this state, for example why it is excluded, failed, silent or denied.
     pub reason: Option<String>,
+    /// Its part of all partition replicas.
     pub share: Option<f64>,
+    /// The number of partitions of which it is a primary.
     pub partitions: Option<usize>,
+    /// The number of hints that it holds for other nodes.
     pub hints: Option<u64>,
+    /// The size of its data.
     pub disk_used_bytes: Option<u64>,
+    /// The free space on the disk with its data.
     pub disk_free_bytes: Option<u64>,
+    /// The memory of its process.
     pub resident_bytes: Option<u64>,
+    /// Requests that it is coordinating.
     pub requests: Option<u64>,
+    /// Changes that wait for its disk.
     pub changes: Option<u64>,
+    /// How far its clock is ahead of its peers' clocks; negative if it is behind.
     pub clock_ms: Option<i64>,
+    /// The time since its start.
     pub uptime_ms: Option<u64>,
+    /// The version of its binary.
     pub build: Option<String>,
+    /// The version of the layout that it uses.
     pub layout: Option<u64>,
-    /// Of a node that was started with `--chaos`: `troubled` while it injects faults, else `possible`.
+    /// Only for a node that was started with `--chaos`; `troubled` while faults are injected.
+    #[schemars(extend("enum" = ["possible", "troubled", null]))]
     pub chaos: Option<&'static str>,
-    /// Members that serve, and that its requests do not reach.
+    /// Serving members that the requests of this node do not reach.
     pub unconnected: Option<Vec<String>>,
-    /// The cluster that it belongs to, if it is another one.
+    /// The id of its cluster, if that is another cluster with the same `cluster_name`; otherwise `null`.
     pub other_cluster: Option<String>,
-    /// `loopback` or `exposed` without TLS, else `prefer` or `require`. Earlier builds report none.
+    /// Without TLS it is `loopback`, or `exposed` if the node listens beyond loopback. With TLS it is `require`, or
+    /// `prefer` if the node also accepts plain text. `null` if the node does not report it.
+    #[schemars(extend("enum" = ["loopback", "exposed", "prefer", "require", null]))]
     pub protection: Option<&'static str>,
-    /// The earliest end of its certificate and its authorities.
+    /// The earliest expiry of its certificate and its CAs; `null` without TLS.
+    #[schemars(extend("format" = "date-time"))]
     pub certificate_expires: Option<String>,
-    /// The names of the problems that it finds in itself. Earlier builds report none.
+    /// The names of the problems that the node finds in itself, as in docs/reference/monitoring.md; `null` if it does
+    /// not report them.
     pub problems: Option<Vec<String>>,
 }
 
 /// The hints that all nodes together hold for one node.
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize, JsonSchema)]
 pub struct PendingHints {
+    /// The node that the hints are for.
     pub target: String,
+    /// The number of hints. One write can have several.
     pub hints: u64,
+    /// The size of their values.
     pub bytes: u64,
-    /// The target can receive them now.
+    /// The target can receive hints now.
     pub alive: bool,
-    /// How long there have been hints for it without a break.
+    /// For how long there have been hints for the target without a break, at most since the start of the nodes that
+    /// hold them.
     pub lasting_ms: u64,
+    /// The estimated time until all are delivered; `null` if unknown.
     pub left_ms: Option<u64>,
 }
 
-/// Clocks that are further apart are mentioned.
+/// A clock that differs from its peers' clocks by more than this gets a remark.
 const CLOCK_SKEW_MS: u64 = 1_000;
 
+impl Declared for ClusterReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("cluster", "Show the state of each node").command("cluster status");
+}
+
+impl Surveyed for ClusterReport {
+    type Answers = StatusReport;
+
+    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<StatusReport, NoCluster> {
+        let displaced = survey.displaced().await;
+        // The strangers may belong to any cluster.
+        let any = ClusterIds::default();
+        let (own, others) = tokio::join!(answers_of(&survey.peers, &survey.ids), answers_of(&survey.strangers, &any));
+        let transition = survey.control.transition(STATUS_LIMIT).await.ok();
+        let coming =
+            transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
+        Ok(StatusReport::new(&survey.view, coming, &own).with_strangers(&others).with_displaced(&displaced))
+    }
+
+    fn combine(status: StatusReport, _: Viewer<'_>) -> ClusterReport {
+        ClusterReport { remarks: status.remarks(), status }
+    }
+}
+
 impl StatusReport {
-    /// `answers`: one for each peer in the view, and for each member that the view lacks, by name.
+    /// `answers` has an entry for each peer in the view and for each member that the view lacks, sorted by name.
     pub fn new(view: &ClusterView, coming: Option<LayoutVersion>, answers: &[(PeerView, Answer)]) -> StatusReport {
         let layout = view.layout.as_ref();
         // During a removal by force, the layout that is read still has the old id.
@@ -118,7 +190,6 @@ impl StatusReport {
         nodes.retain(|node| !node.is_gone() || !present.contains(&node.node));
         let statuses: Vec<&NodeStatus> =
             answers.iter().filter_map(|(_, answer)| Some(&answer.as_ref().ok()?.status)).collect();
-        let now = WallTime(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()));
         StatusReport {
             seen_by: view.seen_by.to_string(),
             cluster: layout.map(|layout| own.unwrap_or(layout.cluster()).to_string()),
@@ -137,16 +208,16 @@ impl StatusReport {
                 .map(|(finding, advice)| format!("{finding}: {advice}"))
                 .collect(),
             sees_cluster: answers.iter().any(|(peer, answer)| sees_cluster(peer, answer)),
-            security_warnings: warnings(&statuses, now),
+            security_warnings: warnings(&statuses, wall_time()),
         }
     }
 
-    pub fn with_displaced(mut self, nodes: &[PeerView]) -> StatusReport {
+    fn with_displaced(mut self, nodes: &[PeerView]) -> StatusReport {
         self.misplaced.extend(nodes.iter().map(displaced).map(|(finding, advice)| format!("{finding}: {advice}")));
         self
     }
 
-    /// Adds nodes of other clusters. They count for nothing but the list of nodes.
+    /// Adds nodes of other clusters. They appear in the list of nodes, and affect no other field.
     pub fn with_strangers(mut self, answers: &[(PeerView, Answer)]) -> StatusReport {
         let stranger = |answer: &(PeerView, Answer)| Node {
             other_cluster: answer.0.cluster.map(|cluster| cluster.to_string()),
@@ -209,12 +280,12 @@ impl Node {
         }
     }
 
-    /// It is no member, and does not run: usually because it has left.
+    /// Whether the node is neither a member nor running, usually because it has left.
     pub fn is_gone(&self) -> bool {
         self.state == State::Silent && !self.alive && !self.member
     }
 
-    /// Whether gossip has had the time to find this node, and to tell it of others.
+    /// Whether gossip has had the time to announce this node, and to tell it about the other nodes.
     pub fn is_settled(&self) -> bool {
         self.uptime_ms > Some(millis(NOTICED))
     }
@@ -287,7 +358,8 @@ impl StatusReport {
             }));
         }
         // The other states are problems themselves, and the table shows them.
-        for Node { node, problems, .. } in own().filter(|node| matches!(node.state, State::Serving | State::Filling)) {
+        for Node { node, problems, .. } in own().filter(|node| matches!(node.state, State::Serving | State::Rebuilding))
+        {
             let problems = problems.as_ref().filter(|problems| !problems.is_empty());
             remarks
                 .extend(problems.map(|all| format!("{node} reports {}: `starling doctor` says why", all.join(", "))));
@@ -342,6 +414,7 @@ pub fn names(nodes: Vec<&Node>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use starling_core::wall::WallTime;
     use starling_proto::conditions::{Protection, SecurityConditions};
 
     use super::*;

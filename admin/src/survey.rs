@@ -1,17 +1,15 @@
 //! The nodes of a cluster as one of them sees them, and questions to all of them.
 
 use futures::future::join_all;
-use starling_client::ControlClient;
+use starling_client::{ClientError, ControlClient};
 use starling_core::layout::{Layout, Member};
-use starling_core::ring::Phase;
 use starling_proto::control::{ClusterView, NodeStatus, PeerView};
 
 use crate::SilentNode;
 use crate::identity::ClusterIds;
 use crate::names::{Names, natural};
-use crate::probe::{Answer, STATUS_LIMIT, ask_stats, ask_status, ask_tombstones};
-use crate::status::StatusReport;
-use crate::tombstones::TombstonesReport;
+use crate::network::connect;
+use crate::probe::{Answer, STATUS_LIMIT, ask_stats, ask_status, reason};
 use crate::top::Sample;
 
 pub struct Survey {
@@ -22,6 +20,15 @@ pub struct Survey {
     /// Nodes of other clusters that gossip knows, because they have the same `cluster_name`.
     pub strangers: Vec<PeerView>,
     pub ids: ClusterIds,
+}
+
+/// The answers of several nodes to one call.
+#[derive(Clone)]
+pub struct Replies<T> {
+    /// Each answer, with the name of its node.
+    pub answers: Vec<(String, T)>,
+    pub silent: Vec<SilentNode>,
+    pub names: Names,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +58,7 @@ impl Survey {
         Survey { control, view, peers, strangers, ids }
     }
 
-    /// Running nodes of this cluster that have lost their place to another directory. Earlier builds report none.
+    /// Running nodes of this cluster that have lost their place to another directory.
     pub async fn displaced(&self) -> Vec<PeerView> {
         let mut displaced = self.control.displaced_nodes(STATUS_LIMIT).await.unwrap_or_default();
         displaced.retain(|peer| !self.ids.is_stranger(peer, self.view.layout.as_ref()));
@@ -62,27 +69,16 @@ impl Survey {
         Names::of_view(&self.view)
     }
 
-    /// None before `cluster init`.
+    /// All nodes, except those that have left and do not run.
+    pub fn present_nodes(&self) -> Vec<NodeAddress> {
+        present_nodes(&self.peers, self.view.layout.as_ref())
+    }
+
+    /// Empty before `cluster init`.
     pub fn members(&self) -> Vec<NodeAddress> {
         let is_member =
             |peer: &&PeerView| self.view.layout.as_ref().is_some_and(|layout| layout.member(peer.node).is_some());
         self.peers.iter().filter(is_member).map(NodeAddress::of).collect()
-    }
-
-    pub async fn status(&self) -> StatusReport {
-        let displaced = self.displaced().await;
-        // The strangers may belong to any cluster.
-        let any = ClusterIds::default();
-        let (own, others) = tokio::join!(answers_of(&self.peers, &self.ids), answers_of(&self.strangers, &any));
-        let transition = self.control.transition(STATUS_LIMIT).await.ok();
-        let coming =
-            transition.filter(|transition| transition.phase != Phase::Settled).map(|transition| transition.newest);
-        StatusReport::new(&self.view, coming, &own).with_strangers(&others).with_displaced(&displaced)
-    }
-
-    pub async fn tombstones(&self) -> TombstonesReport {
-        let (nodes, silent) = self.ask_each(self.members(), ask_tombstones).await;
-        TombstonesReport { nodes, silent, names: self.names() }
     }
 
     /// The counters of these nodes, for a [`TopReport`](crate::top::TopReport).
@@ -97,6 +93,21 @@ impl Survey {
         join_all(nodes.iter().map(ask)).await
     }
 
+    /// Makes the same call on several nodes at once, each over a connection of its own.
+    pub async fn call_each<T, F>(&self, nodes: Vec<NodeAddress>, call: impl Fn(ControlClient) -> F) -> Replies<T>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let call = &call;
+        let answers = nodes.iter().map(|node| async move {
+            self.check_identity(node).await?;
+            call(connect(&node.address).await.map_err(reason)?).await.map_err(reason)
+        });
+        let answers = join_all(answers).await;
+        let (answers, silent) = split_answers(nodes, answers);
+        Replies { answers, silent, names: self.names() }
+    }
+
     /// Asks several nodes at once. Returns the answers by name, and the nodes that gave none. A node is
     /// skipped if another one answers at its address.
     pub async fn ask_each<T>(
@@ -109,15 +120,8 @@ impl Survey {
             self.check_identity(node).await?;
             ask(node.address.as_str()).await
         });
-        let all = join_all(answers).await;
-        let (mut answers, mut silent) = (Vec::new(), Vec::new());
-        for (NodeAddress { name, .. }, answer) in nodes.into_iter().zip(all) {
-            match answer {
-                Ok(answer) => answers.push((name, answer)),
-                Err(reason) => silent.push(SilentNode { node: name, reason }),
-            }
-        }
-        (answers, silent)
+        let answers = join_all(answers).await;
+        split_answers(nodes, answers)
     }
 
     /// # Errors
@@ -136,19 +140,31 @@ pub fn present_nodes(peers: &[PeerView], layout: Option<&Layout>) -> Vec<NodeAdd
     peers.iter().filter(|peer| peer.alive || is_member(peer)).map(NodeAddress::of).collect()
 }
 
-async fn answers_of(peers: &[PeerView], ids: &ClusterIds) -> Vec<(PeerView, Answer)> {
+fn split_answers<T>(nodes: Vec<NodeAddress>, all: Vec<Result<T, String>>) -> (Vec<(String, T)>, Vec<SilentNode>) {
+    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    for (NodeAddress { name, .. }, answer) in nodes.into_iter().zip(all) {
+        match answer {
+            Ok(answer) => answers.push((name, answer)),
+            Err(reason) => silent.push(SilentNode { node: name, reason }),
+        }
+    }
+    (answers, silent)
+}
+
+/// The status and the metrics of each of these nodes.
+pub(crate) async fn answers_of(peers: &[PeerView], ids: &ClusterIds) -> Vec<(PeerView, Answer)> {
     let answers = join_all(peers.iter().map(|peer| answer_of(peer, ids))).await;
     peers.iter().cloned().zip(answers).collect()
 }
 
-/// Another node may have taken the address.
+/// The identity is checked because another node may have taken the address.
 async fn answer_of(peer: &PeerView, ids: &ClusterIds) -> Answer {
     let stats = ask_stats(&peer.address).await?;
     ids.check(peer, &stats.status)?;
     Ok(stats)
 }
 
-/// The peers of a node, the node itself, and the members that it does not see. Without nodes of other clusters.
+/// The peers of a node, the node itself, and the members that it does not see. Nodes of other clusters are left out.
 pub async fn known_nodes(control: &ControlClient, view: &ClusterView) -> Vec<PeerView> {
     let (_, own) = tell_apart(view, &cluster_ids(control, view).await);
     complete(own, control, view).await
@@ -164,7 +180,7 @@ async fn cluster_ids(control: &ControlClient, view: &ClusterView) -> ClusterIds 
     ClusterIds::new(layout, &control.layout_log(STATUS_LIMIT).await.unwrap_or_default())
 }
 
-/// The nodes of other clusters, and all others.
+/// Splits the peers into the nodes of other clusters, and the rest.
 fn tell_apart(view: &ClusterView, ids: &ClusterIds) -> (Vec<PeerView>, Vec<PeerView>) {
     view.peers.iter().cloned().partition(|peer| ids.is_stranger(peer, view.layout.as_ref()))
 }

@@ -1,56 +1,131 @@
 //! Tombstones that cannot be removed yet, and what they wait for.
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_core::tombstone_gc::Stage;
 use starling_proto::control::{GcBlocker, GcRound, Tombstones};
 
+use crate::SilentNode;
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::names::Names;
-use crate::units::{age, millis, plural};
-use crate::{SilentNode, list};
+use crate::probe::STATUS_LIMIT;
+use crate::survey::{NodeAddress, Replies, Survey};
+use crate::units::{millis, plural};
 
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Tombstones")]
 pub struct TombstonesReport {
-    /// The answers by name.
-    pub nodes: Vec<(String, Tombstones)>,
+    /// Deleted and expired keys that are not removed yet.
+    pub pending: u64,
+    /// The pending keys that are old enough for removal (`reap_after`, `expiry_margin`).
+    pub due: u64,
+    /// The members that answered. Each counts the partitions for which it leads tombstone GC.
+    pub nodes: Vec<NodeTombstones>,
+    /// The rounds of tombstone GC in progress, by partition.
+    pub rounds: Vec<Round>,
+    /// The members that did not answer.
     pub silent: Vec<SilentNode>,
-    pub names: Names,
 }
 
-impl TombstonesReport {
-    /// All rounds by partition, each with the node that leads it.
-    pub fn rounds(&self) -> Vec<(&str, &GcRound)> {
-        let rounds =
-            self.nodes.iter().flat_map(|(node, answer)| answer.rounds.iter().map(|round| (node.as_str(), round)));
-        let mut rounds: Vec<_> = rounds.collect();
-        rounds.sort_by_key(|(_, round)| round.partition);
-        rounds
+#[derive(Serialize, JsonSchema)]
+pub struct NodeTombstones {
+    pub node: String,
+    /// This node's part of the pending keys.
+    pub pending: u64,
+    /// There are more pending keys than the node has counted.
+    pub more: bool,
+    /// This node's part of the due keys.
+    pub due: u64,
+    /// The time since the oldest pending key was deleted or expired.
+    pub oldest_ms: Option<u64>,
+    /// The keys that the node has removed since its start, in all partitions.
+    #[serde(rename = "reaped")]
+    pub removed: u64,
+    /// Why the node cannot remove every due key at present; otherwise `null`.
+    pub held_up: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct Round {
+    /// The partition that the round is for.
+    pub partition: u16,
+    /// The node that leads the round.
+    pub led_by: String,
+    /// While `asking`, the leader waits for every member to agree.
+    #[schemars(extend("enum" = ["asking", "marking", "ending"]))]
+    pub stage: &'static str,
+    /// The number of tombstones in the round.
+    pub keys: usize,
+    /// The age of the round.
+    pub since_ms: u64,
+    /// The members that have not answered the leader yet.
+    pub waits_for: Vec<AwaitedMember>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct AwaitedMember {
+    pub node: String,
+    /// Why the member has not answered, if that is known.
+    pub reason: Option<String>,
+}
+
+impl Declared for TombstonesReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("tombstones", "Show the progress of tombstone GC").command("tombstones");
+}
+
+impl Surveyed for TombstonesReport {
+    type Answers = Replies<Tombstones>;
+
+    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
+        survey.view.layout.as_ref().ok_or(NoCluster)?;
+        Ok(survey.call_each(survey.members(), |node| async move { node.tombstones(STATUS_LIMIT).await }).await)
     }
 
-    pub fn describe(&self, round: &GcRound) -> String {
-        let waits_for = round.waits_for.iter().map(|(node, reason)| match reason {
-            Some(reason) => format!("{}, which {reason}", self.names.node(*node)),
-            None => self.names.node(*node),
-        });
-        format!(
-            "partition {}, {} ({}), for {}: {}",
-            round.partition.0,
-            plural(round.keys, "key"),
-            stage_name(round.stage),
-            age(round.since),
-            waits_for.collect::<Vec<_>>().join("; ")
-        )
+    fn combine(Replies { answers, silent, names }: Self::Answers, _: Viewer<'_>) -> TombstonesReport {
+        let nodes: Vec<_> = answers.iter().map(|(node, answer)| NodeTombstones::new(node, answer)).collect();
+        let rounds = answers.iter().flat_map(|(node, answer)| answer.rounds.iter().map(move |round| (node, round)));
+        let mut rounds: Vec<_> = rounds.map(|(leader, round)| Round::new(leader, round, &names)).collect();
+        rounds.sort_by_key(|round| round.partition);
+        let (pending, due) = (nodes.iter().map(|node| node.pending).sum(), nodes.iter().map(|node| node.due).sum());
+        TombstonesReport { pending, due, nodes, rounds, silent }
     }
 }
 
-fn stage_name(stage: Stage) -> &'static str {
-    match stage {
-        Stage::Asking => "asking",
-        Stage::Marking => "marking",
-        Stage::Ending | Stage::Over => "ending",
+impl NodeTombstones {
+    fn new(node: &str, answer: &Tombstones) -> NodeTombstones {
+        NodeTombstones {
+            node: node.to_owned(),
+            pending: answer.pending,
+            more: answer.more,
+            due: answer.due,
+            oldest_ms: answer.oldest.map(millis),
+            removed: answer.reaped,
+            held_up: answer.held_up.as_ref().map(reason),
+        }
     }
 }
 
-pub fn reason(held_up: &GcBlocker) -> String {
+impl Round {
+    fn new(leader: &str, round: &GcRound, names: &Names) -> Round {
+        let awaited = round.waits_for.iter();
+        let awaited = awaited.map(|(node, reason)| AwaitedMember { node: names.node(*node), reason: reason.clone() });
+        Round {
+            partition: round.partition.0,
+            led_by: leader.to_owned(),
+            stage: match round.stage {
+                Stage::Asking => "asking",
+                Stage::Marking => "marking",
+                Stage::Ending | Stage::Over => "ending",
+            },
+            keys: round.keys,
+            since_ms: millis(round.since),
+            waits_for: awaited.collect(),
+        }
+    }
+}
+
+fn reason(held_up: &GcBlocker) -> String {
     match held_up {
         GcBlocker::RingChanges => "the ring is changing".to_owned(),
         GcBlocker::Leavers(names) => {
@@ -65,41 +140,5 @@ pub fn reason(held_up: &GcBlocker) -> String {
                 .to_owned()
         }
         GcBlocker::Filling(partitions) => format!("it is rebuilding its data: {} left", plural(*partitions, "partition")),
-    }
-}
-
-impl Serialize for TombstonesReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let node = |(node, answer): &(String, Tombstones)| {
-            json!({
-                "node": node,
-                "pending": answer.pending,
-                "more": answer.more,
-                "due": answer.due,
-                "oldest_ms": answer.oldest.map(millis),
-                "reaped": answer.reaped,
-                "held_up": answer.held_up.as_ref().map(reason),
-            })
-        };
-        let round = |(leader, round): (&str, &GcRound)| {
-            json!({
-                "partition": round.partition.0,
-                "led_by": leader,
-                "stage": stage_name(round.stage),
-                "keys": round.keys,
-                "since_ms": millis(round.since),
-                "waits_for": list(&round.waits_for, |(node, reason)| {
-                    json!({ "node": self.names.node(*node), "reason": reason })
-                }),
-            })
-        };
-        json!({
-            "pending": self.nodes.iter().map(|(_, answer)| answer.pending).sum::<u64>(),
-            "due": self.nodes.iter().map(|(_, answer)| answer.due).sum::<u64>(),
-            "nodes": list(&self.nodes, node),
-            "rounds": list(self.rounds(), round),
-            "silent": self.silent,
-        })
-        .serialize(serializer)
     }
 }

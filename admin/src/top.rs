@@ -1,47 +1,110 @@
 //! The activity of nodes between two samples.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_proto::control::{LatencyHistogram, NodeMetrics};
 
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::probe::{Answer, NodeStats};
+use crate::survey::{NodeAddress, Survey};
 
+/// Rates cover at least this time.
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
+/// An older sample says too little about the present.
+const LONGEST_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Two samples of all nodes.
+#[derive(Clone)]
+pub struct Interval {
+    before: Vec<Sample>,
+    now: Vec<Sample>,
+    ended: Instant,
+}
+
+/// The counters of one node.
+#[derive(Clone)]
 pub struct Sample {
     pub node: String,
     pub answer: Answer,
 }
 
-#[derive(Serialize)]
+/// The activity of the nodes since the previous sample. The CLI prints one line for each sample. Over HTTP the rates
+/// cover at least one second, so the answer can take that long.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Top")]
 pub struct TopReport {
+    /// Sorted by name.
     pub nodes: Vec<Activity>,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 pub struct Activity {
     pub node: String,
-    /// Why nothing else is known.
+    /// Why the other fields are `null`.
     pub reason: Option<String>,
+    /// The reads that clients sent to this node.
     pub reads: Option<Rate>,
+    /// The writes that clients sent to this node.
     pub writes: Option<Rate>,
+    /// Requests that missed their quorum, or were refused because of overload.
     pub failures_a_second: Option<f64>,
+    /// Objects that were sent or received in the background: hints, repairs, and copies for a new layout or a rebuild.
     pub moved_a_second: Option<f64>,
+    /// Requests that the node is coordinating.
     pub requests: Option<u64>,
+    /// Changes that wait for its disk.
     pub changes: Option<u64>,
+    /// The memory of its process.
     pub resident_bytes: Option<u64>,
 }
 
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Serialize, JsonSchema)]
 pub struct Rate {
+    /// Requests per second.
     pub a_second: f64,
+    /// The median of their latency.
     pub p50_us: Option<u64>,
+    /// The 99th percentile of their latency.
     pub p99_us: Option<u64>,
 }
 
 const FAILURES: [&str; 2] = ["quorums_missed", "requests_refused"];
 const MOVED: [&str; 4] = ["hints_delivered", "objects_copied", "objects_repaired", "objects_filled"];
+
+impl Declared for TopReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("top", "Show the load and latency of each node").command("node top");
+}
+
+impl Surveyed for TopReport {
+    type Answers = Interval;
+
+    async fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> Result<Interval, NoCluster> {
+        Ok(Interval::after(Instant::now(), survey.sample(&nodes).await, survey, &nodes).await)
+    }
+
+    async fn ask_again(survey: &Survey, nodes: Vec<NodeAddress>, previous: Interval) -> Result<Interval, NoCluster> {
+        if previous.ended.elapsed() >= LONGEST_INTERVAL {
+            return TopReport::ask(survey, nodes).await;
+        }
+        Ok(Interval::after(previous.ended, previous.now, survey, &nodes).await)
+    }
+
+    fn combine(interval: Interval, _: Viewer<'_>) -> TopReport {
+        TopReport::new(&interval.before, &interval.now)
+    }
+}
+
+impl Interval {
+    async fn after(began: Instant, before: Vec<Sample>, survey: &Survey, nodes: &[NodeAddress]) -> Interval {
+        tokio::time::sleep_until((began + SHORTEST_INTERVAL).into()).await;
+        Interval { before, ended: Instant::now(), now: survey.sample(nodes).await }
+    }
+}
 
 impl TopReport {
     pub fn new(before: &[Sample], now: &[Sample]) -> TopReport {

@@ -1,259 +1,163 @@
-//! The progress of a ring change, node by node.
+//! The report of the data that moves after a change of the ring, or in a rebuild.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_core::ids::NodeId;
 use starling_core::ring::Phase;
-use starling_core::transition::WaitReason;
-use starling_proto::control::{CopyProgress, NodeStanding, PeerView, RebuildProgress, Transition};
+use starling_proto::control::{CopyProgress, RebuildProgress};
 
-use crate::list;
-use crate::names::{Names, natural};
-use crate::probe::{NodeMoves, PeerMoves, ask_moves_and_denials, ask_transition};
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
+use crate::names::Names;
+use crate::ring_change::{MovingNode, RingChange, bytes_a_second, ring_change, time_left};
 use crate::state::State;
-use crate::units::{age, millis};
+use crate::survey::{NodeAddress, Survey};
+use crate::units::millis;
 
-pub struct RingChange {
-    pub transition: Transition,
-    /// Nodes that move data, are waited for, have left, or have not heard of the newest entry of the layout log.
-    pub nodes: Vec<MovingNode>,
-    pub names: Names,
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Transfers")]
+pub struct TransfersReport {
+    /// In `dual`, writes go to both layouts while data is copied. In `switch`, reads use the new layout, and writes still go to
+    /// both. In `settled`, only one layout is in use.
+    #[schemars(extend("enum" = ["settled", "dual", "switch"]))]
+    phase: &'static str,
+    /// The newest entry of the layout log.
+    epoch: u64,
+    /// The version of the layout that reads use.
+    read: u64,
+    /// The version of the newest layout.
+    newest: u64,
+    /// The nodes that move data, delay the next phase, or have left.
+    nodes: Vec<NodeTransfers>,
+    /// What the fields were made from. The text for people needs more of it.
+    #[serde(skip)]
+    pub change: RingChange,
 }
 
-pub struct MovingNode {
-    pub name: String,
-    /// Why the next phase waits for this node.
-    pub lack: Option<WaitReason>,
-    pub moves: Option<NodeMoves>,
-    is_behind: bool,
-    is_denied: bool,
+#[derive(Serialize, JsonSchema)]
+struct NodeTransfers {
+    node: String,
+    state: State,
+    /// The newest entry of the layout log that this node knows.
+    epoch: Option<u64>,
+    /// Why this node delays the next phase; `null` if it does not.
+    waited_for: Option<String>,
+    /// `null` if the node has nothing to copy.
+    copying: Option<Copying>,
+    /// `null` unless the node rebuilds lost data.
+    #[serde(rename = "filling")]
+    rebuild: Option<Rebuild>,
+    /// A lower bound of the copies that the node holds for others. They are delivered and then deleted. For a node that has
+    /// left, 0 means that it is empty.
+    held: Option<u64>,
 }
 
-/// Asks these nodes. None if no node belongs to a cluster.
-pub async fn ring_change(peers: &[PeerView], names: Names) -> Option<RingChange> {
-    let (moves, denials) = ask_moves_and_denials(peers).await;
-    let mut change = RingChange::new(ask_transition(&moves).await?, &moves, names);
-    for node in &mut change.nodes {
-        node.is_denied = denials.contains_key(&node.name);
-    }
-    Some(change)
+#[derive(Serialize, JsonSchema)]
+struct Copying {
+    /// The pulls that are done.
+    pulls_done: usize,
+    /// All pulls. Each pull copies one partition from one of its old primaries.
+    pulls: usize,
+    /// The keys that were copied since the node began, or since its restart.
+    keys: u64,
+    /// The size of these keys and their values.
+    bytes: u64,
+    /// The average speed.
+    bytes_a_second: u64,
+    /// The estimated time for the rest; `null` before the first pull is done.
+    left_ms: Option<u64>,
+    /// The sources that do not deliver.
+    stalled: Vec<StalledSource>,
 }
 
-impl RingChange {
-    pub fn new(transition: Transition, peers: &[PeerMoves], names: Names) -> RingChange {
-        let is_behind = |moves: &NodeMoves| moves.transfers.epoch.is_some_and(|epoch| epoch < transition.epoch);
-        let mut moves: BTreeMap<NodeId, (String, Option<NodeMoves>)> =
-            transition.waiting.keys().map(|node| (*node, (names.node(*node), None))).collect();
-        moves.extend(peers.iter().map(|(peer, moves)| (peer.node, (peer.name.to_string(), moves.clone()))));
-        let node = |(node, (name, moves)): (NodeId, (String, Option<NodeMoves>))| MovingNode {
-            name,
-            lack: transition.waiting.get(&node).copied(),
-            is_behind: moves.as_ref().is_some_and(is_behind),
-            moves,
-            is_denied: false,
-        };
-        let mut nodes: Vec<MovingNode> = moves.into_iter().map(node).filter(MovingNode::is_shown).collect();
-        nodes.sort_by_key(|node| natural(&node.name));
-        RingChange { transition, nodes, names }
-    }
-
-    /// Nothing moves, and no node is waited for.
-    pub fn is_over(&self) -> bool {
-        let is_done = |node: &MovingNode| node.held().unwrap_or(0) == 0 && !node.is_rebuilding() && !node.is_behind;
-        self.transition.phase == Phase::Settled && self.nodes.iter().all(is_done)
-    }
-
-    /// What the change to this layout still waits for; none if it is over. The nodes that leave have to hold nothing.
-    pub fn left_to_do(&self, version: u64, leavers: &[String]) -> Option<String> {
-        if self.transition.phase != Phase::Settled || self.transition.read.0 < version {
-            let wait = |node: &MovingNode| Some(format!("{} {}{}", node.name, node.lack?, node.progress(&self.names)));
-            let waits: Vec<String> = self.nodes.iter().filter_map(wait).collect();
-            return Some(if waits.is_empty() { "the next phase is being chosen".to_owned() } else { waits.join(", ") });
-        }
-        let unfinished = self.nodes.iter().find_map(MovingNode::unfinished);
-        let has_answered = |leaver: &&String| self.nodes.iter().any(|node| node.name == **leaver && node.has_left());
-        let silent = leavers.iter().find(|leaver| !has_answered(leaver));
-        unfinished.or(silent.map(|leaver| format!("{leaver} has not confirmed yet that it has left and holds nothing")))
-    }
+#[derive(Serialize, JsonSchema)]
+struct Rebuild {
+    /// The number of partitions in which the node does not count in reads yet.
+    partitions: usize,
+    /// The remaining work, by source.
+    left: Vec<RemainingPartitions>,
+    /// The sources that do not deliver.
+    stalled: Vec<StalledSource>,
 }
 
-impl MovingNode {
-    fn is_shown(&self) -> bool {
-        let moves = self.copying().is_some() || self.is_rebuilding() || self.held().unwrap_or(0) > 0;
-        moves || self.lack.is_some() || self.has_left() || self.is_behind
+#[derive(Serialize, JsonSchema)]
+struct RemainingPartitions {
+    /// The node that the data comes from.
+    source: String,
+    /// The number of partitions that still have to be compared with the source.
+    partitions: usize,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct StalledSource {
+    /// The node that the data comes from.
+    source: String,
+    /// Why it does not deliver.
+    reason: String,
+}
+
+impl Declared for TransfersReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("transfers", "Show the data that is moving").command("cluster transfers");
+}
+
+impl Surveyed for TransfersReport {
+    type Answers = RingChange;
+
+    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<RingChange, NoCluster> {
+        ring_change(&survey.peers, survey.names()).await.ok_or(NoCluster)
     }
 
-    pub fn state(&self) -> State {
-        let unanswered = if self.is_denied { State::Denied } else { State::Silent };
-        self.moves.as_ref().map_or(unanswered, |moves| State::of(&moves.status).0)
-    }
-
-    pub fn copying(&self) -> Option<&CopyProgress> {
-        self.moves.as_ref()?.transfers.copying.as_ref()
-    }
-
-    pub fn is_rebuilding(&self) -> bool {
-        self.moves.as_ref().is_some_and(|moves| moves.rebuild.partitions > 0)
-    }
-
-    /// Copies that it holds for other nodes. An excluded node delivers none, so its copies do not count.
-    pub fn held(&self) -> Option<u64> {
-        let may_deliver = |moves: &&NodeMoves| !matches!(moves.status.standing, NodeStanding::Excluded(_));
-        self.moves.as_ref().filter(may_deliver).map(|moves| moves.transfers.held)
-    }
-
-    fn has_left(&self) -> bool {
-        self.state() == State::Left
-    }
-
-    /// Why the change is not over for this node, although the new layout is settled.
-    fn unfinished(&self) -> Option<String> {
-        if self.is_behind {
-            return Some(format!("{} has not heard yet that the change is over", self.name));
-        }
-        let delivers = self.has_left() && self.held().unwrap_or(0) > 0;
-        delivers.then(|| format!("{} has left, and still delivers its copies", self.name))
-    }
-
-    fn progress(&self, names: &Names) -> String {
-        let Some(copying) = self.copying() else { return String::new() };
-        let stalled: Vec<String> = copying.stalled.keys().map(|source| names.node(*source)).collect();
-        let rest = match time_left(copying) {
-            _ if !stalled.is_empty() => format!("; nothing comes from {}", stalled.join(", ")),
-            Some(left) => format!(", {} left", age(left)),
-            None => String::new(),
-        };
-        format!(" ({} of {}{rest})", copying.done, copying.all)
-    }
-
-    pub fn remark(&self) -> String {
-        match (self.lack, self.has_left(), self.held()) {
-            (Some(lack), ..) => lack.to_string(),
-            _ if self.is_behind => "has not heard of it yet".to_owned(),
-            _ if self.is_rebuilding() => {
-                let left = self.moves.as_ref().map_or(0, |moves| moves.rebuild.partitions);
-                format!("recovers its data, partitions left: {left}")
-            }
-            (None, true, Some(0)) => "has left, and can be stopped".to_owned(),
-            (None, true, _) => "has left, and still delivers its copies".to_owned(),
-            (None, false, _) => String::new(),
+    fn combine(change: RingChange, _: Viewer<'_>) -> TransfersReport {
+        TransfersReport {
+            phase: match change.transition.phase {
+                Phase::Settled => "settled",
+                Phase::Dual => "dual",
+                Phase::Switch => "switch",
+            },
+            epoch: change.transition.epoch.0,
+            read: change.transition.read.0,
+            newest: change.transition.newest.0,
+            nodes: change.nodes.iter().map(|node| NodeTransfers::new(node, &change.names)).collect(),
+            change,
         }
     }
 }
 
-/// At the average pace so far; none before the first pull is done.
-pub fn time_left(copying: &CopyProgress) -> Option<Duration> {
-    let left = copying.all.saturating_sub(copying.done);
-    let is_known = copying.finished > 0 || left == 0;
-    is_known.then(|| copying.lasting.mul_f64(left as f64 / copying.finished.max(1) as f64))
-}
-
-impl Serialize for RingChange {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let node = |node: &MovingNode| {
-            let moves = node.moves.as_ref();
-            json!({
-                "node": node.name,
-                "state": node.state(),
-                "epoch": moves.and_then(|moves| moves.transfers.epoch).map(|epoch| epoch.0),
-                "waited_for": node.lack.map(|lack| lack.to_string()),
-                "copying": node.copying().map(|copying| copying_json(copying, &self.names)),
-                "filling": moves.filter(|_| node.is_rebuilding()).map(|moves| rebuild_json(&moves.rebuild, &self.names)),
-                "held": node.held(),
-            })
-        };
-        let phase = match self.transition.phase {
-            Phase::Settled => "settled",
-            Phase::Dual => "dual",
-            Phase::Switch => "switch",
-        };
-        json!({
-            "phase": phase,
-            "epoch": self.transition.epoch.0,
-            "read": self.transition.read.0,
-            "newest": self.transition.newest.0,
-            "nodes": list(&self.nodes, node),
-        })
-        .serialize(serializer)
+impl NodeTransfers {
+    fn new(node: &MovingNode, names: &Names) -> NodeTransfers {
+        let moves = node.moves.as_ref();
+        NodeTransfers {
+            node: node.name.clone(),
+            state: node.state(),
+            epoch: moves.and_then(|moves| moves.transfers.epoch).map(|epoch| epoch.0),
+            waited_for: node.waited_for.map(|reason| reason.to_string()),
+            copying: node.copying().map(|progress| copying(progress, names)),
+            rebuild: moves.filter(|_| node.is_rebuilding()).map(|moves| rebuild(&moves.rebuild, names)),
+            held: node.held(),
+        }
     }
 }
 
-fn copying_json(copying: &CopyProgress, names: &Names) -> Value {
-    json!({
-        "pulls_done": copying.done,
-        "pulls": copying.all,
-        "keys": copying.keys,
-        "bytes": copying.bytes,
-        "bytes_a_second": bytes_a_second(copying),
-        "left_ms": time_left(copying).map(millis),
-        "stalled": stalled_json(&copying.stalled, names),
-    })
+fn copying(progress: &CopyProgress, names: &Names) -> Copying {
+    Copying {
+        pulls_done: progress.done,
+        pulls: progress.all,
+        keys: progress.keys,
+        bytes: progress.bytes,
+        bytes_a_second: bytes_a_second(progress),
+        left_ms: time_left(progress).map(millis),
+        stalled: stalled(&progress.stalled, names),
+    }
 }
 
-fn rebuild_json(rebuild: &RebuildProgress, names: &Names) -> Value {
-    let left =
-        |(source, partitions): (&NodeId, &usize)| json!({ "source": names.node(*source), "partitions": partitions });
-    json!({
-        "partitions": rebuild.partitions,
-        "left": list(&rebuild.left, left),
-        "stalled": stalled_json(&rebuild.stalled, names),
-    })
+fn rebuild(progress: &RebuildProgress, names: &Names) -> Rebuild {
+    let left = progress.left.iter();
+    let left = left.map(|(source, &partitions)| RemainingPartitions { source: names.node(*source), partitions });
+    Rebuild { partitions: progress.partitions, left: left.collect(), stalled: stalled(&progress.stalled, names) }
 }
 
-fn stalled_json(stalled: &BTreeMap<NodeId, String>, names: &Names) -> Value {
-    list(stalled, |(source, reason)| json!({ "source": names.node(*source), "reason": reason }))
-}
-
-pub fn bytes_a_second(copying: &CopyProgress) -> u64 {
-    (copying.bytes as f64 / copying.lasting.max(Duration::from_millis(1)).as_secs_f64()) as u64
-}
-
-#[cfg(test)]
-mod tests {
-    use starling_core::ring::Epoch;
-    use starling_proto::control::Transfers;
-
-    use super::*;
-    use crate::examples::{dual, holding, moves, peer, transition};
-
-    fn settled(peers: &[PeerMoves]) -> RingChange {
-        RingChange::new(transition(Phase::Settled, &[]), peers, Names::default())
-    }
-
-    #[test]
-    fn a_change_waits_for_silent_and_copying_nodes() {
-        let expected = "n2 does not answer, n4 is copying (30 of 120; nothing comes from n2)";
-        assert_eq!(dual().left_to_do(2, &[]).unwrap(), expected);
-    }
-
-    #[test]
-    fn the_copies_of_an_excluded_node_do_not_count() {
-        let is_over = |standing| {
-            settled(&[moves(1, NodeStanding::Serving, holding(0)), moves(2, standing, holding(9))]).is_over()
-        };
-        assert!(!is_over(NodeStanding::Serving));
-        assert!(is_over(NodeStanding::Excluded("`n2` was removed".to_owned())));
-    }
-
-    #[test]
-    fn a_change_is_over_once_the_leaver_holds_nothing() {
-        let leaver = |held| settled(&[moves(4, NodeStanding::Left, holding(held))]);
-        let leavers = ["n4".to_owned()];
-        assert!(!leaver(3).is_over());
-        assert_eq!(leaver(3).left_to_do(2, &[]).unwrap(), "n4 has left, and still delivers its copies");
-        let late = Transfers { epoch: Some(Epoch(1)), ..holding(0) };
-        let late = settled(&[moves(4, NodeStanding::Serving, late)]);
-        assert!(!late.is_over());
-        assert_eq!(late.left_to_do(2, &[]).unwrap(), "n4 has not heard yet that the change is over");
-        assert!(leaver(0).is_over());
-        assert_eq!(leaver(0).left_to_do(2, &leavers), None);
-        let silent = settled(&[(peer(4, false), None)]);
-        let expected = "n4 has not confirmed yet that it has left and holds nothing";
-        assert_eq!(silent.left_to_do(2, &leavers).unwrap(), expected);
-        assert_eq!(leaver(0).left_to_do(3, &[]).unwrap(), "the next phase is being chosen");
-        assert_eq!(leaver(0).nodes[0].remark(), "has left, and can be stopped");
-    }
+fn stalled(sources: &BTreeMap<NodeId, String>, names: &Names) -> Vec<StalledSource> {
+    sources.iter().map(|(source, why)| StalledSource { source: names.node(*source), reason: why.clone() }).collect()
 }

@@ -70,7 +70,17 @@ pub fn moment(at: WallTime) -> String {
     humantime::format_rfc3339_millis(at).to_string()
 }
 
-/// Reads what [`moment`] has written; none if it is no time since 1970.
+/// The date, in UTC.
+pub fn day(at: WallTime) -> String {
+    moment(at).chars().take_while(|letter| *letter != 'T').collect()
+}
+
+/// The time by the clock of this machine.
+pub fn wall_time() -> WallTime {
+    WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+/// Reads what [`moment`] has written. None if the text is not a time since 1970.
 pub fn parse_moment(text: &str) -> Option<WallTime> {
     let at = humantime::parse_rfc3339(text).ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     u64::try_from(at.as_millis()).ok().map(WallTime)

@@ -17,7 +17,6 @@
 //! Left out on purpose: everything that an application needs (`starling-client`), the reports that HTTP serves too
 //! (`starling-admin`), the file formats of imports and exports (`starling-import`), and RocksDB.
 
-mod analysis;
 mod args;
 mod commands;
 mod connect;

@@ -18,8 +18,8 @@ from hypothesis.configuration import set_hypothesis_home_dir
 
 from cluster import ROOT, Cluster, eventually
 
-SOURCES = ROOT / "node" / "src" / "http"
-DOCUMENT = json.loads((SOURCES / "openapi.json").read_text())
+# Unit tests of the node show that this is its document, and that the document has exactly its routes.
+DOCUMENT = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
 
 # Requests that fit the document and are still wrong, because a schema cannot state the rule.
 BEYOND_SCHEMAS = [
@@ -79,18 +79,10 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-def test_the_document_has_exactly_the_routes_of_the_node() -> None:
-    source = (SOURCES / "routes.rs").read_text()
-    routes = re.findall(r'\.route\(\s*(?:&format!\()?"([^"]+)"', source)
-    assert len(routes) == source.count(".route(")
-    paths = {
-        route.replace("{prefix}", prefix).replace("{{", "{").replace("}}", "}").replace("{type}", "default")
-        for route in routes
-        for prefix in ["", "/types/{type}"]
-    }
-    # The node removes this slash before it routes a request.
+def test_each_list_of_keys_is_also_documented_with_a_trailing_slash() -> None:
+    paths = set(DOCUMENT["paths"])
     with_slash = {f"{path}/" for path in paths if path.endswith("{bucket}/keys")}
-    assert set(DOCUMENT["paths"]) == (paths | with_slash) - {"/page/{file}"}
+    assert {path for path in paths if path.endswith("/")} == with_slash | {"/"}
 
 
 def test_a_node_serves_the_document(cluster: Cluster) -> None:
@@ -154,6 +146,7 @@ def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
         ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": on_n4})
         assert ask(node, "GET /v1/cluster", 200).json()["kept"]
         assert ask(node, "GET /v1/tombstones", 200).json()["silent"]
+        assert not ask(node, "GET /v1/doctor", 200).json()["healthy"]
         assert ask(node, "GET /v1/top", 200).json()["nodes"][-1]["reason"]
 
         # The ring change stays in progress, because it waits for the dead node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use starling_admin::names::Names;
 use starling_admin::probe::{Answer, NodeMoves, NodeStats, PeerMoves};
-use starling_admin::transfers::RingChange;
+use starling_admin::ring_change::RingChange;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, LayoutVersion, Member};
 use starling_core::quorum::ReplicaCount;

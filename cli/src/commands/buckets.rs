@@ -7,7 +7,7 @@ use clap::Args;
 use crate::args::{Global, Timeout};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
-use crate::report::listing::BucketsReport;
+use crate::report::listing::BucketNamesReport;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,6 +25,6 @@ pub struct BucketsArgs {
 pub async fn run(args: BucketsArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout.timeout).await?;
     let buckets = session.client().buckets().await.map_err(|error| session.failure(error, Intent::Read))?;
-    out.print(&BucketsReport { buckets: buckets.iter().map(ToString::to_string).collect() })?;
+    out.print(&BucketNamesReport { buckets: buckets.iter().map(ToString::to_string).collect() })?;
     Ok(ExitCode::SUCCESS)
 }

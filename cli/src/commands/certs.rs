@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use starling_admin::units::wall_time;
 use starling_core::name::{NodeName, UserName};
 use starling_local::{ClusterView, LocalCluster};
 use starling_security::{
@@ -14,7 +15,6 @@ use starling_security::{
 use crate::args::{Global, LoginOptions, parse_duration};
 use crate::output::{Failure, Out};
 use crate::report::certs::{CertsReport, Done, is_authority, stem};
-use crate::report::wall_time;
 
 const DEFAULT_FOLDER: &str = "certs";
 

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use starling_admin::hints::HintsReport;
-use starling_admin::names::Names;
+use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
-use starling_admin::{SilentNode, network};
 use starling_client::ClientError;
 use starling_client::ring_change::COMMIT_TIMEOUT;
 use starling_core::token::Partition;
@@ -21,7 +20,7 @@ use crate::commands::top::{self, TopArgs};
 use crate::connect::admin::{AdminSession, require_answer};
 use crate::output::{FAILED, Failure, Intent, Kind, Out};
 use crate::report::node::{DrainReport, InfoReport, ReplaceDiskReport};
-use crate::report::repair::VerifyReport;
+use crate::report::verify::NodeVerifyReport;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -109,17 +108,19 @@ struct Which {
 pub async fn run(args: NodeArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         NodeCommand::Info(which) => {
-            let (nodes, silent, names) = ask(which.node.as_deref(), global).await?;
-            out.print(&InfoReport { nodes, silent, names })?;
+            let session = AdminSession::open(global).await?;
+            let (answers, silent) = session.ask_each(session.select(which.node.as_deref())?, ask_status).await;
+            require_answer(&answers, &silent)?;
+            out.print(&InfoReport::new(answers.into_iter().map(|(_, status)| status), silent, &session.names()))?;
         }
         NodeCommand::Hints(which) => {
-            let (nodes, silent, names) = ask(which.node.as_deref(), global).await?;
-            out.print(&HintsReport::new(&nodes, silent, &names))?;
+            let session = AdminSession::open(global).await?;
+            out.print(&session.report_of::<HintsReport, _>(which.node.as_deref()).await?)?;
         }
         NodeCommand::Verify(which) => {
             let report = verify(which.node.as_deref(), global, out).await?;
             out.print(&report)?;
-            return Ok(if report.is_flawless() { ExitCode::SUCCESS } else { FAILED.into() });
+            return Ok(if report.flawless { ExitCode::SUCCESS } else { FAILED.into() });
         }
         NodeCommand::Top(args) => top::run(args, global, out).await?,
         NodeCommand::ReplaceDisk(args) => out.print(&replace_disk(&args.node, global).await?)?,
@@ -130,13 +131,6 @@ pub async fn run(args: NodeArgs, global: &Global, out: &Out) -> Result<ExitCode,
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-async fn ask(node: Option<&str>, global: &Global) -> Result<(Vec<NodeStatus>, Vec<SilentNode>, Names), Failure> {
-    let session = AdminSession::open(global).await?;
-    let (answers, silent) = session.ask_each(session.select(node)?, ask_status).await;
-    require_answer(&answers, &silent)?;
-    Ok((answers.into_iter().map(|(_, status)| status).collect(), silent, session.names()))
 }
 
 /// Waits until the node is safe to stop, or the time is over.
@@ -210,7 +204,7 @@ fn nobody_waits(name: &str, others_excluded: bool) -> Failure {
     Failure::new(Kind::Refused, format!("no node waits to take the place of `{name}`")).hint(hint)
 }
 
-async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<VerifyReport, Failure> {
+async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<NodeVerifyReport, Failure> {
     let session = AdminSession::open(global).await?;
     let nodes = session.select(node)?;
     let spinner = out.spinner();
@@ -219,7 +213,7 @@ async fn verify(node: Option<&str>, global: &Global, out: &Out) -> Result<Verify
     let (nodes, silent) = session.ask_each(nodes, verify_node).await;
     spinner.finish_and_clear();
     require_answer(&nodes, &silent)?;
-    Ok(VerifyReport { nodes, silent })
+    Ok(NodeVerifyReport::new(nodes, silent))
 }
 
 /// Adds up the pages of a node.

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_admin::tombstones::TombstonesReport;
 
 use crate::args::Global;
 use crate::connect::admin::AdminSession;
@@ -23,7 +24,6 @@ pub struct TombstonesArgs {}
 
 pub async fn run(_: TombstonesArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = AdminSession::open(global).await?;
-    session.layout()?;
-    out.print(&session.tombstones().await)?;
+    out.print(&session.report::<TombstonesReport>().await?)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
+use starling_admin::declaration::{NoCluster, Surveyed, Viewer};
 use starling_admin::probe::{STATUS_LIMIT, is_denial};
-use starling_admin::survey::{NodeAddress, Survey, present_nodes};
+use starling_admin::survey::{NodeAddress, Replies, Survey, present_nodes};
 use starling_admin::{SilentNode, network};
 use starling_client::{ClientError, ControlClient};
 use starling_core::access::Grant;
@@ -45,6 +46,23 @@ impl AdminSession {
     /// As for [`AdminSession::layout`].
     pub fn members(&self) -> Result<Vec<NodeAddress>, Failure> {
         self.layout().map(|_| self.0.members())
+    }
+
+    /// A report about the whole cluster.
+    pub async fn report<R: Surveyed>(&self) -> Result<R, Failure> {
+        Ok(R::combine(self.answers::<R>(None).await?, Viewer::Asker))
+    }
+
+    /// A report about the nodes that [`AdminSession::select`] finds. It fails as [`require_answer`] does.
+    pub async fn report_of<R: Surveyed<Answers = Replies<T>>, T>(&self, node: Option<&str>) -> Result<R, Failure> {
+        let replies = self.answers::<R>(node).await?;
+        require_answer(&replies.answers, &replies.silent)?;
+        Ok(R::combine(replies, Viewer::Asker))
+    }
+
+    /// The answers from which a report is made.
+    pub async fn answers<R: Surveyed>(&self, node: Option<&str>) -> Result<R::Answers, Failure> {
+        R::ask(self, self.select(node)?).await.map_err(|NoCluster| Failure::no_cluster(&self.view.seen_by))
     }
 
     pub fn failure(&self, error: ClientError, intent: Intent) -> Failure {

@@ -1,7 +1,7 @@
 //! What each replica did for one request.
 
-use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_admin::names::Names;
 use starling_admin::units::{latency, plural};
 use starling_core::quorum::Quorum;
@@ -9,19 +9,65 @@ use starling_core::report::{Failure as ReplicaFailure, Outcome, Repair, ReplicaR
 
 use crate::output::{Cell, Page, Table, Tone};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Explain {
-    /// None if a single replica was asked for its own copy.
-    pub quorum: Option<Quorum>,
+    /// What the request waited for; `null` if a single replica was asked for its own copy.
+    pub quorum: Option<RequiredAnswers>,
+    /// What each replica did.
     pub replicas: Vec<ReplicaResult>,
 }
 
-/// The report of a replica, with the names of the nodes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct RequiredAnswers {
+    /// How many replicas had to answer.
+    pub replicas: usize,
+    /// How many of them had to be primaries.
+    pub primaries: usize,
+}
+
+/// What one replica did for a request. It is part of `explain`, and of the failures of quorums.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReplicaResult {
     node: String,
+    #[schemars(extend("enum" = ["primary", "fallback"]))]
+    role: &'static str,
+    /// For a fallback: the primary that it replaces.
     stands_in_for: Option<String>,
+    /// It was asked because another replica was slow.
+    hedge: bool,
+    /// `pending` means that it had not answered yet.
+    #[schemars(extend("enum" = ["stored", "found", "not_found", "failed", "pending"]))]
+    outcome: &'static str,
+    /// With `found`: the number of siblings; 0 for a deleted key.
+    siblings: Option<usize>,
+    /// With `failed`: why it failed.
+    failure: Option<Cause>,
+    /// The time until its answer.
+    took_us: u64,
+    /// The state of the read repair of an outdated replica.
+    #[schemars(extend("enum" = ["not_needed", "sent", "done", "failed"]))]
+    repair: &'static str,
+    /// Why the repair failed.
+    repair_failure: Option<Cause>,
+    /// It keeps a hint for the primary that it replaces.
+    hint_left: bool,
+    #[serde(skip)]
     report: ReplicaReport,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+struct Cause {
+    #[schemars(extend("enum" = ["unreachable", "no_answer", "disconnected", "refused", "sync_failed"]))]
+    kind: &'static str,
+    /// For people.
+    message: String,
+}
+
+impl From<Quorum> for RequiredAnswers {
+    fn from(quorum: Quorum) -> RequiredAnswers {
+        RequiredAnswers { replicas: quorum.replicas(), primaries: quorum.primaries() }
+    }
 }
 
 impl ReplicaResult {
@@ -34,12 +80,33 @@ impl ReplicaResult {
             Role::Primary => None,
             Role::Fallback { stands_in_for } => Some(names.node(stands_in_for)),
         };
-        ReplicaResult { node: names.node(report.node), stands_in_for, report: *report }
-    }
-
-    /// The primary for which this fallback keeps a hint.
-    fn hint_for(&self) -> Option<&String> {
-        self.stands_in_for.as_ref().filter(|_| self.report.outcome == Outcome::Stored)
+        let (outcome, siblings, failure) = match report.outcome {
+            Outcome::Pending => ("pending", None, None),
+            Outcome::Stored => ("stored", None, None),
+            Outcome::Found { siblings } => ("found", Some(siblings), None),
+            Outcome::NotFound => ("not_found", None, None),
+            Outcome::Failed(failure) => ("failed", None, Some(cause(failure))),
+        };
+        let (repair, repair_failure) = match report.repair {
+            Repair::NotNeeded => ("not_needed", None),
+            Repair::Sent => ("sent", None),
+            Repair::Done => ("done", None),
+            Repair::Failed(failure) => ("failed", Some(cause(failure))),
+        };
+        ReplicaResult {
+            node: names.node(report.node),
+            role: if stands_in_for.is_none() { "primary" } else { "fallback" },
+            hint_left: stands_in_for.is_some() && report.outcome == Outcome::Stored,
+            stands_in_for,
+            hedge: report.hedge,
+            outcome,
+            siblings,
+            failure,
+            took_us: u64::try_from(report.took.as_micros()).unwrap_or(u64::MAX),
+            repair,
+            repair_failure,
+            report: *report,
+        }
     }
 
     fn answer(&self) -> Cell {
@@ -54,7 +121,8 @@ impl ReplicaResult {
     }
 
     fn remarks(&self) -> String {
-        let hint = self.hint_for().map(|primary| format!("keeps a hint for {primary}"));
+        let hint =
+            self.stands_in_for.as_ref().filter(|_| self.hint_left).map(|primary| format!("keeps a hint for {primary}"));
         let hedge = self.report.hedge.then(|| "asked because another was slow".to_owned());
         let repair = match self.report.repair {
             Repair::NotNeeded => None,
@@ -66,39 +134,7 @@ impl ReplicaResult {
     }
 }
 
-impl Serialize for ReplicaResult {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (outcome, siblings, failure) = match self.report.outcome {
-            Outcome::Pending => ("pending", None, None),
-            Outcome::Stored => ("stored", None, None),
-            Outcome::Found { siblings } => ("found", Some(siblings), None),
-            Outcome::NotFound => ("not_found", None, None),
-            Outcome::Failed(failure) => ("failed", None, Some(failure_json(failure))),
-        };
-        let (repair, repair_failure) = match self.report.repair {
-            Repair::NotNeeded => ("not_needed", None),
-            Repair::Sent => ("sent", None),
-            Repair::Done => ("done", None),
-            Repair::Failed(failure) => ("failed", Some(failure_json(failure))),
-        };
-        json!({
-            "node": self.node,
-            "role": if self.stands_in_for.is_none() { "primary" } else { "fallback" },
-            "stands_in_for": self.stands_in_for,
-            "hedge": self.report.hedge,
-            "outcome": outcome,
-            "siblings": siblings,
-            "failure": failure,
-            "took_us": u64::try_from(self.report.took.as_micros()).unwrap_or(u64::MAX),
-            "repair": repair,
-            "repair_failure": repair_failure,
-            "hint_left": self.hint_for().is_some(),
-        })
-        .serialize(serializer)
-    }
-}
-
-fn failure_json(failure: ReplicaFailure) -> Value {
+fn cause(failure: ReplicaFailure) -> Cause {
     let kind = match failure {
         ReplicaFailure::Unreachable => "unreachable",
         ReplicaFailure::NoAnswer => "no_answer",
@@ -106,7 +142,7 @@ fn failure_json(failure: ReplicaFailure) -> Value {
         ReplicaFailure::Refused(_) => "refused",
         ReplicaFailure::SyncFailed => "sync_failed",
     };
-    json!({ "kind": kind, "message": failure.to_string() })
+    Cause { kind, message: failure.to_string() }
 }
 
 pub fn show_replicas(replicas: &[ReplicaResult], page: &mut Page) {
@@ -125,7 +161,7 @@ pub fn show_replicas(replicas: &[ReplicaResult], page: &mut Page) {
 
 impl Explain {
     pub fn show(&self, via: &str, page: &mut Page) {
-        let needed = match self.quorum.map(|quorum| (plural(quorum.replicas(), "replica"), quorum.primaries())) {
+        let needed = match self.quorum.map(|quorum| (plural(quorum.replicas, "replica"), quorum.primaries)) {
             None => String::new(),
             Some((replicas, 0)) => format!(", which needed {replicas}"),
             Some((replicas, primaries)) => format!(", which needed {replicas}, {primaries} of them primary"),
@@ -193,7 +229,7 @@ n3    fallback for n2  stored          3.6 ms  keeps a hint for n2; asked becaus
         let behind = ReplicaReport { repair: Repair::Done, ..report(2, Role::Primary, Outcome::NotFound) };
         let replicas =
             ReplicaResult::all(&[report(1, Role::Primary, Outcome::Found { siblings: 2 }), behind], &names());
-        let quorum = Some((2u8, 1u8).try_into().unwrap());
+        let quorum = Some(RequiredAnswers { replicas: 2, primaries: 1 });
         let expected = "
 asked 127.0.0.1:1, which needed 2 replicas, 1 of them primary
 node  as       answer              after  remarks

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::{fmt, io};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_admin::names::Names;
 use starling_client::ClientError;
@@ -21,25 +22,26 @@ pub const FAILED: u8 = 1;
 pub const NOT_FOUND: u8 = 3;
 pub const UNDECIDED: u8 = 4;
 
-/// The kind of a failure. JSON has its name in snake case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Each kind has an exit code. A missing key is not a failure: `get` prints its usual output with `"found": false`, and
+/// exits with 3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// The command line, the environment or the configuration file is wrong.
+    /// The arguments, the environment or the configuration file are invalid.
     Usage,
-    /// The cluster refused the request; repeating it does not help.
+    /// The cluster refused the request. Change the request before you repeat it.
     Refused,
-    /// A conditional write did not find what it expected; nothing was written.
+    /// The condition of a write was not met, and nothing was written.
     ConditionNotMet,
-    /// Authentication failed, or the user lacks the permission; nothing was done.
+    /// The credentials or the TLS handshake were refused, or the user lacks the permission. Nothing was done.
     Denied,
-    /// Something on this machine has failed: a file, a process, a port.
+    /// A problem on this machine, such as a file, a process or a port.
     Failed,
     /// A node reports an internal error.
     Internal,
     /// Too few replicas answered a read.
     QuorumNotMet,
-    /// A write may have been applied or not.
+    /// The write may survive or not.
     OutcomeUnknown,
     /// Too few nodes are up for a complete answer.
     Incomplete,
@@ -48,8 +50,10 @@ pub enum Kind {
     /// No node accepted the request, and nothing was done.
     Unreachable,
     /// The user has not confirmed the command.
+    #[schemars(skip)]
     Declined,
     /// The reader of standard output, such as `head`, has ended. This is not an error.
+    #[schemars(skip)]
     ReaderGone,
 }
 
@@ -79,16 +83,18 @@ impl fmt::Display for Kind {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Failure {
+    /// It decides the exit code.
     pub kind: Kind,
+    /// For people.
     pub message: String,
-    /// What to do next.
+    /// What to do next, or `null`.
     pub hint: Option<String>,
-    /// What each replica did, if a quorum was not met.
+    /// Only if a quorum was not met: what each replica did.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaResult>,
-    /// The id that repeats a write whose outcome is unknown.
+    /// Only for a write with an unknown outcome: the id with which it can be repeated safely.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
 }
@@ -228,8 +234,11 @@ impl Failure {
     }
 }
 
-#[derive(Debug, Serialize)]
+/// A failure is one line on **standard error**, so that standard output holds results only. An interrupted import or
+/// verification prints its report on standard output, and then the failure.
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct ErrorReport<'a> {
+    /// The failure.
     pub error: &'a Failure,
 }
 

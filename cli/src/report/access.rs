@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::access::{ChangeReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
 use starling_admin::key_rotation::RotationReport;
@@ -22,13 +23,19 @@ pub struct AccessChanged {
     pub next: Option<String>,
 }
 
-/// A new token that was written to a file, and is not shown.
-#[derive(Serialize)]
+/// `token create --file` writes the secret to a file, and prints this instead:
+#[derive(Serialize, JsonSchema)]
 pub struct SavedToken {
+    /// The id with which the token is revoked.
+    #[schemars(with = "String")]
     #[serde(serialize_with = "as_text")]
     pub id: TokenId,
+    /// When the token expires.
     pub expires: String,
+    /// The file that holds the secret.
     pub file: PathBuf,
+    /// The members that have not confirmed the change yet.
+    #[schemars(with = "Vec<String>")]
     pub missing: Vec<NodeName>,
 }
 
@@ -130,10 +137,11 @@ fn or_dash(items: &[String]) -> String {
 
 #[cfg(test)]
 pub mod tests {
+    use starling_admin::access::Oidc;
     use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
     use starling_core::secret::Secret;
     use starling_core::wall::WallTime;
-    use starling_proto::access::{AccessReply, LoginMethod, NewToken, OidcLogin, Whoami};
+    use starling_proto::access::{AccessReply, LoginMethod, NewToken, Whoami};
 
     use super::*;
 
@@ -166,7 +174,7 @@ pub mod tests {
 
     pub fn whoami_by_oidc() -> WhoamiReport {
         let warnings = vec![r#"the role "org:sales" is ignored: no rule of oidc_role_map matches it"#.to_owned()];
-        let oidc = Some(OidcLogin::new("f:ldap:alice".to_owned(), warnings));
+        let oidc = Some(Oidc { subject: "f:ldap:alice".to_owned(), warnings });
         WhoamiReport { method: "oidc".to_owned(), oidc, ..whoami() }
     }
 

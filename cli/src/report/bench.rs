@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{count, latency, plural, size};
 
@@ -13,79 +14,113 @@ use crate::report::Report;
 /// An open loop has kept its rate if this share of the intended operations has ended.
 const KEPT_RATE: f64 = 0.9;
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct BenchReport {
     pub bucket: String,
+    /// `put`, `get`, `mixed`, or a workload of YCSB: `a`, `b`, `c`, `d` or `f`.
     pub workload: &'static str,
+    /// How popular the keys are: `uniform`, `zipfian` or `latest`.
     pub distribution: &'static str,
+    /// The number of concurrent clients.
     pub clients: usize,
+    /// The number of keys.
     pub keys: usize,
-    /// Keys that could not be written before the measurement.
+    /// The number of keys that could not be written before the measurement, and were not used.
     pub left_out: usize,
-    /// Reads that found no value under a key that was filled, including those of the warm-up.
+    /// Reads that found no value under a key that had been written, including those of the warm-up.
     pub not_found: u64,
+    /// The size of each value.
     pub value_size_bytes: u64,
+    /// The option `--r`.
     pub r: String,
+    /// The option `--pr`.
     pub pr: String,
+    /// The option `--w`.
     pub w: String,
+    /// The option `--pw`.
     pub pw: String,
-    /// Operations a second that were asked for; none if each client starts one when its last one has ended.
+    /// The ops/s that were asked for; `null` if each client started an operation as soon as its last one had ended.
     pub rate: Option<u32>,
+    /// The duration of the warm-up.
     pub warm_up_ms: u64,
+    /// The duration of the measurement.
     pub elapsed_ms: u64,
+    /// The measurement was interrupted.
     pub interrupted: bool,
+    /// An entry for each kind of operation.
     pub operations: Vec<OperationStats>,
+    /// An entry for each kind of failure.
     pub errors: Vec<ErrorCount>,
-    /// None if it is not known of every node.
+    /// What the processes of all nodes together used; `null` if a node could not say.
     pub nodes: Option<NodesUsage>,
+    /// The CPU time of `starling bench` itself; `null` if no operation ended.
     pub load_generator_cpu_us_per_operation: Option<f64>,
-    /// Only if the other fields are those of HTTP.
+    /// Only with `--http`. All other fields are then those of HTTP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpComparison>,
 }
 
 /// HTTP beside the native protocol, which has had the same load just before.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct HttpComparison {
+    /// The version of HTTP.
     version: &'static str,
+    /// The ops/s of the same load over the native protocol.
     native_per_second: f64,
+    /// Like `nodes`, for the native protocol.
     native_nodes: Option<NodesUsage>,
-    /// None if no native operation has succeeded.
+    /// The rate of HTTP divided by the native rate; `null` if no native operation succeeded.
     ratio: Option<f64>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct OperationStats {
+    /// `get`, `put`, `insert` or `read-modify-write`.
     pub operation: &'static str,
+    /// The number of successful operations.
     pub count: u64,
+    /// Successful operations per second.
     pub per_second: f64,
+    /// The number of failed operations.
     pub errors: u64,
+    /// The latency of successful operations, with all retries. With a `rate`, it counts from the intended start.
     pub latency_us: Percentiles,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Percentiles {
+    /// The median.
     pub p50: u64,
+    /// The 90th percentile.
     pub p90: u64,
+    /// The 99th percentile.
     pub p99: u64,
+    /// The 99.9th percentile.
     pub p999: u64,
+    /// The 99.99th percentile.
     pub p9999: u64,
+    /// The maximum.
     pub max: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ErrorCount {
+    /// The kind of failure.
     pub kind: Kind,
+    /// The number of failures.
     pub count: u64,
+    /// The first message.
     pub example: String,
 }
 
 /// What the processes of all nodes together have used for an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
 pub struct NodesUsage {
+    /// CPU time per operation.
     pub cpu_us_per_operation: f64,
+    /// Context switches per operation.
     pub context_switches_per_operation: f64,
-    /// The memory of the largest node.
+    /// The memory of the largest node; `null` if no node knows it.
     pub resident_bytes: Option<u64>,
 }
 
@@ -167,7 +202,7 @@ impl BenchReport {
         )
     }
 
-    /// Without `pr` and `pw` where they have their defaults.
+    /// The quorum options. `pr` and `pw` are left out if they have their defaults.
     fn levels(&self) -> String {
         let levels = [("r", &self.r), ("pr", &self.pr), ("w", &self.w), ("pw", &self.pw)];
         let shown = levels.iter().filter(|(name, level)| !name.starts_with('p') || *level != "default");
@@ -207,7 +242,7 @@ impl BenchReport {
         ended < (KEPT_RATE * intended) as u64
     }
 
-    /// What else there is to know about the measurement.
+    /// The warnings, the CPU use, and the comparison with the native protocol.
     fn remarks(&self) -> Vec<String> {
         let cpu = |micros: f64| latency(Duration::from_secs_f64(micros / 1e6));
         let nodes = self.nodes.map(|nodes| {
@@ -328,13 +363,13 @@ load generator: 34 µs of CPU per operation
     fn a_missed_rate_missing_values_and_an_interruption_are_reported() {
         let healthy = BenchReport { rate: Some(500), errors: Vec::new(), ..report() };
         assert_eq!(healthy.warnings().count(), 0);
-        let troubled = BenchReport { rate: Some(600), not_found: 3, interrupted: true, ..healthy };
+        let flawed = BenchReport { rate: Some(600), not_found: 3, interrupted: true, ..healthy };
         let expected = [
             "3 reads found no value under a key that had been written",
             "the run was interrupted",
             "the rate was not reached: latencies include the wait for a free client",
         ];
-        assert_eq!(Vec::from_iter(troubled.warnings()), expected);
+        assert_eq!(Vec::from_iter(flawed.warnings()), expected);
     }
 
     #[test]

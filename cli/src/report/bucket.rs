@@ -10,7 +10,7 @@ use starling_core::settings::Setting;
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
-/// `30m`, `64.0KiB`, `quorum`: without spaces.
+/// The value of a setting without spaces, such as `30m`, `64.0KiB` or `quorum`.
 fn readable(setting: &BucketSetting) -> String {
     let Some(text) = &setting.value else {
         // Without this setting, values of the bucket do not expire.

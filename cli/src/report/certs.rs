@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
-use starling_admin::list;
-use starling_admin::units::{age, moment, plural};
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_admin::units::{age, day, moment, plural};
 use starling_core::wall::WallTime;
 use starling_security::{CertificateInfo, CertificateKind, Validity};
 
@@ -15,32 +14,65 @@ use crate::report::Report;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+#[derive(Serialize, JsonSchema)]
 pub struct CertsReport {
-    dir: PathBuf,
+    /// The directory of the certificates.
+    dir: String,
+    /// What the command did.
     done: Done,
+    /// For `certs show`, all certificates in the directory. Otherwise those that were written.
+    #[serde(rename = "certificates")]
+    listed: Vec<Certificate>,
+    #[serde(skip)]
     certificates: Vec<CertificateInfo>,
+    #[serde(skip)]
     now: WallTime,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Serialize, JsonSchema)]
+struct Certificate {
+    /// The path of the certificate.
+    file: String,
+    /// An authority is a CA.
+    #[schemars(extend("enum" = ["nodes-authority", "clients-authority", "node", "nodes-shared", "client"]))]
+    kind: &'static str,
+    /// The node, user or CA that it names.
+    name: String,
+    /// The host names and addresses of a node.
+    hosts: Vec<String>,
+    /// When the certificate expires.
+    expires: String,
+    /// Its private key is in the same directory.
+    has_key: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Done {
     Listed,
     Made,
     Renewed,
-    /// An authority has a new key.
+    /// A CA has a new key.
     Rotated,
-    /// An authority has lost its old keys.
+    /// A CA has dropped its old keys.
     Retired,
 }
 
 impl CertsReport {
     pub fn new(dir: PathBuf, done: Done, certificates: Vec<CertificateInfo>, now: WallTime) -> CertsReport {
-        CertsReport { dir, done, certificates, now }
+        let listed = certificates.iter().map(|certificate| Certificate {
+            file: certificate.file.display().to_string(),
+            kind: certificate.kind.as_str(),
+            name: certificate.name.clone(),
+            hosts: certificate.hosts.clone(),
+            expires: moment(certificate.expires),
+            has_key: certificate.has_key,
+        });
+        CertsReport { dir: dir.display().to_string(), done, listed: listed.collect(), certificates, now }
     }
 
     fn heading(&self) -> String {
-        let (certificates, dir) = (plural(self.certificates.len(), "certificate"), self.dir.display());
+        let (certificates, dir) = (plural(self.certificates.len(), "certificate"), &self.dir);
         match self.done {
             Done::Listed => format!("{certificates} in {dir}"),
             Done::Made => format!("made {certificates} in {dir}"),
@@ -87,7 +119,7 @@ impl CertsReport {
                  start it with --certs-dir FOLDER"
             ),
             (Done::Made, CertificateKind::Client) if name == "root" => {
-                format!("`starling whoami --certs-dir {}` logs in as root, which has all rights", self.dir.display())
+                format!("`starling whoami --certs-dir {}` logs in as root, which has all rights", self.dir)
             }
             (Done::Made, CertificateKind::Client) => format!(
                 "`starling user add {name} --role ROLE`, unless the user exists. With {file}.crt, {file}.key and \
@@ -101,24 +133,6 @@ impl CertsReport {
                 "copy the new files to where they are used: nodes load them without a restart".to_owned()
             }
         })
-    }
-}
-
-impl Serialize for CertsReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let certificate = |CertificateInfo { file, kind, name, hosts, expires, has_key, .. }: &CertificateInfo| {
-            json!({
-                "file": file.to_string_lossy(),
-                "kind": kind.as_str(),
-                "name": name,
-                "hosts": hosts,
-                "expires": moment(*expires),
-                "has_key": has_key,
-            })
-        };
-        let certificates = list(&self.certificates, certificate);
-        json!({ "dir": self.dir.to_string_lossy(), "done": self.done, "certificates": certificates })
-            .serialize(serializer)
     }
 }
 
@@ -150,11 +164,6 @@ pub fn stem(file: &Path) -> String {
 
 pub fn is_authority(kind: CertificateKind) -> bool {
     matches!(kind, CertificateKind::NodesAuthority | CertificateKind::ClientsAuthority)
-}
-
-/// The date, in UTC.
-pub fn day(at: WallTime) -> String {
-    moment(at).chars().take_while(|letter| *letter != 'T').collect()
 }
 
 #[cfg(test)]

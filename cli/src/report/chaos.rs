@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
-use starling_admin::list;
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_admin::units::{age, count, millis, plural};
 use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, ViolationReport};
 use starling_chaos::plan::Step;
-use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Unanswered, Workload};
+use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Workload};
 
 use crate::output::{Cell, Page, Table, Tone};
 use crate::report::Report;
@@ -17,59 +16,111 @@ use crate::report::Report;
 /// Reasons for unanswered requests that are shown to people.
 const REASONS: usize = 3;
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct ChaosReport {
+    /// `kept`: no promise was broken. `broken`: at least one promise was broken. `lost`: no promise was broken, but
+    /// acknowledged writes were lost with all disks that held them. `nothing`: too little happened for a verdict. The
+    /// exit codes are 0, 1, 1 and 4.
+    #[schemars(with = "String")]
     pub finding: Finding,
+    /// The seed of the experiment.
     pub seed: u64,
+    /// The experiment was interrupted. Its verdict is still valid.
     pub interrupted: bool,
+    /// The duration of the experiment, in seconds.
     pub elapsed_s: u64,
     /// Nodes whose names are not their numbers, as `n2: berlin`.
     #[serde(skip)]
     pub renamed: Vec<String>,
+    /// The number of faults that were injected as planned.
     pub faults: usize,
+    /// The faults that were not injected as planned, and why.
     pub problems: Vec<String>,
+    /// Selected faults that never occurred, for example because the time was too short.
     pub not_tried: Vec<&'static str>,
+    /// The requests that succeeded.
     pub answered: u64,
+    /// The requests that were refused, and did nothing.
     pub refused: u64,
+    /// The writes with an unknown outcome, which may survive.
     pub unknown: u64,
+    /// The requests with strict quorums, which are counted separately. They use one key in nine, unless all requests
+    /// are strict.
     pub strict_requests: u64,
+    /// The strict requests that succeeded.
     pub strict_answered: u64,
+    /// For each fault, the percentage of answered requests. A percentage is `null` if there were no requests.
     pub availability: Vec<AvailabilityDuring>,
+    /// The most frequent reasons for other unanswered requests.
     pub unanswered: Vec<Unanswered>,
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
+    /// The number of their keys.
     pub keys: u64,
+    /// Acknowledged writes that were lost with all the disks that held them. No promise covers them.
     pub lost_with_disks: u64,
+    /// Reads that missed an earlier acknowledged write. Strict quorums would have prevented that.
     pub missed: u64,
+    /// The promises that were tested.
     pub promises: Vec<TestedPromise>,
+    /// The first violation of each kind.
     pub violations: Vec<BrokenPromise>,
+    /// A command that repeats the experiment.
     pub command: String,
+    /// With `--report`: the path of the HTML report.
     pub page: Option<String>,
+    /// The directory with the data and logs of the nodes, if it was kept for analysis.
     pub kept: Option<String>,
+    /// The bucket of an experiment in an existing cluster, if its keys could not be deleted, or were kept because a
+    /// promise was broken.
     pub left_behind: Option<String>,
 }
 
 /// The percentages of answered requests during a fault, and of those that quorums predicted.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct AvailabilityDuring {
+    /// The fault; `null` for the time without faults.
     pub fault: Option<&'static str>,
+    /// The percentage of reads that were answered.
     pub reads: Option<f64>,
+    /// The percentage of reads that the quorums predicted.
     pub reads_promised: Option<f64>,
+    /// The percentage of writes that were answered.
     pub writes: Option<f64>,
+    /// The percentage of writes that the quorums predicted.
     pub writes_promised: Option<f64>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Unanswered {
+    /// The reason.
+    pub why: String,
+    /// The reads that failed for this reason.
+    pub reads: u64,
+    /// The writes that failed for this reason.
+    pub writes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct TestedPromise {
+    /// The promise, in words.
     pub promise: String,
+    /// How often it was tested.
     pub tested: u64,
+    /// How often it was broken.
     pub broken: u64,
+    /// How often it was excused, because too many disks were lost, or because a repeated request came too late to be
+    /// recognised.
     pub excused: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BrokenPromise {
+    /// The kind of the violation.
     pub assertion: String,
+    /// The key, if there is one.
     pub key: Option<String>,
+    /// What was found.
     pub what: String,
 }
 
@@ -95,6 +146,8 @@ impl ChaosReport {
             key: broken.key.clone(),
             what: broken.what.clone(),
         };
+        let unanswered =
+            outcome.unanswered.iter().map(|it| Unanswered { why: it.why.clone(), reads: it.reads, writes: it.writes });
         let tested = judgement.assertions.iter().filter(|asserted| asserted.tested > 0);
         let renamed = outcome.node_timelines.iter().filter(|node| node.name.is_some());
         ChaosReport {
@@ -112,7 +165,7 @@ impl ChaosReport {
             strict_requests: outcome.strict.all,
             strict_answered: outcome.strict.answered,
             availability: outcome.availability().iter().map(during).collect(),
-            unanswered: outcome.unanswered.clone(),
+            unanswered: unanswered.collect(),
             acknowledged: judgement.acknowledged,
             keys: judgement.keys,
             lost_with_disks: judgement.lost_with_disks(),
@@ -242,26 +295,33 @@ impl Report for ChaosReport {
     }
 }
 
-/// The faults that an experiment would inject.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PlanReport {
+/// The faults that an experiment would inject. They depend on `seed`, `nodes`, `duration_ms` and the selected faults.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct FaultScheduleReport {
+    /// The seed of the experiment.
     pub seed: u64,
+    /// The number of nodes.
     pub nodes: usize,
+    /// The duration of the experiment.
     pub duration_ms: u64,
+    /// The planned faults.
     pub steps: Vec<PlannedFault>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct PlannedFault {
+    /// When the fault begins, since the start.
     pub from_ms: u64,
+    /// When it ends.
     pub until_ms: u64,
+    /// The name of the fault.
     pub fault: &'static str,
+    /// A description.
     pub what: String,
 }
 
-impl PlanReport {
-    /// From what an experiment's plan depends on.
-    pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> PlanReport {
+impl FaultScheduleReport {
+    pub fn new(seed: u64, nodes: usize, duration: Duration, faults: &BTreeSet<Fault>) -> FaultScheduleReport {
         let planned = |Step { from_ms, until_ms, action }: Step| PlannedFault {
             from_ms,
             until_ms,
@@ -269,11 +329,11 @@ impl PlanReport {
             what: action.to_string(),
         };
         let steps = FaultSchedule::new(seed, nodes, duration, faults).steps.into_iter().map(planned).collect();
-        PlanReport { seed, nodes, duration_ms: millis(duration), steps }
+        FaultScheduleReport { seed, nodes, duration_ms: millis(duration), steps }
     }
 }
 
-impl Report for PlanReport {
+impl Report for FaultScheduleReport {
     fn show(&self, page: &mut Page) {
         let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1e3);
         let duration = age(Duration::from_millis(self.duration_ms));
@@ -287,30 +347,42 @@ impl Report for PlanReport {
     }
 }
 
-/// The faults and workloads that there are.
-pub struct FaultsReport;
+#[derive(Serialize, JsonSchema)]
+pub struct FaultsReport {
+    /// All faults.
+    faults: Vec<Choice>,
+    /// All workloads.
+    workloads: Vec<Choice>,
+}
 
-impl Serialize for FaultsReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        json!({
-            "faults": list(Fault::ALL, |fault| json!({ "name": fault.name(), "about": fault.about() })),
-            "workloads": list(Workload::ALL, |workload| json!({ "name": workload.name(), "about": workload.about() })),
-        })
-        .serialize(serializer)
+#[derive(Serialize, JsonSchema)]
+struct Choice {
+    /// As `chaos run` takes it.
+    name: &'static str,
+    /// A description.
+    about: &'static str,
+}
+
+impl FaultsReport {
+    pub fn all() -> FaultsReport {
+        FaultsReport {
+            faults: Fault::ALL.map(|fault| Choice { name: fault.name(), about: fault.about() }).into(),
+            workloads: Workload::ALL.map(|workload| Choice { name: workload.name(), about: workload.about() }).into(),
+        }
     }
 }
 
 impl Report for FaultsReport {
     fn show(&self, page: &mut Page) {
-        Table::of(&Fault::ALL)
-            .left("fault", |fault| Tone::Strong.cell(fault.name()))
-            .left("", |fault| fault.about().to_owned())
-            .show(page);
+        let show = |title, choices: &[Choice], page: &mut Page| {
+            Table::of(choices)
+                .left(title, |it| Tone::Strong.cell(it.name))
+                .left("", |it| it.about.to_owned())
+                .show(page);
+        };
+        show("fault", &self.faults, page);
         page.blank();
-        Table::of(&Workload::ALL)
-            .left("workload", |workload| Tone::Strong.cell(workload.name()))
-            .left("", |workload| workload.about().to_owned())
-            .show(page);
+        show("workload", &self.workloads, page);
     }
 }
 
@@ -318,8 +390,8 @@ impl Report for FaultsReport {
 pub mod tests {
     use super::*;
 
-    pub fn plan() -> PlanReport {
-        PlanReport::new(7, 5, Duration::from_secs(10), &[Fault::Kill, Fault::Partition].into())
+    pub fn plan() -> FaultScheduleReport {
+        FaultScheduleReport::new(7, 5, Duration::from_secs(10), &[Fault::Kill, Fault::Partition].into())
     }
 
     pub fn done() -> ChaosReport {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural};
@@ -13,24 +14,32 @@ use crate::report::Report;
 /// Keys, or failures, that are shown to people.
 const SHOWN: usize = 20;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DeleteAllReport {
     pub bucket: String,
+    /// The prefix of the keys.
     pub prefix: Blob,
+    /// With `--dry-run`, nothing was deleted.
     pub dry_run: bool,
-    /// Keys that have a value.
+    /// The number of keys with this prefix that have a value.
     pub found: u64,
+    /// How many of them were deleted.
     pub deleted: u64,
-    /// The first keys that a dry run found.
+    /// With `--dry-run`: the first 1,000 of these keys.
     pub keys: Vec<Blob>,
+    /// The keys that could not be deleted. The command ends after 20 of them. The exit code is then 4 if the outcome of
+    /// one is unknown, otherwise 1.
     pub failures: Vec<NotDeleted>,
+    /// The duration of the command.
     pub elapsed_ms: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct NotDeleted {
     pub key: Blob,
+    /// Why the key was not deleted.
     pub kind: Kind,
+    /// For people.
     pub message: String,
 }
 

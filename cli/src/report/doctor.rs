@@ -1,48 +1,19 @@
 //! The findings of `starling doctor`.
 
-use serde::Serialize;
+use starling_admin::doctor::{DoctorReport, Finding, Verdict};
 
 use crate::output::{Page, Tone};
 use crate::report::Report;
 
-#[derive(Debug, Serialize)]
-pub struct DoctorReport {
-    /// Nothing failed.
-    pub healthy: bool,
-    pub findings: Vec<Finding>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    pub check: &'static str,
-    pub verdict: Verdict,
-    pub finding: String,
-    pub advice: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    Ok,
-    Warning,
-    Failed,
-}
-
-impl DoctorReport {
-    pub fn new(findings: Vec<Finding>) -> DoctorReport {
-        DoctorReport { healthy: findings.iter().all(|finding| finding.verdict != Verdict::Failed), findings }
-    }
-}
-
 impl Report for DoctorReport {
     fn show(&self, page: &mut Page) {
         for Finding { check, verdict, finding, advice } in &self.findings {
-            let (label, tone) = match verdict {
-                Verdict::Ok => ("ok:", Tone::Good),
-                Verdict::Warning => ("warning:", Tone::Warn),
-                Verdict::Failed => ("wrong:", Tone::Bad),
+            let tone = match verdict {
+                Verdict::Ok => Tone::Good,
+                Verdict::Warning => Tone::Warn,
+                Verdict::Failed => Tone::Bad,
             };
-            page.labelled(label, tone, format!("{check}: {finding}"));
+            page.labelled(&format!("{}:", verdict.word()), tone, format!("{check}: {finding}"));
             if let Some(advice) = advice {
                 page.next(advice);
             }
@@ -52,5 +23,32 @@ impl Report for DoctorReport {
 
 #[cfg(test)]
 pub mod tests {
-    pub use crate::analysis::diagnosis::tests::report;
+    use super::*;
+
+    pub fn report() -> DoctorReport {
+        let finding = |check, verdict, finding: &str, advice: Option<&str>| Finding {
+            check,
+            verdict,
+            finding: finding.to_owned(),
+            advice: advice.map(str::to_owned),
+        };
+        let findings = vec![
+            finding("state", Verdict::Failed, "n2 is stopping", Some("start it again when it has stopped")),
+            finding("clocks", Verdict::Warning, "the clock of n3 is 2.00 s ahead", Some("synchronise it")),
+            finding("disks", Verdict::Ok, "every disk has free space", None),
+        ];
+        DoctorReport { healthy: false, findings }
+    }
+
+    #[test]
+    fn each_finding_is_followed_by_its_advice() {
+        let expected = "\
+wrong: state: n2 is stopping
+next: start it again when it has stopped
+warning: clocks: the clock of n3 is 2.00 s ahead
+next: synchronise it
+ok: disks: every disk has free space
+";
+        assert_eq!(report().text(), expected);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::units::{latency, plural, size};
@@ -9,16 +10,21 @@ use starling_admin::units::{latency, plural, size};
 use crate::output::Page;
 use crate::report::Report;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// This is the output of an export into a file. An export to standard output prints only the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ExportReport {
     pub bucket: String,
+    /// The name of the file, as given.
     pub file: String,
+    /// The number of keys with a value.
     pub keys: u64,
-    /// More than `keys` if some have siblings.
+    /// The number of values. It exceeds `keys` if some keys have siblings.
     pub values: u64,
+    /// The size of the file.
     pub bytes: u64,
-    /// The last key of the interrupted run that this one continued.
+    /// The last key of the interrupted run that this run continued; `null` if it began with the first key.
     pub resumed_after: Option<Blob>,
+    /// The duration of this run.
     pub elapsed_ms: u64,
 }
 

@@ -2,30 +2,57 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_core::ids::ClusterId;
 use starling_core::name::NodeName;
 use starling_proto::control::Plan;
 
-use crate::analysis::impact::{Fate, Impact, lost_partitions};
 use crate::output::{Page, Tone};
 use crate::report::Report;
+use crate::report::impact::{Fate, Impact, lost_partitions};
 use crate::report::plan::show_effect;
 
+/// Without `--cluster`, the command prints the consequences, and fails with the kind `refused`, because nothing was done.
+#[derive(Serialize, JsonSchema)]
 pub struct ForcePlanReport {
-    cluster: ClusterId,
-    plan: Plan,
+    /// The id to confirm with `--cluster`.
+    cluster: String,
+    /// The members that would be removed.
+    gives_up: Vec<String>,
+    /// The members that would remain.
+    left: Vec<String>,
+    /// The number of all partitions.
+    partitions: u32,
+    /// The partitions without a copy on a remaining member.
+    lost_partitions: u32,
+    /// The partition replicas that have to be copied.
+    moves: u32,
+    /// Their estimated size, as for a plan.
+    bytes: Option<u64>,
+    /// What to consider first.
+    warnings: Vec<String>,
+    #[serde(skip)]
     impact: Impact,
 }
 
-#[derive(Serialize)]
+/// With `--cluster`, the command prints the result. If not all remaining members agree in time, it fails with the kind
+/// `incomplete`. The removal may still happen, and the same command continues it. After it has succeeded, the same
+/// command, with `cluster_before` as `--cluster`, prints the same result again.
+#[derive(Serialize, JsonSchema)]
 pub struct ForceReport {
+    /// The version of the layout without the removed members.
     pub version: u64,
+    /// The new id of the cluster.
     pub cluster: String,
+    /// Its previous id.
     pub cluster_before: String,
+    /// The removed members.
+    #[schemars(with = "Vec<String>")]
     pub gave_up: BTreeSet<NodeName>,
+    /// With `--wait`: the layout is in effect everywhere, and the members that left hold no data any more.
     pub settled: bool,
+    /// With `--wait`: the time until the layout was in effect.
     pub took_ms: u64,
 }
 
@@ -36,39 +63,31 @@ impl ForcePlanReport {
              what is written there does not come here"
                 .to_owned(),
         );
-        ForcePlanReport { cluster, plan, impact }
-    }
-
-    fn members(&self, fate: Fate) -> Vec<&str> {
-        let members = self.impact.members.iter().filter(|member| member.change == fate);
-        members.map(|member| member.node.as_str()).collect()
-    }
-}
-
-impl Serialize for ForcePlanReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Plan { before, dead, .. } = &self.plan;
-        json!({
-            "cluster": self.cluster.to_string(),
-            "gives_up": self.members(Fate::Removed),
-            "left": self.members(Fate::Stays),
-            "partitions": before.partitions().get(),
-            "lost_partitions": lost_partitions(before, dead, before.replicas()),
-            "moves": self.impact.moves,
-            "bytes": self.impact.bytes,
-            "warnings": self.impact.warnings,
-        })
-        .serialize(serializer)
+        let members = |fate| {
+            let members = impact.members.iter().filter(|member| member.change == fate);
+            members.map(|member| member.node.to_string()).collect::<Vec<_>>()
+        };
+        ForcePlanReport {
+            cluster: cluster.to_string(),
+            gives_up: members(Fate::Removed),
+            left: members(Fate::Stays),
+            partitions: plan.before.partitions().get(),
+            lost_partitions: lost_partitions(&plan.before, &plan.dead, plan.before.replicas()),
+            moves: impact.moves,
+            bytes: impact.bytes,
+            warnings: impact.warnings.clone(),
+            impact,
+        }
     }
 }
 
 impl Report for ForcePlanReport {
     fn show(&self, page: &mut Page) {
-        let (removed, stay) = (self.members(Fate::Removed).join(", "), self.members(Fate::Stays).join(", "));
+        let (removed, stay) = (self.gives_up.join(", "), self.left.join(", "));
         page.prose(format!("cluster {} would lose {removed} for good, and continue with {stay}", self.cluster));
         page.blank();
         self.impact.show(page);
-        self.impact.warnings.iter().for_each(|warning| page.labelled("warning:", Tone::Bad, warning));
+        self.warnings.iter().for_each(|warning| page.labelled("warning:", Tone::Bad, warning));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
@@ -14,36 +15,48 @@ use crate::output::{Page, Tone};
 use crate::report::explain::{Explain, ReplicaResult};
 use crate::report::{Report, shows_context};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// A command takes only one of `--replica` and `--explain`. The second example has both, to show all fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct GetReport {
     pub bucket: String,
     pub key: Blob,
+    /// The key has at least one value. Otherwise the exit code is 3.
     pub found: bool,
-    /// Not found because it was deleted, or has expired.
+    /// The key was not found because it was deleted, or has expired.
     pub deleted: bool,
+    /// All values that were written concurrently and are not resolved yet, in no particular order.
     pub siblings: Vec<Sibling>,
+    /// For the next write of the key, with `--context`; `null` if there is none.
     pub context: Option<String>,
+    /// The `host:port` of the node that served the request.
     pub via: String,
-    /// The member that was asked for its own copy.
+    /// Only with `--replica`: the member whose own copy was read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<String>,
+    /// Only with `--explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explain: Option<Explain>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Sibling {
+    /// The value.
     pub value: Blob,
+    /// The id of the write.
     pub dot: String,
+    /// The time of the write, by the coordinator's clock.
     pub written_at: String,
+    /// When the sibling expires; absent if it does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// Its metadata by name, such as `content-type` (docs/reference/http.md). Absent if it has none, and with
+    /// `--replica`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
 }
 
 impl GetReport {
-    /// `names`: with what each replica answered.
+    /// With `names`, the report also explains what each replica answered.
     pub fn new(key: &ObjectKey, fetched: &Fetched, replica: Option<String>, names: Option<&Names>) -> GetReport {
         let siblings = fetched.siblings().iter().enumerate().map(|(index, sibling)| Sibling {
             value: Blob(sibling.value.clone()),
@@ -62,7 +75,7 @@ impl GetReport {
             via: fetched.via().to_owned(),
             replica,
             explain: names.map(|names| Explain {
-                quorum: fetched.quorum(),
+                quorum: fetched.quorum().map(Into::into),
                 replicas: ReplicaResult::all(fetched.replicas(), names),
             }),
         }

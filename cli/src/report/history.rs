@@ -1,5 +1,6 @@
 //! The layout log, in words.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::names::{Names, natural};
 use starling_core::layout::{Layout, Member};
@@ -8,19 +9,27 @@ use starling_core::ring::{LogDecree, LogEntry};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct HistoryReport {
+    /// The node whose layout log this is. Other members may lack the last entries.
     pub seen_by: String,
     /// Oldest first.
     pub entries: Vec<HistoryEntry>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct HistoryEntry {
+    /// The number of the entry. Every request between nodes carries the newest number.
     pub epoch: u64,
+    /// `begin`: writes also go to a new layout. `switch`: reads use the new layout. `end`: the previous layout is no
+    /// longer used. `register`: a member has another data directory. `emptied`: a node that has left holds no data any
+    /// more. `force`: like `begin`, after a removal by force.
     pub decree: &'static str,
+    /// The version of the layout; `null` for `register` and `emptied`.
     pub version: Option<u64>,
+    /// A description.
     pub what: Vec<String>,
+    /// The checksum of the entry. It covers the checksum of the previous entry.
     pub checksum: String,
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural, size};
@@ -13,32 +14,38 @@ use crate::report::Report;
 /// Failures that are shown to people. JSON lists all that were kept.
 const SHOWN: usize = 20;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ImportReport {
     pub bucket: String,
+    /// The name of the file, as given.
     pub file: String,
-    /// False if it was interrupted.
+    /// The whole file was read, and each record is finished. If not, the same command continues.
     pub complete: bool,
-    /// Records of this run: `stored`, `repeated`, `unchanged`, `expired`, and `failed` without `carried`.
+    /// The number of records in this run: `stored`, `repeated`, `unchanged`, `expired`, and `failed` without `carried`.
     pub records: u64,
-    /// Records that an interrupted run had imported.
+    /// Records that an interrupted run had already imported.
     pub skipped: u64,
+    /// Records that were written.
     pub stored: u64,
-    /// Already stored by an earlier import.
+    /// Records that an earlier import had already written.
     pub repeated: u64,
-    /// With `--replace`: the key already had this value.
+    /// With `--replace`: records whose key already had this value.
     pub unchanged: u64,
-    /// From an export: values whose time to live is over.
+    /// Values of an export that have expired since, and were left out.
     pub expired: u64,
-    /// Stored beside another value.
+    /// The part of `stored` that was added beside other values.
     pub with_siblings: u64,
-    /// In this run and in the runs that it continued.
+    /// Records that failed in this run, and in the interrupted runs that it continued.
     pub failed: u64,
     /// The part of `failed` that this run did not retry.
     pub carried: u64,
+    /// All failed records. An import ends after 1,000 of them, or if too many in a row get no answer.
     pub failures: Vec<RecordFailure>,
+    /// The size of the values that were written.
     pub bytes: u64,
+    /// The duration of this run.
     pub elapsed_ms: u64,
+    /// Records per second.
     pub per_second: u64,
     /// The file changed during the import, so the same command cannot continue.
     #[serde(skip)]
@@ -48,38 +55,51 @@ pub struct ImportReport {
     pub is_export: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct VerifyReport {
     pub bucket: String,
+    /// The name of the file, as given.
     pub file: String,
+    /// The whole file was read, and each record was compared.
     pub complete: bool,
+    /// The number of records.
     pub records: u64,
-    /// The record is the only value of its key.
+    /// Records that are the only value of their key. For an export, one of the values is enough.
     pub matching: u64,
+    /// Records whose key has another value, or several values.
     pub different: u64,
+    /// Records whose key has no value.
     pub missing: u64,
+    /// Values of an export that have expired since, and were not compared.
     pub expired: u64,
+    /// Records that are malformed, or whose key could not be read.
     pub failed: u64,
-    /// The first records that do not match.
+    /// The first 1,000 records that do not match.
     pub failures: Vec<RecordFailure>,
+    /// The duration of this run.
     pub elapsed_ms: u64,
+    /// Records per second.
     pub per_second: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecordFailure {
-    /// Counted from 1, as is the line.
+    /// The number of the record, counted from 1.
     pub record: u64,
+    /// The number of its line, counted from 1.
     pub line: u64,
+    /// `null` if the record has no key.
     pub key: Option<Blob>,
+    /// Only a verification reports `different` and `missing`.
     pub kind: Problem,
+    /// For people.
     pub message: String,
     /// The same command retries the record.
     pub again: bool,
 }
 
 /// Why a record failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Problem {
     Malformed,
@@ -132,7 +152,7 @@ fn rate(elapsed_ms: u64, per_second: u64) -> String {
     format!("in {} ({}/s)", latency(Duration::from_millis(elapsed_ms)), plural(per_second, "record"))
 }
 
-/// `all`: how many there are, also of those that were not kept.
+/// `all` is the number of all failures, including those that were not kept.
 fn show_failures(failures: &[RecordFailure], all: u64, page: &mut Page) {
     for failure in failures.iter().take(SHOWN) {
         let key = failure.key.as_ref().map(|key| format!(", key {}", shortened(&key.line()))).unwrap_or_default();

@@ -1,21 +1,24 @@
 //! Lists of keys and of buckets.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 
 use crate::output::Page;
 use crate::report::Report;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct KeysReport {
     pub bucket: String,
+    /// In ascending order of their bytes, without deleted and expired keys.
     pub keys: Vec<Blob>,
-    /// For `--after`, if `--limit` ended the list.
+    /// For `--after`, if `--limit` ended the list; otherwise `null`.
     pub next: Option<Blob>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct BucketsReport {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct BucketNamesReport {
+    /// The names of all buckets that have keys, or had keys that were deleted.
     pub buckets: Vec<String>,
 }
 
@@ -25,7 +28,7 @@ impl Report for KeysReport {
     }
 }
 
-impl Report for BucketsReport {
+impl Report for BucketNamesReport {
     fn show(&self, page: &mut Page) {
         self.buckets.iter().for_each(|bucket| page.line(bucket));
     }
@@ -42,8 +45,8 @@ pub mod tests {
         KeysReport { bucket: "carts".to_owned(), keys, next: Some(Blob("b".into())) }
     }
 
-    pub fn buckets() -> BucketsReport {
-        BucketsReport { buckets: vec!["a".to_owned(), "b".to_owned()] }
+    pub fn buckets() -> BucketNamesReport {
+        BucketNamesReport { buckets: vec!["a".to_owned(), "b".to_owned()] }
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_admin::state::State;
 use starling_admin::units::{age, millis, plural, size};
 use starling_local::{NodeState, NodeStatus};
@@ -16,13 +16,17 @@ use crate::output::{Page, Table, Tone};
 use crate::report::state::state_cell;
 use crate::report::{Report, protection};
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct UpReport {
+    /// The directory with the data and logs.
     pub dir: PathBuf,
+    /// The cluster is new.
     pub created: bool,
+    /// The nodes that were not running before.
     pub started: Vec<String>,
-    /// New members of an existing cluster.
+    /// The new members of an existing cluster.
     pub joined: Vec<String>,
+    /// The id of the cluster.
     pub cluster: Option<String>,
     #[serde(flatten)]
     pub running: LocalNodes,
@@ -31,53 +35,86 @@ pub struct UpReport {
     pub is_default_dir: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct LocalStatusReport {
+    /// The directory with the data and logs.
     pub dir: PathBuf,
     #[serde(flatten)]
     pub running: LocalNodes,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct LocalNodes {
+    /// In the order of their ports.
     pub nodes: Vec<LocalNode>,
-    /// None if the cluster is open.
+    /// The directory with the certificates of a secure cluster, whose nodes serve HTTPS; otherwise `null`.
     pub certs_dir: Option<PathBuf>,
-    /// About security.
+    /// For people: nodes that are exposed or still accept plain text, and certificates whose renewal is overdue.
     pub warnings: Vec<String>,
 }
 
 /// A process, and the state that the node itself reports.
+#[derive(Serialize, JsonSchema)]
 pub struct LocalNode {
-    status: NodeStatus,
+    node: String,
+    zone: String,
+    address: SocketAddr,
+    /// The state of its process.
+    process: Process,
+    /// The id of a process that is running, is paused, or has died.
+    pid: Option<u32>,
+    /// `null` if the node does not answer.
     state: Option<State>,
-    running: Option<Duration>,
+    /// The size of its data.
+    data_bytes: u64,
+    /// The time since its start.
+    running_ms: Option<u64>,
+    /// The `host:port` of its HTTP interface; `null` if it has none, or does not answer.
     http: Option<SocketAddr>,
-    protection: Option<Protection>,
+    /// As in `cluster status`; `null` if the node does not answer.
+    protection: Option<&'static str>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum Process {
+    Running,
+    Paused,
+    Stopped,
+    /// It ended by itself.
+    Died,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ProcessReport {
+    /// What the command did.
+    #[schemars(extend("enum" = ["stopped", "killed", "paused", "resumed", "started", "wiped"]))]
     pub done: &'static str,
+    /// The nodes that were changed.
     pub nodes: Vec<ProcessChange>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ProcessChange {
     pub node: String,
+    /// The id of the process, if known.
     pub pid: Option<u32>,
+    /// How the process ended, if known.
     pub exit: Option<String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// `--follow` has no JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct LogReport {
     pub node: String,
+    /// The path of the log.
     pub path: PathBuf,
+    /// Its last lines.
     pub lines: Vec<String>,
 }
 
 impl LocalNode {
-    /// `answer`: the status and the HTTP address of a node that answers.
+    /// `answer` has the status and the HTTP address of the node, if it answers.
     pub fn new(
         status: NodeStatus,
         answer: Option<(control::NodeStatus, Option<SocketAddr>)>,
@@ -87,60 +124,50 @@ impl LocalNode {
         let (reported, http) = answer.unzip();
         let state = reported.as_ref().map(|reported| State::of(reported).0);
         let protection = reported.and_then(|reported| reported.security()).map(|security| security.protection);
-        LocalNode { status, state, running, http: http.flatten(), protection }
-    }
-
-    /// The state of the process, and the id of one that is there or has died.
-    fn process(&self) -> (&'static str, Option<u32>, Tone) {
-        match self.status.state {
-            NodeState::Running { pid } => ("running", Some(pid), Tone::Good),
-            NodeState::Paused { pid } => ("paused", Some(pid), Tone::Warn),
-            NodeState::Stopped => ("stopped", None, Tone::Faint),
-            NodeState::Died { pid } => ("died", Some(pid), Tone::Bad),
+        let (process, pid) = match status.state {
+            NodeState::Running { pid } => (Process::Running, Some(pid)),
+            NodeState::Paused { pid } => (Process::Paused, Some(pid)),
+            NodeState::Stopped => (Process::Stopped, None),
+            NodeState::Died { pid } => (Process::Died, Some(pid)),
+        };
+        LocalNode {
+            node: status.name.to_string(),
+            zone: status.zone.to_string(),
+            address: status.address,
+            process,
+            pid,
+            state,
+            data_bytes: status.data_bytes,
+            running_ms: running.map(millis),
+            http: http.flatten(),
+            protection: protection.map(Protection::as_str),
         }
-    }
-}
-
-impl Serialize for LocalNode {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (process, pid, _) = self.process();
-        json!({
-            "node": self.status.name,
-            "zone": self.status.zone,
-            "address": self.status.address,
-            "process": process,
-            "pid": pid,
-            "state": self.state,
-            "data_bytes": self.status.data_bytes,
-            "running_ms": self.running.map(millis),
-            "http": self.http,
-            "protection": self.protection.map(Protection::as_str),
-        })
-        .serialize(serializer)
     }
 }
 
 fn show_nodes(running: &LocalNodes, page: &mut Page) {
     let nodes = &running.nodes;
-    let state = |node: &LocalNode| match (node.state, node.status.state) {
+    let state = |node: &LocalNode| match (node.state, node.process) {
         (Some(state), _) => state_cell(state),
-        (None, NodeState::Running { .. }) => state_cell(State::Silent),
+        (None, Process::Running) => state_cell(State::Silent),
         (None, _) => Tone::Faint.cell("-"),
     };
     Table::of(nodes)
-        .left("node", |node| Tone::Strong.cell(&node.status.name))
-        .left("zone", |node| node.status.zone.to_string())
-        .left("address", |node| node.status.address.to_string())
-        .left("process", |node| {
-            let (process, _, tone) = node.process();
-            tone.cell(process)
+        .left("node", |node| Tone::Strong.cell(&node.node))
+        .left("zone", |node| node.zone.clone())
+        .left("address", |node| node.address.to_string())
+        .left("process", |node| match node.process {
+            Process::Running => Tone::Good.cell("running"),
+            Process::Paused => Tone::Warn.cell("paused"),
+            Process::Stopped => Tone::Faint.cell("stopped"),
+            Process::Died => Tone::Bad.cell("died"),
         })
-        .right("pid", |node| node.process().1.map(|pid| pid.to_string()))
+        .right("pid", |node| node.pid.map(|pid| pid.to_string()))
         .left("state", state)
-        .right("data", |node| size(node.status.data_bytes))
-        .right("for", |node| node.running.map(age))
+        .right("data", |node| size(node.data_bytes))
+        .right("for", |node| node.running_ms.map(|ms| age(Duration::from_millis(ms))))
         .show(page);
-    let protections = nodes.iter().filter_map(|node| Some((node.status.name.as_str(), node.protection?.as_str())));
+    let protections = nodes.iter().filter_map(|node| Some((node.node.as_str(), node.protection?)));
     if let Some(summary) = protection::summary(protections) {
         page.blank();
         page.prose(summary);
@@ -148,8 +175,8 @@ fn show_nodes(running: &LocalNodes, page: &mut Page) {
     show_http(running, page);
     protection::show_warnings(&running.warnings, page);
     for node in nodes {
-        if let NodeState::Died { pid } = node.status.state {
-            let name = &node.status.name;
+        if let (Process::Died, Some(pid)) = (node.process, node.pid) {
+            let name = &node.node;
             page.blank();
             page.prose(format!(
                 "{name} (pid {pid}) ended by itself: `starling local logs {name}` shows why, `starling local start {name}` \
@@ -266,8 +293,8 @@ pub mod tests {
             data_bytes: 3 << 20,
             since: None,
         };
-        let protection = state.map(|_| Protection::Loopback);
-        LocalNode { status, state, running: state.map(|_| Duration::from_secs(61)), http: None, protection }
+        let (protection, running_ms) = state.map(|_| (Protection::Loopback.as_str(), 61_000)).unzip();
+        LocalNode { state, running_ms, protection, ..LocalNode::new(status, None, SystemTime::UNIX_EPOCH) }
     }
 
     fn open(nodes: Vec<LocalNode>) -> LocalNodes {
@@ -330,7 +357,7 @@ n1 (pid 4711) ended by itself: `starling local logs n1` shows why, `starling loc
     fn a_secure_cluster_is_shown_with_https_and_its_warnings() {
         let mut report = up();
         let LocalNodes { nodes, certs_dir, warnings } = &mut report.running;
-        (nodes[0].http, nodes[0].protection) = ("127.0.0.1:7480".parse().ok(), Some(Protection::Require));
+        (nodes[0].http, nodes[0].protection) = ("127.0.0.1:7480".parse().ok(), Some(Protection::Require.as_str()));
         (*certs_dir, *warnings) = (Some("/my dir".into()), vec!["it expires".to_owned()]);
         let text = report.text();
         for line in ["protection: require (TLS and a login)", "  certs='/my dir'", "warning: it expires"] {

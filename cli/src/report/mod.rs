@@ -3,8 +3,8 @@
 //! The result of a command is a report: data that serde writes as JSON (`-o json`: one line on standard output), and
 //! [`Report`] shows to people. Both forms are made without any connection, so tests need no cluster.
 //!
-//! `docs/reference/json.md` promises the JSON: fields are only ever added. `documented.rs` compares each example there with what is
-//! written here, so tests beside the reports need only check the text.
+//! `docs/reference/json.md` promises the JSON: fields are only ever added. `reference/` generates that page from the
+//! doc comments of the reports and from the examples of their tests. So those tests need to check only the text.
 //!
 //! A failure goes to standard error. A missing key is no failure: `get` prints `"found": false` and exits with 3.
 
@@ -16,12 +16,11 @@ pub mod chaos;
 pub mod cluster;
 pub mod delete_all;
 pub mod doctor;
-#[cfg(test)]
-mod documented;
 pub mod export;
 pub mod force;
 pub mod get;
 pub mod history;
+pub mod impact;
 pub mod import;
 pub mod listing;
 pub mod local;
@@ -29,6 +28,8 @@ pub mod locate;
 pub mod node;
 pub mod plan;
 pub mod protection;
+#[cfg(test)]
+mod reference;
 pub mod repair;
 pub mod restore;
 pub mod ring;
@@ -37,14 +38,13 @@ pub mod tombstones;
 pub mod top;
 pub mod trace;
 pub mod transfers;
+pub mod verify;
 pub mod write;
 
 use std::fmt::Display;
-use std::time::SystemTime;
 
 use serde::Serializer;
 use starling_admin::SilentNode;
-use starling_core::wall::WallTime;
 
 pub use crate::output::Report;
 use crate::output::explain::{self, Explain};
@@ -56,18 +56,13 @@ fn show_silent(nodes: &[SilentNode], page: &mut Page) {
     }
 }
 
-/// Whether people see the context of a key. On a terminal only with siblings, which a write with this context resolves, or with
-/// `--explain`. Scripts read it from a pipe.
+/// Whether the text shows the context of a key. A pipe always gets it, for scripts. A terminal gets it only with `--explain`, or
+/// if there are siblings to resolve.
 fn shows_context(siblings: usize, explain: Option<&Explain>, page: &Page) -> bool {
     !page.is_on_terminal() || siblings > 1 || explain.is_some()
 }
 
-/// The time by the clock of this machine.
-pub fn wall_time() -> WallTime {
-    WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
-}
-
-/// For fields of identifiers, which are text in JSON.
+/// Writes an identifier as text.
 pub fn as_text<S: Serializer>(id: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(id)
 }

@@ -1,65 +1,151 @@
 //! Single nodes: their information, hints, and readiness to stop.
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_admin::SilentNode;
 use starling_admin::hints::{HintsReport, hint_count};
 use starling_admin::names::{Names, natural};
 use starling_admin::security::warnings;
 use starling_admin::state::State;
-use starling_admin::units::{age, count, millis, moment, plural, size};
-use starling_admin::{SilentNode, list};
+use starling_admin::units::{age, count, millis, moment, plural, size, wall_time};
 use starling_proto::conditions::SecurityConditions;
 use starling_proto::control::{DrainStatus, NodeStatus, UndeliveredHints};
 
 use crate::output::{Page, Table, Tone};
-use crate::report::{Report, protection, show_silent, wall_time};
+use crate::report::{Report, protection, show_silent};
 
 /// Everything that nodes report about themselves.
+#[derive(Serialize, JsonSchema)]
 pub struct InfoReport {
-    pub nodes: Vec<NodeStatus>,
-    pub silent: Vec<SilentNode>,
-    pub names: Names,
+    /// The nodes that answered.
+    nodes: Vec<NodeInfo>,
+    /// The nodes that did not answer.
+    silent: Vec<SilentNode>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+struct NodeInfo {
+    node: String,
+    id: String,
+    zone: String,
+    address: String,
+    state: State,
+    /// Why the node is in this state.
+    reason: Option<String>,
+    /// The id of the cluster that it belongs to.
+    cluster: Option<String>,
+    /// The version of the layout that it uses.
+    layout: Option<u64>,
+    /// The id of its data directory.
+    directory: String,
+    /// The number of starts on this directory.
+    start: u64,
+    /// The version of its binary.
+    build: String,
+    /// The time since its start.
+    uptime_ms: u64,
+    /// The number of partitions of which it is a primary.
+    partitions: usize,
+    /// The size of its data.
+    disk_used_bytes: u64,
+    /// The free space on the disk with its data.
+    disk_free_bytes: Option<u64>,
+    /// The memory of its process.
+    resident_bytes: Option<u64>,
+    /// The number of hints that it holds for other nodes.
+    hints: u64,
+    /// The members to which it has an open connection.
+    connected: Vec<String>,
+    /// Numbers since the start, by name, such as `reads`. The names depend on the version.
+    counters: BTreeMap<String, u64>,
+    /// As in `cluster status`.
+    protection: Option<&'static str>,
+    /// As in `cluster status`.
+    certificate_expires: Option<String>,
+    #[serde(skip)]
+    status: NodeStatus,
+}
+
+#[derive(Serialize, JsonSchema)]
 pub struct DrainReport {
     node: String,
+    /// The node coordinates no new requests; `false` with `--undo`.
     drained: bool,
-    /// It coordinates nothing, and holds hints only for nodes that are down: those stay on its disk.
+    /// No request is under way, and the node holds no hints for nodes that are alive. Otherwise the exit code is 1,
+    /// except with `--undo`.
     pub safe_to_stop: bool,
+    /// The requests that it still coordinates.
     under_way: u64,
+    /// The hints on its disk, by target.
     keeps: Vec<KeptHints>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct KeptHints {
+    /// The node that the hints are for.
     target: String,
+    /// The number of hints.
     count: u64,
+    /// The target is alive.
     alive: bool,
 }
 
 /// The node that represents a member from now on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReplaceDiskReport {
+    /// The member.
     pub node: String,
+    /// The address of the node that represents the member from now on.
     pub address: String,
+    /// The id of its data directory.
     pub directory: String,
 }
 
 impl InfoReport {
-    fn connected(&self, status: &NodeStatus) -> Vec<String> {
-        let mut connected: Vec<String> = status.connected.iter().map(|node| self.names.node(*node)).collect();
+    pub fn new(nodes: impl IntoIterator<Item = NodeStatus>, silent: Vec<SilentNode>, names: &Names) -> InfoReport {
+        InfoReport { nodes: nodes.into_iter().map(|status| NodeInfo::new(status, names)).collect(), silent }
+    }
+}
+
+impl NodeInfo {
+    fn new(status: NodeStatus, names: &Names) -> NodeInfo {
+        let (state, reason) = State::of(&status);
+        let mut connected: Vec<String> = status.connected.iter().map(|node| names.node(*node)).collect();
         connected.sort_by_key(|name| natural(name));
-        connected
+        NodeInfo {
+            node: status.name.to_string(),
+            id: status.node.to_string(),
+            zone: status.zone.to_string(),
+            address: status.address.clone(),
+            state,
+            reason,
+            cluster: status.cluster.map(|cluster| cluster.to_string()),
+            layout: status.layout.map(|version| version.0),
+            directory: status.run.directory.to_string(),
+            start: status.run.counter,
+            build: status.build.clone(),
+            uptime_ms: millis(status.uptime),
+            partitions: status.partitions,
+            disk_used_bytes: status.disk_used_bytes,
+            disk_free_bytes: status.disk_free_bytes,
+            resident_bytes: status.resident_bytes,
+            hints: hint_count(&status),
+            connected,
+            counters: status.counters.clone(),
+            protection: status.security().map(|security| security.protection.as_str()),
+            certificate_expires: status.security().and_then(|security| security.certificate_expires).map(moment),
+            status,
+        }
     }
 
-    fn show_node(&self, status: &NodeStatus, page: &mut Page) {
+    fn show(&self, page: &mut Page) {
+        let NodeInfo { status, state, reason, connected, .. } = self;
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        let (state, reason) = State::of(status);
         let free = status.disk_free_bytes.map(|free| format!(", {} free", size(free))).unwrap_or_default();
-        let connected = self.connected(status);
         let mut facts = vec![
-            ("state", reason.map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"))),
+            ("state", reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"))),
             ("address", status.address.clone()),
             ("zone", status.zone.to_string()),
             ("node id", status.node.to_string()),
@@ -78,7 +164,7 @@ impl InfoReport {
             facts.push(("protection", protection::described(protection.as_str())));
             facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
         }
-        // These are no counts, and are shown above.
+        // The counters of the protection are not counts, and are shown above in words.
         let security = status.security().map(SecurityConditions::counters).unwrap_or_default();
         let counters = status.counters.iter().filter(|(name, _)| !security.contains_key(*name));
         facts.extend(counters.map(|(name, number)| (name.as_str(), count(*number))));
@@ -97,48 +183,19 @@ impl DrainReport {
     }
 }
 
-impl Serialize for InfoReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let node = |status: &NodeStatus| {
-            let (state, reason) = State::of(status);
-            json!({
-                "node": status.name,
-                "id": status.node.to_string(),
-                "zone": status.zone,
-                "address": status.address,
-                "state": state,
-                "reason": reason,
-                "cluster": status.cluster.map(|cluster| cluster.to_string()),
-                "layout": status.layout.map(|version| version.0),
-                "directory": status.run.directory.to_string(),
-                "start": status.run.counter,
-                "build": status.build,
-                "uptime_ms": millis(status.uptime),
-                "partitions": status.partitions,
-                "disk_used_bytes": status.disk_used_bytes,
-                "disk_free_bytes": status.disk_free_bytes,
-                "resident_bytes": status.resident_bytes,
-                "hints": hint_count(status),
-                "connected": self.connected(status),
-                "counters": status.counters,
-                "protection": status.security().map(|security| security.protection.as_str()),
-                "certificate_expires": status.security().and_then(|security| security.certificate_expires).map(moment),
-            })
-        };
-        json!({ "nodes": list(&self.nodes, node), "silent": self.silent }).serialize(serializer)
-    }
-}
-
 impl Report for InfoReport {
     fn show(&self, page: &mut Page) {
-        for (index, status) in self.nodes.iter().enumerate() {
+        for (index, node) in self.nodes.iter().enumerate() {
             if index > 0 {
                 page.blank();
             }
-            self.show_node(status, page);
+            node.show(page);
         }
         show_silent(&self.silent, page);
-        protection::show_warnings(&warnings(&Vec::from_iter(&self.nodes), wall_time()), page);
+        protection::show_warnings(
+            &warnings(&Vec::from_iter(self.nodes.iter().map(|node| &node.status)), wall_time()),
+            page,
+        );
     }
 }
 
@@ -191,6 +248,8 @@ impl Report for ReplaceDiskReport {
 #[cfg(test)]
 pub mod tests {
     use crate::examples::status;
+    use starling_admin::declaration::{Surveyed as _, Viewer};
+    use starling_admin::survey::Replies;
     use starling_core::ids::NodeId;
     use starling_proto::conditions::Protection;
     use starling_proto::control::NodeStanding;
@@ -200,12 +259,16 @@ pub mod tests {
     use crate::report::tests::silent;
 
     pub fn hints() -> HintsReport {
-        HintsReport::new(&[status(1, NodeStanding::Serving)], silent("n2"), &names())
+        hints_of(vec![("n1".to_owned(), status(1, NodeStanding::Serving))], silent("n2"))
+    }
+
+    fn hints_of(answers: Vec<(String, NodeStatus)>, silent: Vec<SilentNode>) -> HintsReport {
+        HintsReport::combine(Replies { answers, silent, names: names() }, Viewer::Asker)
     }
 
     pub fn info() -> InfoReport {
         let nodes = vec![status(1, NodeStanding::Excluded("an old copy".to_owned()))];
-        InfoReport { nodes, silent: Vec::new(), names: names() }
+        InfoReport::new(nodes, Vec::new(), &names())
     }
 
     pub fn drained() -> DrainReport {
@@ -253,14 +316,14 @@ n1    n2      1,234
 n2: could not be reached
 ";
         assert_eq!(hints().text(), expected);
-        let none = HintsReport::new(&[], Vec::new(), &names());
+        let none = hints_of(Vec::new(), Vec::new());
         assert_eq!(none.text(), "no node holds hints\n");
     }
 
     #[test]
     fn an_open_node_beyond_loopback_is_flagged() {
         let nodes = vec![protection::tests::status(1, Protection::Exposed, None)];
-        let text = InfoReport { nodes, ..info() }.text();
+        let text = InfoReport::new(nodes, Vec::new(), &names()).text();
         assert!(text.contains(" exposed (no TLS, open to the network)\n"), "{text}");
         assert!(text.contains("\nwarning: listening beyond loopback without TLS"), "{text}");
     }

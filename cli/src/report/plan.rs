@@ -3,43 +3,56 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::probe::PeerMoves;
 use starling_admin::units::{age, count, percent, size};
 use starling_core::name::NodeName;
 use starling_proto::control::Plan;
 
-use crate::analysis::impact::{Fate, Impact};
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
+use crate::report::impact::{Fate, Impact};
 
-#[derive(Serialize)]
+/// The plan of all changes that are staged on a node.
+#[derive(Serialize, JsonSchema)]
 pub struct PlanReport {
+    /// The only node that keeps the staged changes.
     staged_on: String,
-    /// The checksum of the new layout.
+    /// The checksum of the next layout, for `commit --plan`.
     plan: String,
+    /// The version of the current layout.
     version_before: u64,
+    /// The version of the next layout.
     version: u64,
+    /// Descriptions of the staged changes, oldest first.
     changes: Vec<String>,
     #[serde(flatten)]
     pub impact: Impact,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct UnstageReport {
+    /// The node on which the changes were staged.
     pub staged_on: String,
+    /// The changes that are no longer staged.
     pub unstaged: Vec<String>,
 }
 
-#[derive(Serialize)]
+/// If another change of the ring was chosen first, the command fails with the kind `refused`, and the plan stays
+/// staged. If too few members answer, it fails with `incomplete`, and the plan may still be chosen.
+#[derive(Serialize, JsonSchema)]
 pub struct CommitReport {
+    /// The version of the chosen layout.
     pub version: u64,
     /// Some members leave, and can be stopped afterwards.
     #[serde(skip)]
     pub has_leavers: bool,
+    /// The changes that it contains.
     pub changes: Vec<String>,
-    /// The new layout is in effect: only with `--wait`.
+    /// With `--wait`: the layout is in effect everywhere, and the members that left hold no data any more.
     pub settled: bool,
+    /// With `--wait`: the time until the layout was in effect.
     pub took_ms: u64,
 }
 

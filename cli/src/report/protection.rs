@@ -6,7 +6,7 @@ use starling_proto::conditions::Protection;
 
 use crate::output::{Page, Tone};
 
-/// From the name and the protection of each node. None if all are open on loopback: that needs no remark.
+/// Takes the name and the protection of each node. Returns None if all nodes listen only on loopback, without TLS.
 pub fn summary<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, protection) in nodes {

@@ -1,41 +1,48 @@
-//! The results of `repair` and of `node verify`.
+//! The result of `repair`.
 
-use serde::{Serialize, Serializer};
-use serde_json::json;
-use starling_admin::blob::Blob;
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_admin::SilentNode;
 use starling_admin::names::Names;
-use starling_admin::units::{count, plural, size};
-use starling_admin::{SilentNode, list};
-use starling_proto::control::{Flaw, FlawKind, RepairProgress, VerifiedPage};
+use starling_admin::units::{count, plural};
+use starling_proto::control::RepairProgress;
 
 use crate::output::{Page, Table, Tone};
 use crate::report::{Report, show_silent};
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct RepairReport {
-    /// No node compares any more.
+    /// No node compares any more. Without `--wait`, the repair may have only begun.
     pub over: bool,
-    /// Every partition was compared with every peer.
+    /// All comparisons succeeded. Otherwise the exit code is 1, with `--wait`.
     pub complete: bool,
+    /// The comparisons that are done.
     compared: u64,
+    /// All comparisons. Each compares one partition between two of its primaries.
     comparisons: u64,
+    /// The keys that differed, and were repaired.
     differences: u64,
+    /// The members that compare. Of two members that share a partition, only one compares it.
     nodes: Vec<NodeRepair>,
+    /// The nodes that could not be asked.
     silent: Vec<SilentNode>,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 struct NodeRepair {
     node: String,
+    /// The comparisons that this node has done.
     compared: u64,
+    /// All comparisons of this node.
     comparisons: u64,
+    /// The keys that this node has repaired.
     differences: u64,
-    /// Peers with which it could not compare everything; the node itself if its progress is not known any more.
+    /// The peers with which a comparison failed. The node itself is listed if its progress is not known any more.
     failed: Vec<SilentNode>,
 }
 
 impl RepairReport {
-    /// `answers`: the progress of each node, or why it is not known any more.
+    /// `answers` has the progress of each node, or the reason why it is not known any more.
     pub fn new(
         answers: Vec<(String, Result<RepairProgress, String>)>,
         silent: Vec<SilentNode>,
@@ -108,87 +115,9 @@ impl Report for RepairReport {
     }
 }
 
-pub struct VerifyReport {
-    pub nodes: Vec<(String, VerifiedPage)>,
-    pub silent: Vec<SilentNode>,
-}
-
-impl VerifyReport {
-    pub fn is_flawless(&self) -> bool {
-        self.silent.is_empty() && self.nodes.iter().all(|(_, verified)| verified.flaws.is_empty())
-    }
-}
-
-impl Serialize for VerifyReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let flaw = |flaw: &Flaw| {
-            let (name, _, reason) = explained(&flaw.kind);
-            json!({
-                "partition": flaw.partition.0,
-                "bucket": flaw.key.as_ref().map(|key| key.bucket()),
-                "key": flaw.key.as_ref().map(|key| Blob(key.key().clone())),
-                "flaw": name,
-                "reason": reason,
-            })
-        };
-        let node = |(node, verified): &(String, VerifiedPage)| {
-            json!({
-                "node": node,
-                "partitions": verified.partitions,
-                "records": verified.records,
-                "bytes": verified.bytes,
-                "flaws": list(&verified.flaws, flaw),
-            })
-        };
-        json!({ "flawless": self.is_flawless(), "nodes": list(&self.nodes, node), "silent": self.silent })
-            .serialize(serializer)
-    }
-}
-
-impl Report for VerifyReport {
-    fn show(&self, page: &mut Page) {
-        Table::of(&self.nodes)
-            .left("node", |(node, _)| Tone::Strong.cell(node))
-            .right("partitions", |(_, verified)| count(verified.partitions))
-            .right("records", |(_, verified)| count(verified.records))
-            .right("bytes", |(_, verified)| size(verified.bytes))
-            .right("flaws", |(_, verified)| match verified.flaws.len() {
-                0 => Tone::Good.cell(0),
-                flaws => Tone::Bad.cell(count(flaws)),
-            })
-            .show(page);
-        for (node, verified) in &self.nodes {
-            for flaw in &verified.flaws {
-                page.labelled("flaw:", Tone::Bad, format!("{node}, {}", describe(flaw)));
-            }
-        }
-        show_silent(&self.silent, page);
-    }
-}
-
-fn describe(flaw: &Flaw) -> String {
-    let (_, what, reason) = explained(&flaw.kind);
-    let key = flaw.key.as_ref().map(|key| format!("{} {}: ", key.bucket(), Blob(key.key().clone()).shell_word()));
-    let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
-    format!("partition {}: {}{what}{reason}", flaw.partition.0, key.unwrap_or_default())
-}
-
-/// The name in JSON, the description, and the reason if there is one.
-fn explained(kind: &FlawKind) -> (&'static str, &'static str, Option<&String>) {
-    match kind {
-        FlawKind::Unreadable(reason) => ("unreadable", "the record cannot be read", Some(reason)),
-        FlawKind::WrongLeaf => ("wrong_leaf", "the hash tree has another hash for this record", None),
-        FlawKind::LeafWithoutRecord => ("leaf_without_record", "the hash tree has a hash without a record", None),
-        FlawKind::WrongSum => ("wrong_sum", "a sum in the hash tree does not match its leaves", None),
-        FlawKind::Misplaced => ("misplaced", "a record has an invalid key", None),
-    }
-}
-
 #[cfg(test)]
 pub mod tests {
     use starling_core::ids::NodeId;
-    use starling_core::name::ObjectKey;
-    use starling_core::token::Partition;
 
     use super::*;
     use crate::report::explain::tests::names;
@@ -206,14 +135,6 @@ pub mod tests {
         RepairReport::new(nodes, silent, &names())
     }
 
-    pub fn verified() -> VerifyReport {
-        let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
-        let flaw = |key: Option<&ObjectKey>, kind| Flaw { partition: Partition(4), key: key.cloned(), kind };
-        let flaws = vec![flaw(Some(&key), FlawKind::WrongLeaf), flaw(None, FlawKind::WrongSum)];
-        let page = VerifiedPage { next: None, partitions: 8, records: 1234, bytes: 3 << 20, flaws };
-        VerifyReport { nodes: vec![("n1".to_owned(), page)], silent: Vec::new() }
-    }
-
     #[test]
     fn a_repair_shows_the_progress_and_the_failures_of_each_node() {
         let expected = "\
@@ -225,16 +146,5 @@ n3: did not answer
 ";
         assert_eq!(repaired().text(), expected);
         assert_eq!(repaired().progress(), "11 of 16 comparisons done, 4 differences found");
-    }
-
-    #[test]
-    fn every_flaw_is_listed() {
-        let expected = "\
-node  partitions  records    bytes  flaws
-n1             8    1,234  3.0 MiB      2
-flaw: n1, partition 4: carts alice: the hash tree has another hash for this record
-flaw: n1, partition 4: a sum in the hash tree does not match its leaves
-";
-        assert_eq!(verified().text(), expected);
     }
 }

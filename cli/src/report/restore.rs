@@ -1,16 +1,20 @@
 //! The restoration of a cluster from copies of its directories.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::output::{Page, Tone};
 use crate::report::Report;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct RestoreReport {
+    /// The id of the new cluster.
     pub cluster: String,
+    /// The id of the copied cluster.
     pub cluster_before: String,
+    /// The members that continue with the data of their copies.
     pub members: Vec<String>,
-    /// Members without a copy.
+    /// The members that have no copy.
     pub without: Vec<String>,
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use starling_admin::ring::{RingBucket, RingMember, RingReport};
+use starling_admin::ring::{RingBucket, RingMember, RingReport, RingSummary};
 use starling_admin::units::{percent, plural};
 
 use crate::output::{Page, Table, Tone};
 use crate::report::Report;
 
-/// Half the height of the drawing in lines. Letters are twice as high as wide, so it fills 47 columns.
+/// Half the height of the drawing in lines. Letters are twice as high as wide, so the drawing fills 47 columns.
 const RADIUS: f64 = 11.6;
 /// Lines between the circles of two replicas.
 const THICKNESS: f64 = 1.7;
@@ -16,7 +16,7 @@ const THICKNESS: f64 = 1.7;
 const BAR: usize = 24;
 const SYMBOLS: &[u8] = b"123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-fn show_drawing(report: &RingReport, ring: &[Vec<String>], page: &mut Page) {
+fn show_drawing(RingReport { summary, ring }: &RingReport, page: &mut Page) {
     let circles = ring.iter().map(Vec::len).max().unwrap_or(0);
     page.prose(match circles {
         0 | 1 => "The circle shows the only primary of each partition, clockwise from the top.".to_owned(),
@@ -30,7 +30,7 @@ fn show_drawing(report: &RingReport, ring: &[Vec<String>], page: &mut Page) {
     for row in -half..=half {
         let symbol = |column| {
             let primary = position(row, column).and_then(|position| member_at(ring, position));
-            let index = primary.and_then(|name| report.members.iter().position(|member| member.node == *name));
+            let index = primary.and_then(|name| summary.members.iter().position(|member| member.node == *name));
             index.map_or(" ".to_owned(), |index| page.paint(&symbol(index), Tone::Node(index)))
         };
         let line: String = (-2 * half..=2 * half).map(symbol).collect();
@@ -40,40 +40,53 @@ fn show_drawing(report: &RingReport, ring: &[Vec<String>], page: &mut Page) {
 
 impl Report for RingReport {
     fn show(&self, page: &mut Page) {
-        let zones: BTreeSet<&str> = self.members.iter().map(|member| member.zone.as_str()).collect();
-        page.line(format!("cluster {}, layout {}", self.cluster, self.version));
-        page.line(format!(
-            "{} in {}, {}, {}",
-            plural(self.members.len(), "member"),
-            plural(zones.len(), "zone"),
-            plural(self.partitions, "partition"),
-            plural(self.replicas, "replica"),
-        ));
-        for RingBucket { bucket, replicas, mode } in &self.buckets {
-            page.line(format!("bucket {bucket}: {}, {}", plural(*replicas, "replica"), mode.replace('_', " ")));
-        }
-        if let Some(ring) = &self.ring {
-            show_drawing(self, ring, page);
-        }
+        show_heading(&self.summary, page);
+        show_drawing(self, page);
+        show_members(&self.summary, page);
+    }
+}
+
+impl Report for RingSummary {
+    fn show(&self, page: &mut Page) {
+        show_heading(self, page);
+        show_members(self, page);
+    }
+}
+
+fn show_heading(ring: &RingSummary, page: &mut Page) {
+    let zones: BTreeSet<&str> = ring.members.iter().map(|member| member.zone.as_str()).collect();
+    page.line(format!("cluster {}, layout {}", ring.cluster, ring.version));
+    page.line(format!(
+        "{} in {}, {}, {}",
+        plural(ring.members.len(), "member"),
+        plural(zones.len(), "zone"),
+        plural(ring.partitions, "partition"),
+        plural(ring.replicas, "replica"),
+    ));
+    for RingBucket { bucket, replicas, mode } in &ring.buckets {
+        page.line(format!("bucket {bucket}: {}, {}", plural(*replicas, "replica"), mode.replace('_', " ")));
+    }
+}
+
+fn show_members(ring: &RingSummary, page: &mut Page) {
+    page.blank();
+    let most = ring.members.iter().map(|member| member.held).max().unwrap_or(1).max(1);
+    let bar = |held: u32| "█".repeat((held as usize * BAR).div_ceil(most as usize));
+    let is_weighted = ring.members.iter().any(|member| member.weight != 1);
+    let members: Vec<(usize, &RingMember)> = ring.members.iter().enumerate().collect();
+    Table::of(&members)
+        .left("", |(index, _)| Tone::Node(*index).cell(symbol(*index)))
+        .left("node", |(_, member)| Tone::Strong.cell(&member.node))
+        .left("zone", |(_, member)| member.zone.clone())
+        .right("share", |(_, member)| percent(member.share))
+        .left("", |(index, member)| Tone::Node(*index).cell(bar(member.held)))
+        .right("first", |(_, member)| member.first.to_string())
+        .right("held", |(_, member)| member.held.to_string())
+        .right("weight", |(_, member)| if is_weighted { member.weight.to_string() } else { String::new() })
+        .show(page);
+    for zone in &ring.small_zones {
         page.blank();
-        let most = self.members.iter().map(|member| member.held).max().unwrap_or(1).max(1);
-        let bar = |held: u32| "█".repeat((held as usize * BAR).div_ceil(most as usize));
-        let is_weighted = self.members.iter().any(|member| member.weight != 1);
-        let members: Vec<(usize, &RingMember)> = self.members.iter().enumerate().collect();
-        Table::of(&members)
-            .left("", |(index, _)| Tone::Node(*index).cell(symbol(*index)))
-            .left("node", |(_, member)| Tone::Strong.cell(&member.node))
-            .left("zone", |(_, member)| member.zone.clone())
-            .right("share", |(_, member)| percent(member.share))
-            .left("", |(index, member)| Tone::Node(*index).cell(bar(member.held)))
-            .right("first", |(_, member)| member.first.to_string())
-            .right("held", |(_, member)| member.held.to_string())
-            .right("weight", |(_, member)| if is_weighted { member.weight.to_string() } else { String::new() })
-            .show(page);
-        for zone in &self.small_zones {
-            page.blank();
-            page.prose(zone.describe());
-        }
+        page.prose(zone.describe());
     }
 }
 
@@ -120,7 +133,7 @@ mod tests {
 
     #[test]
     fn every_member_has_its_row_and_the_largest_share_a_reason() {
-        let text = RingReport::summary(&layout()).text();
+        let text = RingSummary::new(&layout()).text();
         assert!(text.contains("3  n3    z3    33.3%  ████████████████████████      3     8"), "{text}");
         assert!(text.contains("\nn3 is the only member in zone z3 and gets a copy of every key"), "{text}");
     }
@@ -130,7 +143,7 @@ mod tests {
         let report = RingReport::new(&layout());
         let drawing = |terminal| {
             let mut page = Page::new(terminal);
-            show_drawing(&report, report.ring.as_ref().unwrap(), &mut page);
+            show_drawing(&report, &mut page);
             page.into_text()
         };
         let coloured = drawing(Terminal::coloured(80));

@@ -7,7 +7,7 @@ use crate::output::{Cell, Tone};
 pub fn state_cell(state: State) -> Cell {
     let tone = match state {
         State::Serving => Tone::Good,
-        State::Uninitialised | State::Stopping | State::Filling | State::Drained => Tone::Warn,
+        State::Uninitialised | State::Stopping | State::Rebuilding | State::Drained => Tone::Warn,
         State::Left => Tone::Faint,
         State::Full | State::Excluded | State::Failed | State::Silent | State::Denied => Tone::Bad,
     };

@@ -1,9 +1,10 @@
 //! Tombstones that cannot be removed yet, and what they wait for.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use starling_admin::tombstones::{TombstonesReport, reason};
-use starling_admin::units::{age, count};
+use starling_admin::tombstones::{AwaitedMember, Round, TombstonesReport};
+use starling_admin::units::{age, count, plural};
 
 use crate::output::{Page, Table, Tone};
 use crate::report::{Report, show_silent};
@@ -11,34 +12,41 @@ use crate::report::{Report, show_silent};
 impl Report for TombstonesReport {
     fn show(&self, page: &mut Page) {
         Table::of(&self.nodes)
-            .left("node", |(node, _)| Tone::Strong.cell(node))
-            .right("pending", |(_, answer)| {
-                format!("{}{}", if answer.more { "over " } else { "" }, count(answer.pending))
-            })
-            .right("due", |(_, answer)| count(answer.due))
-            .right("oldest", |(_, answer)| answer.oldest.map(age))
-            .right("reaped", |(_, answer)| count(answer.reaped))
+            .left("node", |node| Tone::Strong.cell(&node.node))
+            .right("pending", |node| format!("{}{}", if node.more { "over " } else { "" }, count(node.pending)))
+            .right("due", |node| count(node.due))
+            .right("oldest", |node| node.oldest_ms.map(|ms| age(Duration::from_millis(ms))))
+            .right("reaped", |node| count(node.removed))
             .show(page);
-        let mut held_up: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for (node, answer) in &self.nodes {
-            if let Some(why) = &answer.held_up {
-                held_up.entry(reason(why)).or_default().push(node);
+        let mut held_up: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for node in &self.nodes {
+            if let Some(reason) = &node.held_up {
+                held_up.entry(reason).or_default().push(&node.node);
             }
         }
         for (reason, nodes) in held_up {
             page.labelled("held up:", Tone::Bad, format!("{}: {reason}", nodes.join(", ")));
         }
-        for (_, round) in self.rounds().into_iter().filter(|(_, round)| !round.waits_for.is_empty()) {
-            page.labelled("waiting:", Tone::Faint, self.describe(round));
+        for round in self.rounds.iter().filter(|round| !round.waits_for.is_empty()) {
+            page.labelled("waiting:", Tone::Faint, describe(round));
         }
         show_silent(&self.silent, page);
     }
 }
 
+fn describe(Round { partition, stage, keys, since_ms, waits_for, .. }: &Round) -> String {
+    let awaited = waits_for.iter().map(|AwaitedMember { node, reason }| match reason {
+        Some(reason) => format!("{node}, which {reason}"),
+        None => node.clone(),
+    });
+    let (keys, since) = (plural(*keys, "key"), age(Duration::from_millis(*since_ms)));
+    format!("partition {partition}, {keys} ({stage}), for {since}: {}", awaited.collect::<Vec<_>>().join("; "))
+}
+
 #[cfg(test)]
 pub mod tests {
-    use std::time::Duration;
-
+    use starling_admin::declaration::{Surveyed as _, Viewer};
+    use starling_admin::survey::Replies;
     use starling_core::ids::NodeId;
     use starling_core::token::Partition;
     use starling_core::tombstone_gc::Stage;
@@ -68,8 +76,8 @@ pub mod tests {
         };
         let idle =
             Tombstones { held_up: Some(GcBlocker::Leavers(vec!["n4".parse().unwrap()])), ..Tombstones::default() };
-        let nodes = vec![("n1".to_owned(), leads), ("n2".to_owned(), idle)];
-        TombstonesReport { nodes, silent: silent("n3"), names: names() }
+        let answers = vec![("n1".to_owned(), leads), ("n2".to_owned(), idle)];
+        TombstonesReport::combine(Replies { answers, silent: silent("n3"), names: names() }, Viewer::Asker)
     }
 
     #[test]

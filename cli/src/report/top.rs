@@ -12,7 +12,7 @@ impl Report for TopReport {
     fn show(&self, page: &mut Page) {
         let number = |rate: Option<Rate>| rate.map(|rate| count(rate.a_second.round() as u64));
         let time = |micros: Option<u64>| micros.map(|micros| latency(Duration::from_micros(micros)));
-        // Without any, the column is left out, and the table fits 80 columns.
+        // A column without any positive rate is left out, so that the table fits 80 columns.
         let positive = |rate: Option<f64>| match rate {
             Some(rate) if rate > 0.0 => count(rate.ceil() as u64),
             _ => String::new(),

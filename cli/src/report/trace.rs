@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::SilentNode;
 use starling_admin::units::latency;
@@ -22,33 +23,40 @@ pub struct Traced<R> {
     pub trace: Option<TraceReport>,
 }
 
-#[derive(Serialize)]
+/// With `--trace`, the output of `get`, `put` and `delete` has a field `trace`:
+#[derive(Serialize, JsonSchema)]
 pub struct TraceReport {
+    /// The id of the trace, as in logs and in a collector.
     id: String,
-    /// At the client.
+    /// The duration of the request at the client.
     took_us: u128,
-    /// Each one is followed by the steps within it.
+    /// The steps that ended within 0.2 s after the answer. Each step is followed by the steps within it.
     steps: Vec<Step>,
+    /// The members that could not be asked for their steps.
     silent: Vec<SilentNode>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Step {
+    /// The number of steps that enclose this one.
     depth: usize,
     node: String,
+    /// What the node did.
     step: String,
-    /// The other node that it has waited for.
+    /// The other node that it waited for; `null` if none.
     replica: Option<String>,
+    /// How the step ended.
     outcome: String,
-    /// After the start at the client, by the clock of the node.
+    /// The time since the start at the client. It is wrong by the difference between the clocks of node and client.
     start_us: i128,
+    /// The duration of the step.
     took_us: u128,
     #[serde(skip)]
     has_failed: bool,
 }
 
 impl TraceReport {
-    /// `began`: since the Unix epoch. `spans`: each with the name of its node.
+    /// `began` counts from the Unix epoch. Each span comes with the name of its node.
     pub fn new(
         id: String,
         (began, took): (Duration, Duration),
@@ -77,7 +85,7 @@ impl TraceReport {
         TraceReport { id, took_us: took.as_micros(), steps, silent }
     }
 
-    /// The lines that lead to the step at this index.
+    /// The branches of the tree that lead to the step at this index.
     fn branch(&self, index: usize) -> String {
         let continues = |depth| {
             let next = self.steps[index + 1..].iter().find(|later| later.depth <= depth);

@@ -1,6 +1,7 @@
 //! The data that moves after a change of the ring.
 
-use starling_admin::transfers::{MovingNode, RingChange, bytes_a_second, time_left};
+use starling_admin::ring_change::{MovingNode, RingChange, bytes_a_second, time_left};
+use starling_admin::transfers::TransfersReport;
 use starling_admin::units::{age, count, size};
 use starling_core::ring::Phase;
 use starling_proto::control::CopyProgress;
@@ -34,16 +35,17 @@ fn show_stalled(change: &RingChange, node: &MovingNode, page: &mut Page) {
     }
 }
 
-impl Report for RingChange {
+impl Report for TransfersReport {
     fn show(&self, page: &mut Page) {
-        page.prose(heading(self));
-        if self.nodes.is_empty() {
+        let change = &self.change;
+        page.prose(heading(change));
+        if change.nodes.is_empty() {
             return page.line("no data moves");
         }
         page.blank();
         let copying =
             |show: fn(&CopyProgress) -> Option<String>| move |node: &MovingNode| node.copying().and_then(show);
-        Table::of(&self.nodes)
+        Table::of(&change.nodes)
             .left("node", |node| Tone::Strong.cell(&node.name))
             .right("copied", copying(|copying| Some(format!("{} of {}", copying.done, copying.all))))
             .right("keys", copying(|copying| Some(count(copying.keys))))
@@ -51,10 +53,10 @@ impl Report for RingChange {
             .right("per second", copying(|copying| Some(size(bytes_a_second(copying)))))
             .right("time left", copying(|copying| time_left(copying).map(age)))
             .right("held", |node| node.held().map(count))
-            .left("", |node| Tone::Warn.when(node.lack.is_some()).cell(node.remark()))
+            .left("", |node| Tone::Warn.when(node.waited_for.is_some()).cell(node.remark()))
             .show(page);
-        self.nodes.iter().for_each(|node| show_stalled(self, node, page));
-        let held: u64 = self.nodes.iter().filter_map(MovingNode::held).sum();
+        change.nodes.iter().for_each(|node| show_stalled(change, node, page));
+        let held: u64 = change.nodes.iter().filter_map(MovingNode::held).sum();
         if held > 0 {
             page.blank();
             page.prose(format!(
@@ -67,9 +69,13 @@ impl Report for RingChange {
 
 #[cfg(test)]
 pub mod tests {
-    pub use crate::examples::dual as report;
+    use starling_admin::declaration::{Surveyed as _, Viewer};
 
-    use crate::report::Report;
+    use super::*;
+
+    pub fn report() -> TransfersReport {
+        TransfersReport::combine(crate::examples::dual(), Viewer::Asker)
+    }
 
     #[test]
     fn a_ring_change_shows_its_progress_and_what_it_waits_for() {

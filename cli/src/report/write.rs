@@ -1,41 +1,60 @@
 //! The result of a put or a delete.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural};
 use starling_client::Stored;
 use starling_core::name::ObjectKey;
-use starling_core::quorum::{Quorum, Tally};
+use starling_core::quorum::Tally;
 use starling_proto::data::Expiry;
 
 use crate::output::{Page, Tone};
-use crate::report::explain::{Explain, ReplicaResult};
+use crate::report::explain::{Explain, ReplicaResult, RequiredAnswers};
 use crate::report::{Report, shows_context};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct WriteReport {
     pub bucket: String,
     pub key: Blob,
-    /// `put` or `delete`.
+    /// The kind of write.
+    #[schemars(extend("enum" = ["put", "delete"]))]
     pub done: &'static str,
+    /// The number of siblings on the coordinator after the write, including this one.
     pub siblings: usize,
+    /// For the next write, which then needs no read; `null` if the key also has other values.
     pub context: Option<String>,
+    /// When the value expires; absent if it does not, or if an earlier attempt had written it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
-    /// An earlier attempt had applied the write.
+    /// An earlier attempt of the client had already applied the write.
     pub repeated: bool,
+    /// The id of the write, for `--request`.
     pub request: String,
-    pub quorum: Quorum,
-    pub acknowledged: Tally,
+    /// What the write waited for.
+    pub quorum: RequiredAnswers,
+    /// The replicas that have stored the write durably.
+    pub acknowledged: Acknowledged,
+    /// The `host:port` of the node that served the request.
     pub via: String,
+    /// Only with `--explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explain: Option<Explain>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Acknowledged {
+    /// The number of primaries.
+    primaries: usize,
+    /// The number of fallbacks that stand in for other primaries.
+    fallbacks: usize,
+}
+
 impl WriteReport {
-    /// `names`: with what each replica did.
+    /// With `names`, the report also explains what each replica did.
     pub fn new(done: &'static str, key: &ObjectKey, stored: &Stored, names: Option<&Names>) -> WriteReport {
+        let Tally { primaries, fallbacks } = stored.acknowledged();
         WriteReport {
             bucket: key.bucket().to_string(),
             key: Blob(key.key().clone()),
@@ -48,11 +67,11 @@ impl WriteReport {
             },
             repeated: stored.was_repeated(),
             request: stored.request().to_string(),
-            quorum: stored.quorum(),
-            acknowledged: stored.acknowledged(),
+            quorum: stored.quorum().into(),
+            acknowledged: Acknowledged { primaries, fallbacks },
             via: stored.via().to_owned(),
             explain: names.map(|names| Explain {
-                quorum: Some(stored.quorum()),
+                quorum: Some(stored.quorum().into()),
                 replicas: ReplicaResult::all(stored.replicas(), names),
             }),
         }
@@ -67,7 +86,7 @@ impl Report for WriteReport {
             (_, false) => "stored",
             (_, true) => "already stored by an earlier attempt",
         };
-        let Tally { primaries, fallbacks } = self.acknowledged;
+        let Acknowledged { primaries, fallbacks } = self.acknowledged;
         let fallback_part = if fallbacks > 0 { format!(", {fallbacks} of them fallbacks") } else { String::new() };
         page.line(format!("{verb}, durable on {}{fallback_part}", plural(primaries + fallbacks, "replica")));
         if self.siblings > 1 {
@@ -102,8 +121,8 @@ pub mod tests {
             expires_at: None,
             repeated: false,
             request: "07".to_owned(),
-            quorum: (2u8, 0u8).try_into().unwrap(),
-            acknowledged: Tally { primaries: 1, fallbacks: 1 },
+            quorum: RequiredAnswers { replicas: 2, primaries: 0 },
+            acknowledged: Acknowledged { primaries: 1, fallbacks: 1 },
             via: "127.0.0.1:7401".to_owned(),
             explain: None,
         }

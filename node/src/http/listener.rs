@@ -82,7 +82,6 @@ impl HttpListener {
             incoming: BodyBudget::new(node.cluster.config.memory.http_bodies),
             outgoing: BodyBudget::new(node.cluster.config.memory.http_bodies),
             responses: Default::default(),
-            surveys: Default::default(),
         });
         node.cluster.tasks.spawn_until_stopped(async move {
             log_start(address, api.transport.mode());

@@ -1,5 +1,5 @@
 //! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/reference/http.md` describes
-//! it, and `openapi.json` specifies it.
+//! it, and `openapi.rs` specifies it.
 //!
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
@@ -25,6 +25,7 @@ mod listener;
 mod lists;
 mod login;
 mod metrics;
+mod openapi;
 mod page;
 mod parameters;
 mod placement;
@@ -48,7 +49,6 @@ use serde::Serialize;
 use self::body::BodyBudget;
 pub use self::listener::HttpListener;
 use self::metrics::ResponseCounts;
-use self::reports::Surveys;
 use self::transport::Transport;
 use crate::node::Node;
 use crate::runtime::connection_limit::ConnectionLimit;
@@ -65,7 +65,6 @@ struct Api {
     /// The memory budget for response bodies that clients have not read yet.
     outgoing: BodyBudget,
     responses: ResponseCounts,
-    surveys: Surveys,
 }
 
 /// A response that caches must revalidate before they reuse it.

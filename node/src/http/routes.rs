@@ -1,24 +1,30 @@
-//! All resources, and the right that each one takes.
+//! All resources, and the permission that each one requires.
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Router};
 use hyper::{Method, StatusCode, Uri};
 use serde_json::json;
+use starling_admin::access::{RolesReport, TokensReport, UsersReport, WhoamiReport};
+use starling_admin::bucket::{BucketReport, BucketsReport};
+use starling_admin::catalog;
+use starling_admin::declaration::{Declared, Entry};
+use starling_admin::locate::LocateReport;
+use starling_admin::ring::RingsReport;
+use starling_admin::shared::SharedReport;
 
 use crate::http::error::HttpError;
 use crate::http::guard::Right::{self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write};
-use crate::http::guard::{Resource, Routes};
+use crate::http::guard::{Authorized, Resource, Routes};
 use crate::http::headers::accepts;
+use crate::http::openapi::DOCUMENT;
 use crate::http::target::check_bucket_type;
 use crate::http::{
     Api, JSON, accounts, health, json, lists, metrics, page, placement, props, read, reports, response, write,
 };
-
-const DOCUMENT: &str = include_str!("openapi.json");
 
 pub fn router(api: Arc<Api>) -> Router {
     routes().into_router(api, no_resource, wrong_method)
@@ -33,35 +39,47 @@ fn routes() -> Routes {
         .route("/readyz", get(Public, health::ready))
         .route("/stats", get(Metrics, health::stats))
         .route("/metrics", get(Metrics, metrics::scrape))
-        .route("/v1/openapi.json", get(Login, async || response(JSON, DOCUMENT)))
+        .route("/v1/openapi.json", get(Login, async || response(JSON, DOCUMENT.as_str())))
         .route("/v1/object", object())
         .route("/v1/keys", get(List, lists::page))
-        .route("/v1/locate", get(Read, placement::locate))
-        .route("/v1/buckets", get(Login, reports::buckets))
-        .route("/v1/buckets/{bucket}", get(See, reports::bucket))
-        .route("/v1/cluster", get(Metrics, reports::cluster))
-        .route("/v1/ring", get(Metrics, reports::ring))
-        .route("/v1/transfers", get(Metrics, reports::transfers))
-        .route("/v1/hints", get(Metrics, reports::hints))
-        .route("/v1/tombstones", get(Metrics, reports::tombstones))
-        .route("/v1/top", get(Metrics, reports::top))
-        .route("/v1/busiest-keys", get(Metrics, reports::busiest_keys))
+        .report::<LocateReport, _>(placement::locate)
+        .report::<BucketsReport, _>(reports::buckets)
+        .report::<BucketReport, _>(reports::bucket)
+        .report::<RingsReport, _>(reports::ring)
         .route("/types/{type}/props", get(Login, props::of_type).on(Method::PUT, Operate, props::set_type));
-    ["", "/types/{type}"].into_iter().fold(with_accounts(own), with_buckets)
+    let own = catalog().into_iter().fold(with_accounts(own), with_surveyed_report);
+    ["", "/types/{type}"].into_iter().fold(own, with_buckets)
+}
+
+impl Routes {
+    /// Adds a report that has a handler of its own, with the path and the permission of its declaration.
+    fn report<R: Declared, T: 'static>(self, handler: impl Handler<T, Arc<Api>>) -> Routes {
+        self.route(&R::DECLARATION.path(), get(R::DECLARATION.permission.into(), handler))
+    }
+}
+
+fn with_surveyed_report(routes: Routes, Entry { declaration, serve, .. }: Entry) -> Routes {
+    let Some(serve) = serve else { return routes };
+    let report: Arc<dyn SharedReport> = serve().into();
+    let handler =
+        move |State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>| reports::surveyed(report, api, who);
+    routes.route(&declaration.path(), get(declaration.permission.into(), handler))
 }
 
 fn with_accounts(routes: Routes) -> Routes {
     let password = delete(Admin, accounts::remove_password).on(Method::PUT, Admin, accounts::set_password);
     let role_of_user = delete(Admin, accounts::revoke_role).on(Method::PUT, Admin, accounts::grant_role);
     routes
-        .route("/v1/whoami", get(Login, accounts::whoami))
-        .route("/v1/users", get(Admin, accounts::users).on(Method::POST, Admin, accounts::add_user))
+        .report::<WhoamiReport, _>(accounts::whoami)
+        .report::<UsersReport, _>(accounts::users)
+        .route("/v1/users", post(Admin, accounts::add_user))
         .route("/v1/users/{user}", delete(Admin, accounts::remove_user))
         .route("/v1/users/{user}/password", password)
         .route("/v1/users/{user}/roles/{role}", role_of_user)
-        .route("/v1/roles", get(Admin, accounts::roles))
+        .report::<RolesReport, _>(accounts::roles)
         .route("/v1/roles/{role}", delete(Admin, accounts::remove_role).on(Method::PUT, Admin, accounts::set_role))
-        .route("/v1/tokens", get(Admin, accounts::tokens).on(Method::POST, Admin, accounts::create_token))
+        .report::<TokensReport, _>(accounts::tokens)
+        .route("/v1/tokens", post(Admin, accounts::create_token))
         .route("/v1/tokens/{id}", delete(Admin, accounts::revoke_token))
 }
 
@@ -89,11 +107,15 @@ fn get<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Resourc
     Resource::default().on(Method::GET, right, handler)
 }
 
+fn post<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Resource {
+    Resource::default().on(Method::POST, right, handler)
+}
+
 fn delete<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Resource {
     Resource::default().on(Method::DELETE, right, handler)
 }
 
-/// Riak's clients find its resources here. Everybody else gets the page.
+/// Riak's clients find its resources here. Everybody else gets the dashboard.
 async fn root(request: Request) -> Response {
     let mut response = if accepts(request.headers(), JSON) {
         json(&json!({
@@ -156,7 +178,7 @@ mod tests {
     /// The process tests try each operation of the document, so they try each route.
     #[test]
     fn the_document_has_exactly_the_routes_and_states_their_rights() {
-        let document: Value = serde_json::from_str(DOCUMENT).unwrap();
+        let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
         let mut documented = BTreeSet::from(["get /page/{file} public".to_owned()]);
         for (path, item) in document["paths"].as_object().unwrap() {
             // The connection removes this slash before a request is routed.

@@ -126,6 +126,9 @@ async fn the_reports_are_those_of_the_command_line() {
         (fields(&printed["nodes"][0]), &json!("silent"))
     );
     assert!(served["remarks"].to_string().contains(&format!("for n{down}")), "{served}");
+    let served = http.get("/v1/doctor").await.expect(200).json();
+    let silent = format!("n{down} does not answer");
+    assert!(served["healthy"] == false && served["findings"][0].to_string().contains(&silent), "{served}");
     let (served, printed) = both("/v1/hints", &["node", "hints"]).await;
     assert!(
         fields(&served) == fields(&printed)

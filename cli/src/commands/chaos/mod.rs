@@ -21,7 +21,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::args::{Global, parse_duration};
 use crate::commands::chaos::progress::Screen;
 use crate::output::{FAILED, Failure, Kind, Out, UNDECIDED, json_line};
-use crate::report::chaos::{ChaosReport, FaultsReport, PlanReport};
+use crate::report::chaos::{ChaosReport, FaultScheduleReport, FaultsReport};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -143,14 +143,14 @@ pub async fn run(args: ChaosArgs, global: &Global, out: &Out) -> Result<ExitCode
 
 async fn run_command(args: ChaosArgs, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
-        ChaosCommand::List => out.print(&FaultsReport)?,
+        ChaosCommand::List => out.print(&FaultsReport::all())?,
         ChaosCommand::Run(args) => {
             let experiment = args.experiment()?;
             experiment.check().map_err(|impossible| Failure::usage(impossible.to_string()))?;
             if args.dry_run {
                 starling_chaos::check(&experiment).await.map_err(|error| no_verdict(error, &experiment, None))?;
                 let (seed, nodes, duration) = (experiment.seed, experiment.nodes, experiment.duration());
-                out.print(&PlanReport::new(seed, nodes, duration, &experiment.faults))?;
+                out.print(&FaultScheduleReport::new(seed, nodes, duration, &experiment.faults))?;
             } else {
                 return run_experiment(&experiment, args.report.as_deref(), out).await;
             }

@@ -11,12 +11,12 @@ use starling_core::ids::{ClusterId, InvalidId};
 use starling_core::name::NodeName;
 use starling_proto::control::ForceRemove;
 
-use crate::analysis::impact::Impact;
 use crate::args::Global;
 use crate::commands::cluster::wait::{WaitArgs, wait_settled};
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::force::{ForcePlanReport, ForceReport};
+use crate::report::impact::Impact;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
-use starling_admin::ring::RingReport;
+use starling_admin::ring::RingSummary;
 use starling_admin::survey::known_nodes;
 use starling_client::ControlClient;
 use starling_core::layout::{BucketRules, Layout};
@@ -72,7 +72,7 @@ pub async fn run(args: InitArgs, global: &Global, out: &Out) -> Result<(), Failu
     check(&args, &known_nodes(&control, &view).await)?;
     let left = deadline.saturating_duration_since(Instant::now());
     let layout = init(&control, args.into_init(), left).await?;
-    out.print(&RingReport::summary(&layout))?;
+    out.print(&RingSummary::new(&layout))?;
     out.note("\nThe cluster is ready: `starling cluster ring` draws it.");
     Ok(())
 }

@@ -16,7 +16,7 @@ pub use init::{Rules, init, parse_replicas};
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::ring::RingReport;
-use starling_admin::status::StatusReport;
+use starling_admin::status::{ClusterReport, StatusReport};
 pub use wait::wait_settled;
 
 use crate::args::{Global, Timeout};
@@ -150,7 +150,7 @@ pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCo
 }
 
 async fn status(global: &Global) -> Result<StatusReport, Failure> {
-    Ok(AdminSession::open(global).await?.status().await)
+    Ok(AdminSession::open(global).await?.report::<ClusterReport>().await?.status)
 }
 
 async fn history(global: &Global) -> Result<HistoryReport, Failure> {

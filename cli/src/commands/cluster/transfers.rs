@@ -1,7 +1,7 @@
 //! `starling cluster transfers`.
 
 use clap::Args;
-use starling_admin::transfers::{RingChange, ring_change};
+use starling_admin::transfers::TransfersReport;
 
 use crate::args::Global;
 use crate::commands::watch::{EVERY, watch};
@@ -24,13 +24,9 @@ pub struct TransfersArgs {
 }
 
 pub async fn run(args: TransfersArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let look = async || AdminSession::open(global).await?.report::<TransfersReport>().await;
     if !args.watch {
-        return out.print(&look(global).await?);
+        return out.print(&look().await?);
     }
-    watch(EVERY, out, async || look(global).await, RingChange::is_over).await
-}
-
-async fn look(global: &Global) -> Result<RingChange, Failure> {
-    let session = AdminSession::open(global).await?;
-    ring_change(&session.peers, session.names()).await.ok_or_else(|| Failure::no_cluster(&session.view.seen_by))
+    watch(EVERY, out, look, |report| report.change.is_over()).await
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use starling_admin::names::Names;
-use starling_admin::transfers::ring_change;
+use starling_admin::ring_change::ring_change;
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
 use starling_proto::control::PeerView;

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::units::wall_time;
 use starling_core::wall::WallTime;
 
 use crate::args::Global;
 use crate::connect::member::MemberConnection;
 use crate::output::{Failure, Intent, Kind, Out};
-use crate::report::wall_time;
 
 /// Attempts to ask a node for the time.
 const ATTEMPTS: u32 = 4;

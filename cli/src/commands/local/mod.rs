@@ -21,6 +21,7 @@ use futures::future::join_all;
 use starling_admin::network;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::security::warnings;
+use starling_admin::units::wall_time;
 use starling_local::{ClusterView, LocalCluster, NodeRef, NodeStatus};
 use starling_proto::control;
 
@@ -28,7 +29,6 @@ use crate::args::{Global, parse_duration};
 use crate::connect::login::log_in_locally;
 use crate::output::{Failure, Out};
 use crate::report::local::{LocalNode, LocalNodes, LocalStatusReport};
-use crate::report::wall_time;
 
 const EXAMPLES: &str = "\
 Examples:

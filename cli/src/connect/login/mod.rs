@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use starling_admin::network;
-use starling_admin::units::age;
+use starling_admin::units::{age, wall_time};
 use starling_client::{ClientFiles, ClientTls, Login, LoginSource, Secret, read_secret};
 use starling_local::{ClusterView, LocalCluster};
 use starling_proto::names::NamedNetwork;
@@ -20,7 +20,6 @@ use starling_security::{SecurityError, forbid_core_dumps};
 use self::method::{LoginMethod, Proof};
 use crate::args::{Global, LoginOptions, Seeds};
 use crate::output::{Failure, Kind, Out};
-use crate::report::wall_time;
 
 /// Caches the login. The shell and `--watch` connect many times, but a password should be typed only once, and a pipe
 /// can be read only once. [`ClientTls`] reads files again for each connection.

@@ -146,6 +146,20 @@ async fn users_who_ask_for_the_busiest_keys_at_once_each_get_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_names_a_key_only_to_users_who_may_list_its_bucket() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    root.put("/buckets/pay/props", r#"{"props":{"max_siblings":1}}"#).await.expect(204);
+    root.put("/buckets/pay/keys/salary", "1").await.expect(204);
+    assert_ne!(root.put("/buckets/pay/keys/salary", "2").await.status, 204);
+    let mut watcher = Session::with_grants(&cluster, "watcher", &["metrics", "list:carts", "read:pay"]).await;
+    let mut clerk = Session::with_grants(&cluster, "clerk", &["metrics", "list:pay"]).await;
+    let (shown, hidden) = tokio::join!(clerk.get("/v1/doctor"), watcher.get("/v1/doctor"));
+    assert!(shown.expect(200).text().contains("salary"));
+    assert!(!hidden.expect(200).text().contains("salary"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_probe_tells_its_reasons_only_to_a_user_with_metrics() {
     let cluster = Cluster::builder(1).secure().start_uninitialised().await;
     let root = async || Session::of(&cluster, "root").await.get("/readyz").await.expect(503).text();

@@ -6,7 +6,7 @@ use starling_tests::Cluster;
 
 use super::{Session, wait_until_ready};
 
-const DOCUMENT: &str = include_str!("../../../../node/src/http/openapi.json");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/openapi.json");
 
 const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
 /// Operations that any user may call. They show nothing, or only what the user's permissions cover.

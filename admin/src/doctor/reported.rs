@@ -1,14 +1,15 @@
 //! The problems that nodes find in themselves, as findings of `starling doctor`.
 
-use starling_admin::findings::NOTICED;
 use starling_proto::problems::{Impact, NodeProblem};
 
-use crate::analysis::diagnosis::{NodeProbe, Problem};
+use crate::doctor::Problem;
+use crate::doctor::probe::NodeProbe;
+use crate::findings::NOTICED;
 
-/// The check `state` finds these in the status of any build, and has better advice because it knows the other nodes.
+/// The check `state` also finds these problems, and has better advice because it knows the other nodes.
 const FOUND_IN_STATUS: [&str; 6] = ["no_cluster", "left", "excluded", "drained", "stopping", "store_failed"];
 
-/// Each with the name of its check.
+/// The problems of a node, each with the name of its check.
 pub fn reported_problems(probe: &NodeProbe) -> Vec<(&str, Problem)> {
     let node = &probe.peer.name;
     let reported = match &probe.problems {
@@ -36,8 +37,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::analysis::diagnosis::tests::{examine, healthy};
-    use crate::report::Report;
+    use crate::doctor::examples::{examine, healthy};
 
     fn reporting(check: &str, impact: Impact) -> Vec<NodeProbe> {
         let [name, check, finding, advice] = ["new_problem", check, "it is hot", "cool it"].map(str::to_owned);

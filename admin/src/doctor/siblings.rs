@@ -1,14 +1,15 @@
-//! The check of `starling doctor` for keys that take no more writes.
+//! The check `siblings`: keys that refuse writes because their siblings are too many or too large.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use starling_admin::blob::Blob;
-use starling_admin::units::{age, plural};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{KeyLimit, RefusedWrites};
 
-use crate::analysis::diagnosis::{NodeProbe, Problem};
+use crate::blob::Blob;
+use crate::doctor::Problem;
+use crate::doctor::probe::NodeProbe;
+use crate::units::{age, plural};
 
 /// The refusals of all nodes for one bucket.
 struct Refusals<'a> {
@@ -57,9 +58,12 @@ fn shell_words(key: &ObjectKey) -> String {
 
 #[cfg(test)]
 mod tests {
+    use starling_core::access::Rights;
+
     use super::*;
-    use crate::analysis::diagnosis::tests::{examine, healthy};
-    use crate::report::Report;
+    use crate::declaration::{Surveyed as _, Viewer};
+    use crate::doctor::DoctorReport;
+    use crate::doctor::examples::{examination, examine, healthy};
 
     fn refused(key: &str, count: u64, first: u64, latest: u64) -> RefusedWrites {
         RefusedWrites {
@@ -81,5 +85,17 @@ mod tests {
                         has too many siblings\nnext: `starling get carts 'of alice'` shows the values of the latest key, and \
                         `starling put carts 'of alice' VALUE --resolve` replaces";
         assert!(report.healthy && report.text().contains(expected), "{}", report.text());
+    }
+
+    #[test]
+    fn a_key_is_named_only_to_a_user_who_may_list_its_bucket() {
+        let mut probes = healthy();
+        probes[0].refused_writes = vec![refused("secret", 2, 30, 5)];
+        let text = |grant: &str| {
+            let rights = Rights::of_user(["metrics", grant].map(|grant| grant.parse().unwrap()));
+            DoctorReport::combine(examination(&probes), Viewer::User(&rights)).text()
+        };
+        assert!(text("list:carts").contains("secret"));
+        assert_eq!(text("list:other"), examine(&healthy()).text());
     }
 }

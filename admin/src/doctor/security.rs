@@ -1,13 +1,14 @@
-//! The check `security` of `starling doctor`.
+//! The check `security`: nodes without TLS, nodes that refuse the credentials, and certificates.
 
-use starling_admin::probe::is_denial;
-use starling_admin::security::{expiry, failed_reload, open_nodes};
 use starling_core::wall::WallTime;
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::control::NodeStatus;
 
-use crate::analysis::diagnosis::{NodeProbe, Problem};
-use crate::report::certs::day;
+use crate::doctor::Problem;
+use crate::doctor::probe::NodeProbe;
+use crate::probe::is_denial;
+use crate::security::{expiry, failed_reload, open_nodes};
+use crate::units::day;
 
 const ADVICE: &str = "docs/guide/security.md has the steps, and none of them needs a stop";
 
@@ -22,9 +23,9 @@ pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
     });
     let statuses = statuses(probes);
     let open = open_nodes(&statuses).into_iter().map(|finding| Problem::warning(finding, ADVICE));
-    // Later builds report the problems of their certificates themselves.
-    let earlier_builds = statuses.iter().filter(|status| status.problems().is_none());
-    let certificates = earlier_builds.flat_map(|status| {
+    // A node that reports its own problems includes those of its certificates.
+    let unreported = statuses.iter().filter(|status| status.problems().is_none());
+    let certificates = unreported.flat_map(|status| {
         let unusable = failed_reload(status).map(|finding| Problem::failed(finding, ADVICE));
         unusable.into_iter().chain(expiry(status, now).map(|finding| Problem::warning(finding, ADVICE)))
     });
@@ -53,14 +54,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::analysis::diagnosis::tests::{NOW, examine, healthy};
-    use crate::report::Report;
-    use crate::report::protection::tests::status;
+    use crate::doctor::examples::{NOW, examine, healthy};
 
     fn findings(protection: Protection, days_left: Option<u64>) -> String {
         let mut probes = healthy();
         let expires = days_left.map(|days| NOW.after(Duration::from_secs(days * 86_400)));
-        probes[0].answer.as_mut().unwrap().status.counters = status(1, protection, expires).counters;
+        let conditions = SecurityConditions { protection, certificate_expires: expires, ..Default::default() };
+        probes[0].answer.as_mut().unwrap().status.counters = conditions.counters();
         examine(&probes).text()
     }
 

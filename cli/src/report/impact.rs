@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::names::natural;
 use starling_admin::probe::PeerMoves;
@@ -19,39 +20,57 @@ use starling_proto::control::{NodeStanding, Plan};
 
 use crate::report::as_text;
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct Impact {
     /// The members of both layouts, by name.
     pub members: Vec<MemberImpact>,
-    /// All replicas of partitions afterwards, and those that have to be copied.
+    /// The number of partition replicas after the change.
     pub replicas: u32,
+    /// How many of them have to be copied.
     pub moves: u32,
-    /// Estimated; none without any answer from a node.
+    /// The size of these copies, estimated from the disk space that the nodes use. That includes what RocksDB has yet
+    /// to clean up. `null` if no node reports it.
     pub bytes: Option<u64>,
+    /// Roughly how long the copying takes, if every node copies as fast as its `handoff_rate` allows.
     pub estimate_ms: Option<u64>,
+    /// What to consider before the commit.
     pub warnings: Vec<String>,
-    /// Zones that will have too few members.
+    /// Zones that will get a copy of every key, although they have fewer members than other zones.
     pub small_zones: Vec<SmallZone>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct MemberImpact {
+    #[schemars(with = "String")]
     pub node: NodeName,
+    #[schemars(with = "String")]
     #[serde(serialize_with = "as_text")]
     pub id: NodeId,
+    /// What happens to the member.
     pub change: Fate,
+    /// Its current zone; `null` if it joins.
+    #[schemars(with = "Option<String>")]
     pub zone_before: Option<Zone>,
+    /// Its next zone; `null` if it is no member afterwards.
+    #[schemars(with = "Option<String>")]
     pub zone: Option<Zone>,
+    /// Its current weight; `null` if it joins.
     pub weight_before: Option<u32>,
+    /// Its next weight; `null` if it is no member afterwards.
     pub weight: Option<u32>,
+    /// Its current part of all partition replicas.
     pub share_before: f64,
+    /// Its next part of all partition replicas.
     pub share: f64,
+    /// The partition replicas that it has to copy.
     pub gains: u32,
+    /// The partition replicas that it no longer holds.
     pub gives: u32,
+    /// The estimated size of what it copies.
     pub bytes: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
     Joins,
@@ -99,7 +118,7 @@ impl Impact {
         }
     }
 
-    /// For a plan that has to be chosen by a majority.
+    /// Like [`Impact::of`], and warns if no majority serves that could choose the plan.
     pub fn of_commit(plan: &Plan, peers: &[PeerMoves]) -> Impact {
         let mut impact = Impact::of(plan, peers);
         let members = plan.before.members();
@@ -152,7 +171,7 @@ fn gained(before: &Layout, after: &Layout) -> BTreeMap<NodeId, u32> {
 struct Facts {
     /// The average of all members that answered.
     bytes_per_replica: Option<f64>,
-    /// Bytes a second that a node may spend on copying.
+    /// The rate at which each node may copy, in bytes per second.
     rates: BTreeMap<NodeId, u64>,
     free: BTreeMap<NodeId, u64>,
     silent: BTreeSet<NodeId>,
@@ -241,7 +260,7 @@ fn warnings(plan: &Plan, facts: &Facts, members: &[MemberImpact]) -> Vec<String>
     warnings
 }
 
-/// Partitions without any copy on a living member.
+/// Warns of partitions without any copy on a living member.
 fn losses(plan: &Plan) -> Vec<String> {
     let before = &plan.before;
     let all = lost_partitions(before, &plan.dead, before.replicas());
@@ -264,7 +283,7 @@ pub fn lost_partitions(layout: &Layout, dead: &BTreeSet<NodeId>, replicas: Repli
     layout.partitions().all().filter(is_lost).count() as u32
 }
 
-/// Whether two replicas of a partition share a zone. A cluster without zones is no reason to warn.
+/// Warns if two replicas of a partition share a zone, unless the whole cluster is in one zone.
 fn crowded_zones(layout: &Layout) -> Option<String> {
     let zones: BTreeSet<&Zone> = layout.members().iter().map(|member| &member.zone).collect();
     let copies = layout.replicas().at_most(layout.members().len()).get();

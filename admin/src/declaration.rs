@@ -1,0 +1,156 @@
+//! How a report is declared.
+//!
+//! A report is a struct that derives `Serialize` and `JsonSchema`. Its doc comments describe the fields in the OpenAPI document
+//! and in `docs/reference/json.md`. To add a report, write a module like `hints.rs`:
+//!
+//! 1. Implement [`Declared`], with the name, the summary and the permission.
+//! 2. Implement [`Surveyed`], which asks the nodes and combines their answers.
+//! 3. Add the report to [`catalog`](crate::catalog).
+//!
+//! Every node then serves the report under `/v1/`, and a command of the CLI gets it from `AdminSession::report`.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+use starling_core::access::{Need, Rights};
+use starling_core::name::ObjectKey;
+
+use crate::shared::{self, SharedReport};
+use crate::survey::{NodeAddress, Survey};
+
+pub trait Declared: Serialize + JsonSchema {
+    const DECLARATION: Declaration;
+}
+
+/// A report that is gathered from the nodes. Any other report is made from what one node knows, by a handler of its own.
+pub trait Surveyed: Declared + Sized + 'static {
+    /// What the nodes have answered. Concurrent HTTP requests share these answers, and each gets a report of its own.
+    type Answers: Clone + Send;
+
+    /// `nodes` are the nodes that the caller has selected. A report about the cluster as a whole ignores them.
+    fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> impl Future<Output = Result<Self::Answers, NoCluster>> + Send;
+
+    /// Like `ask`, for a node that still has the answers to its previous request. A report of rates starts from them.
+    fn ask_again(
+        survey: &Survey,
+        nodes: Vec<NodeAddress>,
+        _previous: Self::Answers,
+    ) -> impl Future<Output = Result<Self::Answers, NoCluster>> + Send {
+        Self::ask(survey, nodes)
+    }
+
+    /// A report that names keys has to leave out those that the viewer may not see.
+    fn combine(answers: Self::Answers, viewer: Viewer<'_>) -> Self;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Declaration {
+    /// The path below `/v1/`.
+    pub name: &'static str,
+    pub summary: &'static str,
+    /// The command that prints the report, without `starling`.
+    pub command: Option<&'static str>,
+    pub topic: Topic,
+    pub permission: Permission,
+    pub parameters: Parameters,
+}
+
+/// Groups the reports in the OpenAPI document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    Cluster,
+    Buckets,
+    /// Users, roles and tokens. Caches must not store these reports.
+    Access,
+}
+
+/// What an HTTP request for the report needs. In the native protocol, each node checks the calls that it gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permission {
+    /// Any user. The report shows only what the user's permissions cover.
+    Login,
+    /// Any permission on the bucket, or `metrics`.
+    See,
+    /// `read` on the bucket.
+    Read,
+    Metrics,
+    Admin,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Parameters {
+    None,
+    /// A bucket, as the last segment of the path.
+    Bucket,
+    /// `bucket` and `key`, in the query.
+    Key,
+}
+
+/// The report needs a layout, and `starling cluster init` has not run yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NoCluster;
+
+/// Who gets a report.
+#[derive(Debug, Clone, Copy)]
+pub enum Viewer<'a> {
+    /// The user with whose credentials the nodes were asked. The nodes have already filtered their answers.
+    Asker,
+    /// A user for whom a node has asked with its own credentials. The answers contain the keys of all buckets.
+    User(&'a Rights),
+}
+
+/// A report in the [`catalog`](crate::catalog).
+#[derive(Clone, Copy)]
+pub struct Entry {
+    pub declaration: Declaration,
+    /// Adds the schema of the report to a generator, and returns a reference to it.
+    pub schema: fn(&mut SchemaGenerator) -> Schema,
+    /// For a [`Surveyed`] report: creates what serves it on one node.
+    pub serve: Option<fn() -> Box<dyn SharedReport>>,
+}
+
+impl Declaration {
+    pub const fn new(name: &'static str, summary: &'static str, topic: Topic, permission: Permission) -> Declaration {
+        Declaration { name, summary, command: None, topic, permission, parameters: Parameters::None }
+    }
+
+    /// A report about the cluster, for users with the permission `metrics`.
+    pub const fn of_cluster(name: &'static str, summary: &'static str) -> Declaration {
+        Declaration::new(name, summary, Topic::Cluster, Permission::Metrics)
+    }
+
+    pub const fn command(self, command: &'static str) -> Declaration {
+        Declaration { command: Some(command), ..self }
+    }
+
+    pub const fn parameters(self, parameters: Parameters) -> Declaration {
+        Declaration { parameters, ..self }
+    }
+
+    pub fn path(&self) -> String {
+        match self.parameters {
+            Parameters::None | Parameters::Key => format!("/v1/{}", self.name),
+            Parameters::Bucket => format!("/v1/{}/{{bucket}}", self.name),
+        }
+    }
+}
+
+impl Viewer<'_> {
+    pub fn may_see(self, key: &ObjectKey) -> bool {
+        match self {
+            Viewer::Asker => true,
+            Viewer::User(rights) => rights.allows(&Need::List(key.bucket().clone())),
+        }
+    }
+}
+
+impl Entry {
+    pub fn surveyed<R: Surveyed>() -> Entry {
+        Entry { serve: Some(shared::new::<R>), ..Entry::of_one_node::<R>() }
+    }
+
+    pub fn of_one_node<R: Declared>() -> Entry {
+        Entry { declaration: R::DECLARATION, schema: SchemaGenerator::subschema_for::<R>, serve: None }
+    }
+}

@@ -1,0 +1,58 @@
+//! Probes of an imagined cluster, for the tests of the checks.
+
+use std::time::Duration;
+
+use starling_core::ids::NodeId;
+use starling_core::wall::WallTime;
+use starling_proto::control::{NodeMetrics, PeerProbe};
+
+use crate::declaration::{Surveyed as _, Viewer};
+use crate::doctor::{DoctorReport, Examination, Finding, NodeProbe};
+use crate::examples::{answer, layout, metrics, peer};
+use crate::names::Names;
+
+pub const NOW: WallTime = WallTime(1_793_614_272_000);
+
+pub fn probe(number: u64, metrics: NodeMetrics) -> NodeProbe {
+    let next = number % 3 + 1;
+    let (address, outcome) = (format!("127.0.0.1:740{next}"), Ok(Duration::from_millis(2)));
+    NodeProbe {
+        answer: answer(number, metrics),
+        reached: Ok(vec![PeerProbe { node: NodeId(next), address, outcome }]),
+        ..NodeProbe::unanswered(&peer(number, true), String::new())
+    }
+}
+
+pub fn healthy() -> Vec<NodeProbe> {
+    (1..=3).map(|number| probe(number, NodeMetrics { absent: [].into(), ..metrics() })).collect()
+}
+
+pub fn examination(probes: &[NodeProbe]) -> Examination {
+    Examination {
+        probes: probes.to_vec(),
+        strangers: Vec::new(),
+        displaced: Vec::new(),
+        layout: Some(layout()),
+        names: Names::of_layout(&layout()),
+        now: NOW,
+    }
+}
+
+pub fn diagnose(examination: Examination) -> DoctorReport {
+    DoctorReport::combine(examination, Viewer::Asker)
+}
+
+pub fn examine(probes: &[NodeProbe]) -> DoctorReport {
+    diagnose(examination(probes))
+}
+
+impl DoctorReport {
+    /// The findings as the CLI prints them.
+    pub fn text(&self) -> String {
+        let lines = |Finding { check, verdict, finding, advice }: &Finding| {
+            let next = advice.as_ref().map(|advice| format!("next: {advice}\n")).unwrap_or_default();
+            format!("{}: {check}: {finding}\n{next}", verdict.word())
+        };
+        self.findings.iter().map(lines).collect()
+    }
+}

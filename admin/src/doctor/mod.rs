@@ -1,0 +1,220 @@
+//! The diagnosis of a cluster, for `starling doctor`, `/v1/doctor` and the dashboard.
+//!
+//! `probe.rs` asks each node. [`diagnose`] then lists the checks, which need no connection and have a file for each subject.
+
+#[cfg(test)]
+mod examples;
+mod gossip;
+mod hosts;
+mod network;
+mod nodes;
+mod probe;
+mod reported;
+mod requests;
+mod security;
+mod siblings;
+mod state;
+mod zones;
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_core::layout::Layout;
+use starling_core::wall::WallTime;
+use starling_proto::control::PeerView;
+
+pub use self::probe::LocalProcess;
+use self::probe::NodeProbe;
+use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
+use crate::names::Names;
+use crate::survey::{NodeAddress, Survey};
+use crate::units::{plural, wall_time};
+
+/// Each node connects to all others for this report, so it can take several seconds.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Doctor")]
+pub struct DoctorReport {
+    /// No finding has the verdict `failed`. Otherwise the exit code is 1.
+    pub healthy: bool,
+    /// At least one for each check.
+    pub findings: Vec<Finding>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Finding {
+    /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
+    /// `zones` or `security`.
+    pub check: &'static str,
+    pub verdict: Verdict,
+    /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
+    pub finding: String,
+    /// What to do, for people.
+    pub advice: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    Ok,
+    Warning,
+    Failed,
+}
+
+/// Everything that the checks look at.
+#[derive(Clone)]
+pub struct Examination {
+    probes: Vec<NodeProbe>,
+    /// The nodes of other clusters that gossip knows.
+    strangers: Vec<PeerView>,
+    /// Running nodes that have lost their place to another directory.
+    displaced: Vec<PeerView>,
+    layout: Option<Layout>,
+    names: Names,
+    now: WallTime,
+}
+
+/// A finding with advice.
+struct Problem {
+    verdict: Verdict,
+    finding: String,
+    advice: String,
+}
+
+impl Declared for DoctorReport {
+    const DECLARATION: Declaration =
+        Declaration::of_cluster("doctor", "Check the cluster, with advice for each problem").command("doctor");
+}
+
+impl Surveyed for DoctorReport {
+    type Answers = Examination;
+
+    async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
+        Ok(Examination {
+            probes: join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids))).await,
+            strangers: survey.strangers.clone(),
+            displaced: survey.displaced().await,
+            layout: survey.view.layout.clone(),
+            names: survey.names(),
+            now: wall_time(),
+        })
+    }
+
+    fn combine(mut examination: Examination, viewer: Viewer<'_>) -> DoctorReport {
+        for probe in &mut examination.probes {
+            probe.refused_writes.retain(|refused| viewer.may_see(&refused.key));
+        }
+        let findings = diagnose(&examination);
+        DoctorReport { healthy: findings.iter().all(|finding| finding.verdict != Verdict::Failed), findings }
+    }
+}
+
+impl Verdict {
+    /// The label of a finding in text for people.
+    pub fn word(self) -> &'static str {
+        match self {
+            Verdict::Ok => "ok",
+            Verdict::Warning => "warning",
+            Verdict::Failed => "wrong",
+        }
+    }
+}
+
+impl Examination {
+    /// Adds the processes of `starling local`, by the addresses of their nodes.
+    pub fn add_processes(&mut self, processes: &BTreeMap<String, LocalProcess>) {
+        for probe in &mut self.probes {
+            probe.process = processes.get(&probe.peer.address).copied();
+        }
+    }
+}
+
+impl Problem {
+    fn failed(finding: String, advice: impl Into<String>) -> Problem {
+        Problem { verdict: Verdict::Failed, finding, advice: advice.into() }
+    }
+
+    fn warning(finding: String, advice: impl Into<String>) -> Problem {
+        Problem { verdict: Verdict::Warning, finding, advice: advice.into() }
+    }
+
+    /// A finding that has advice although nothing is wrong yet.
+    fn remark(finding: String, advice: impl Into<String>) -> Problem {
+        Problem { verdict: Verdict::Ok, finding, advice: advice.into() }
+    }
+}
+
+/// Runs the checks. Each has a name, its problems, and the finding for the case that it has none.
+fn diagnose(examination: &Examination) -> Vec<Finding> {
+    let (Examination { probes, names, now, .. }, layout) = (examination, examination.layout.as_ref());
+    let all_answer = format!("{}, and all members answer", plural(probes.len(), "node"));
+    let mut checks = [
+        ("nodes", nodes::unanswering_nodes(probes, layout), all_answer),
+        ("state", state::state_problems(examination), "no node is excluded, failed or full".into()),
+        ("network", network::broken_connections(probes, names), network::connections(probes)),
+        ("requests", requests::unanswered_requests(probes), "the nodes answer each other's requests".into()),
+        ("siblings", siblings::refused_writes(probes), "no key has recently refused a write for its siblings".into()),
+        ("gossip", gossip::unseen_nodes(probes), "every running node is seen by all others (UDP)".into()),
+        ("clocks", hosts::clocks(probes), "the clocks agree".into()),
+        ("disks", hosts::disks(probes), "every disk has free space".into()),
+        ("limits", hosts::limits(probes), "the limits for open files and connections are high enough".into()),
+        ("restart", Vec::new(), "no node reports that it would not start again".into()),
+        ("versions", hosts::versions(probes), "all nodes run the same build".into()),
+        ("zones", zones::zones(probes, layout), "the copies of an object are in different zones".into()),
+        ("security", security::security_problems(probes, *now), security::protection(probes)),
+    ];
+    for (check, problem) in probes.iter().flat_map(reported::reported_problems) {
+        // A newer node may name a check that this build lacks. Its problem is then listed under `nodes`.
+        let index = checks.iter().position(|(name, ..)| *name == check).unwrap_or(0);
+        checks[index].1.push(problem);
+    }
+    checks.into_iter().flat_map(|(check, problems, fine)| findings(check, problems, fine)).collect()
+}
+
+fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Finding> {
+    if problems.is_empty() {
+        return vec![Finding { check, verdict: Verdict::Ok, finding: fine, advice: None }];
+    }
+    let finding = |Problem { verdict, finding, advice }| Finding { check, verdict, finding, advice: Some(advice) };
+    problems.into_iter().map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use starling_core::wall::ClockSkew;
+    use starling_proto::control::NodeMetrics;
+
+    use super::examples::{examine, healthy, probe};
+    use super::*;
+    use crate::examples::metrics;
+
+    fn report() -> DoctorReport {
+        let mut probes = healthy();
+        let (answer, reached) = (Err("connection refused".to_owned()), Err(String::new()));
+        probes[1] = NodeProbe { answer, reached, process: Some(LocalProcess::Stopped), ..probe(2, metrics()) };
+        let ahead = ClockSkew { ahead: Duration::from_secs(2), behind: Duration::ZERO };
+        probes[2] = probe(3, NodeMetrics { clock: Some(ahead), ..metrics() });
+        examine(&probes)
+    }
+
+    #[test]
+    fn a_healthy_cluster_has_no_advice() {
+        let report = examine(&healthy());
+        assert!(report.healthy && report.findings.iter().all(|finding| finding.advice.is_none()), "{report:?}");
+        assert!(report.text().starts_with("ok: nodes: 3 nodes, and all members answer\nok: state: "));
+    }
+
+    #[test]
+    fn each_problem_comes_with_advice() {
+        let text = report().text();
+        assert!(!report().healthy);
+        let silent = "wrong: nodes: n2 does not answer at 127.0.0.1:7402: connection refused\nnext: start it (`starling \
+                      local start n2`); if it is gone for good: `starling cluster remove n2`, and a commit\n";
+        assert!(text.starts_with(silent), "{text}");
+        assert!(text.contains("warning: clocks: the clock of n3 is 2.00 s ahead\nnext: synchronise it"), "{text}");
+        assert!(text.contains("ok: gossip:"), "a node that is down is rightly considered dead: {text}");
+    }
+}

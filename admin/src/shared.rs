@@ -1,0 +1,62 @@
+//! Serves a [`Surveyed`] report to many callers.
+//!
+//! Each survey opens a control connection to every node, and a node accepts only few of those. So the nodes are asked for one
+//! request at a time, and all requests that have waited meanwhile share the answers.
+
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use starling_client::ClientError;
+use starling_core::access::Rights;
+use tokio::sync::Mutex;
+
+use crate::declaration::{NoCluster, Surveyed, Viewer};
+use crate::survey::Survey;
+
+pub trait SharedReport: Send + Sync {
+    /// The report for a user with these permissions, as JSON. `survey` is awaited only if the nodes have to be asked.
+    fn json<'a>(&'a self, survey: OpenSurvey<'a>, rights: &'a Rights) -> BoxFuture<'a, Result<Vec<u8>, Unavailable>>;
+}
+
+pub type OpenSurvey<'a> = BoxFuture<'a, Result<Survey, ClientError>>;
+
+#[derive(Debug)]
+pub enum Unavailable {
+    NoCluster,
+    /// The survey could not be opened.
+    Unreachable(ClientError),
+}
+
+/// The latest answers, and when they were complete.
+struct Latest<R: Surveyed>(Mutex<Option<(Instant, R::Answers)>>);
+
+pub fn new<R: Surveyed>() -> Box<dyn SharedReport> {
+    Box::new(Latest::<R>(Mutex::new(None)))
+}
+
+impl<R: Surveyed> SharedReport for Latest<R> {
+    fn json<'a>(&'a self, survey: OpenSurvey<'a>, rights: &'a Rights) -> BoxFuture<'a, Result<Vec<u8>, Unavailable>> {
+        Box::pin(async move {
+            let report = R::combine(self.answers(survey).await?, Viewer::User(rights));
+            Ok(serde_json::to_vec(&report).expect("a report is made of strings, numbers, lists and maps"))
+        })
+    }
+}
+
+impl<R: Surveyed> Latest<R> {
+    async fn answers(&self, survey: OpenSurvey<'_>) -> Result<R::Answers, Unavailable> {
+        let asked = Instant::now();
+        let mut latest = self.0.lock().await;
+        if let Some((_, answers)) = latest.as_ref().filter(|(completed, _)| *completed > asked) {
+            return Ok(answers.clone());
+        }
+        let survey = survey.await.map_err(Unavailable::Unreachable)?;
+        let answers = match latest.take() {
+            Some((_, previous)) => R::ask_again(&survey, survey.present_nodes(), previous).await,
+            None => R::ask(&survey, survey.present_nodes()).await,
+        };
+        let answers = answers.map_err(|NoCluster| Unavailable::NoCluster)?;
+        *latest = Some((Instant::now(), answers.clone()));
+        Ok(answers)
+    }
+}
