@@ -2,6 +2,7 @@
 
 import { report } from "./api.js";
 import { busiestKeys } from "./busiest-keys.js";
+import { drawDoctor, refreshDoctor } from "./doctor.js";
 import { announce, byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import { isAtRisk, isDown, verdictOf } from "./health.js";
@@ -48,6 +49,7 @@ export async function refresh(round, signal) {
   await load("cluster");
   const status = reports.cluster.value;
   if (!status?.cluster) return;
+  refreshDoctor(status, signal);
   await load("ring");
   // The status does not show every transfer, such as the last copies of a node that has left.
   if (round % 5 === 0 || status.coming !== null || isMoving(reports.transfers.value)) await load("transfers");
@@ -68,6 +70,7 @@ function draw() {
   render(byId("transfers"), hasCluster && transfers(reports.transfers, members));
   render(byId("hints"), hasCluster && hints(status.kept, reports.hints.value, members));
   render(byId("busiest-keys"), hasCluster && busiestKeys(reports["busiest-keys"], byId("busiest-keys")));
+  drawDoctor(hasCluster);
   byId("ring-card").hidden = !hasCluster;
   if (hasCluster) drawRing(reports.ring, new Set(status.nodes.filter(isDown).map(({ node }) => node)));
 }

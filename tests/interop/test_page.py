@@ -264,6 +264,20 @@ def test_the_page_notices_a_killed_node_and_keeps_focus_and_selection(page: Page
     expect(headline).to_have_text("All 3 nodes are serving")
 
 
+def test_the_dashboard_shows_the_findings_of_the_doctor(page: Page, cluster: Cluster) -> None:
+    page.goto(cluster.urls[0])
+    doctor = page.get_by_role("region", name="Doctor")
+    expect(doctor).to_contain_text("passed")
+    cluster.kill(3)
+    try:
+        finding = doctor.get_by_role("listitem").filter(has_text="n3 does not answer")
+        expect(finding).to_contain_text("failed")
+        expect(finding.locator("code")).to_contain_text(["starling cluster remove n3"])
+    finally:
+        cluster.start(3)
+    expect(finding).to_have_count(0)
+
+
 def test_the_page_says_that_its_data_is_stale_while_its_node_is_gone(page: Page, cluster: Cluster) -> None:
     page.goto(cluster.urls[1])
     expect(page.locator("#connection")).to_contain_text("Live")

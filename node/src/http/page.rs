@@ -22,6 +22,7 @@ const FILES: &[(&str, &str)] = files![
     "cluster.css",
     "data-view.js",
     "data.css",
+    "doctor.js",
     "dom.js",
     "format.js",
     "health.js",
