@@ -1,8 +1,8 @@
 //! The fast path of a read: the replicas of one quorum agree, so there is nothing to merge and nothing to repair.
 //!
-//! In a healthy cluster nearly all reads end here. They cost less than a run of the [get machine](crate::get), and they
-//! ask no more replicas than the quorum needs. For the same replies, the machine gives the same [`Answer`]. What other
-//! replicas lack is found by full reads and by anti-entropy.
+//! In a healthy cluster nearly all reads end here. Such reads cost less than a run of the [get machine](crate::get),
+//! and they ask no more replicas than the quorum needs. For the same replies, the machine gives the same [`Answer`].
+//! Full reads and anti-entropy repair the replicas that were not asked.
 //!
 //! Equal clocks mean equal objects, so only one replica has to provide the values.
 
@@ -23,13 +23,13 @@ use crate::wall::WallTime;
 pub struct PrimaryReply {
     pub node: NodeId,
     pub state: ReplicaState,
-    /// Of its copy; none if it has no copy.
+    /// The clock of the primary's copy; none if the primary has no copy.
     pub clock: Option<Clock>,
     pub took: Duration,
 }
 
-/// The answer of the read, if these replies of different primaries meet the quorum and all have the clock of `object`,
-/// the copy of one of them. None if a full read is needed.
+/// Returns the answer of the read if the replies meet the quorum and all have the clock of `object`. Returns none if a
+/// full read is needed. Each reply comes from a different primary, and `object` is the copy of one of these primaries.
 pub fn agreed(object: Option<Object>, replies: Vec<PrimaryReply>, quorum: Quorum, wall: WallTime) -> Option<Answer> {
     let counted = Tally { primaries: replies.len(), fallbacks: 0 };
     let is_same = replies.iter().all(|reply| reply.clock.as_ref() == object.as_ref().map(Object::clock));

@@ -11,9 +11,9 @@ use crate::report::{Failure, Outcome, Repair, ReplicaReport, Role};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
     pub node: NodeId,
-    /// Gossip considers it dead. It is asked all the same, and so is a fallback.
+    /// Gossip considers the node dead. The node is still asked, and a fallback is asked as well.
     pub believed_down: bool,
-    /// It is slow if it has not answered after this time, which is somewhat above its usual delay.
+    /// The node counts as slow if it has not answered after this time, which is somewhat above its usual latency.
     pub slow_after: Duration,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Attempt {
     ended_at: Option<Duration>,
     pub outcome: Outcome,
     pub repair: Repair,
-    /// A fallback was asked in its place.
+    /// A fallback was asked in place of this node.
     replaced: bool,
 }
 
@@ -38,7 +38,7 @@ impl Attempt {
         self.outcome == Outcome::Pending
     }
 
-    /// It has ended, and no fallback was asked in its place.
+    /// Whether the attempt has ended and no fallback has replaced it yet.
     pub fn wants_fallback(&self) -> bool {
         !self.is_pending() && !self.replaced
     }
@@ -47,7 +47,7 @@ impl Attempt {
         self.role == Role::Primary
     }
 
-    /// None while it is pending.
+    /// None while the attempt is pending.
     pub fn ended_at(&self) -> Option<Duration> {
         self.ended_at
     }
@@ -64,7 +64,7 @@ impl Attempt {
         self.asked_at.checked_add(self.slow_after?)
     }
 
-    /// When it will have been silent for `limit`.
+    /// The time at which the node will have been silent for `limit`.
     fn silent_at(&self, limit: Duration) -> Option<Duration> {
         self.slow_after.and_then(|_| self.asked_at.checked_add(limit))
     }
@@ -136,8 +136,8 @@ impl Attempts {
         });
     }
 
-    /// Asks the next fallback in place of `node`, once for each node. Returns the fallback and the primary that it
-    /// replaces.
+    /// Asks the next fallback in place of `node`. Each node is replaced at most once. Returns the fallback and the
+    /// primary that it replaces.
     pub fn replace(&mut self, now: Duration, node: NodeId, hedge: bool) -> Option<(NodeId, NodeId)> {
         let attempt = self.asked.iter_mut().find(|attempt| attempt.node == node && !attempt.replaced)?;
         let fallback = self.unasked.pop_front()?;
@@ -147,7 +147,7 @@ impl Attempts {
         Some((fallback.node, stands_in_for))
     }
 
-    /// Asks a particular fallback in place of a primary. False if it is not available.
+    /// Asks a particular fallback in place of a primary. Returns false if that fallback is not available.
     pub fn ask_fallback(&mut self, now: Duration, node: NodeId, stands_in_for: NodeId) -> bool {
         let Some(index) = self.unasked.iter().position(|candidate| candidate.node == node) else { return false };
         let Some(candidate) = self.unasked.remove(index) else { return false };
@@ -163,8 +163,8 @@ impl Attempts {
         self.asked.iter().filter(|a| a.is_silent(now, limit)).map(|a| a.node).collect()
     }
 
-    /// Records the outcome of an attempt. False if the node was not asked or has ended before. An answer that comes
-    /// after [`Failure::NoAnswer`] still counts.
+    /// Records the outcome of an attempt. Returns false if the node was not asked or the attempt has already ended. An
+    /// answer that comes after [`Failure::NoAnswer`] still counts.
     pub fn end(&mut self, now: Duration, node: NodeId, outcome: Outcome) -> bool {
         let Some(attempt) = self.find_mut(node) else { return false };
         let open = attempt.is_pending() || attempt.outcome == Outcome::Failed(Failure::NoAnswer);
@@ -204,8 +204,8 @@ impl Attempts {
         pending.chain(self.unasked.iter().map(|candidate| candidate.node))
     }
 
-    /// When the next attempt becomes slow, or has been silent for `limit`. Everything that was due at the last step was
-    /// handled then; what became due since is returned, even if it is in the past.
+    /// The next time at which an attempt becomes slow or has been silent for `limit`. Times up to `last_step` were
+    /// already handled and are skipped. The result may lie in the past.
     pub fn next_wake(&self, last_step: Duration, limit: Duration) -> Option<Duration> {
         let pending = self.asked.iter().filter(|a| a.is_pending());
         pending.flat_map(|a| [a.slow_at(), a.silent_at(limit)]).flatten().filter(|at| *at > last_step).min()

@@ -1,4 +1,4 @@
-//! Changes of the ring as an operator states them, and the decree that they result in.
+//! Ring changes as an operator states them, and the decree that results from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::name::{BucketName, NodeName, Zone};
 use crate::quorum::ReplicaCount;
 use crate::ring::{InvalidDecree, LogDecree, LogEntry, Ring};
 
-/// One change. Several can be staged, and are committed together.
+/// One change of the ring. An operator can stage several changes and commit them together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a member.
@@ -38,7 +38,7 @@ pub enum Change {
         bucket: BucketName,
         rules: BucketRules,
     },
-    /// The member keeps its id and its data. It has to be started under its new name once.
+    /// Renames a member, which keeps its id and its data. The member then has to be restarted under its new name.
     Rename {
         name: NodeName,
         to: NodeName,
@@ -93,7 +93,7 @@ impl Ring {
     /// The decree that applies these changes in order. `joining` describes the nodes that join.
     ///
     /// # Errors
-    /// [`ChangeError`] if they contradict each other or the ring.
+    /// [`ChangeError`] if the changes contradict each other or the ring.
     pub fn decree_of(
         &self,
         changes: &[Change],
@@ -112,7 +112,7 @@ impl Ring {
         Ok(decree)
     }
 
-    /// The forced decree that excludes these members, for when a majority is lost. The survivors continue as a cluster
+    /// The forced decree that excludes these members after a majority was lost. The survivors continue as a cluster
     /// with the id `cluster`.
     ///
     /// # Errors
@@ -207,7 +207,8 @@ impl Draft {
     }
 }
 
-/// Two nodes with one name could not be told apart when one of them is removed.
+/// Refuses the name of a node that is still handing off its data. With two nodes of one name, a removal would be
+/// ambiguous.
 fn check_not_handing_off(ring: &Ring, name: &NodeName) -> Result<(), ChangeError> {
     let is_handing_off = ring.handing_off().values().any(|left| left == name);
     if is_handing_off { Err(ChangeError::BringsHome(name.clone())) } else { Ok(()) }

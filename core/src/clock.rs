@@ -43,7 +43,8 @@ type Counters = SmallVec<[(History, u64); 2]>;
 #[derive(Deserialize)]
 struct UncheckedClock(#[serde(deserialize_with = "codec::short_list")] Counters);
 
-/// A clock with a counter of 0. Without such entries, equal sets of dots are equal clocks.
+/// The error for a clock with a counter of 0. Such entries are forbidden, so that equal sets of dots always have equal
+/// clocks.
 #[derive(Debug, thiserror::Error)]
 #[error("a clock has a counter of 0")]
 pub struct InvalidClock;
@@ -68,7 +69,7 @@ impl TryFrom<UncheckedClock> for Clock {
 }
 
 impl Clock {
-    /// The highest counter that is covered of a history; 0 if none is.
+    /// The highest counter of this history that the clock covers; 0 if it covers none.
     pub fn counter(&self, history: &History) -> u64 {
         self.find(history).map_or(0, |at| self.0[at].1)
     }
@@ -98,7 +99,7 @@ impl Clock {
         }
     }
 
-    /// Removes a dot, and with it the later ones of its history.
+    /// Removes a dot and all later dots of its history.
     pub fn remove_from(&mut self, dot: &Dot) {
         if self.covers(dot) {
             self.0.retain(|(history, _)| *history != dot.history);
@@ -119,7 +120,7 @@ impl Clock {
         self.0.is_empty()
     }
 
-    /// The place of a history, or where it would be inserted.
+    /// The index of a history, or the index at which it would be inserted.
     fn find(&self, history: &History) -> Result<usize, usize> {
         self.0.binary_search_by_key(history, |(history, _)| *history)
     }

@@ -1,6 +1,6 @@
-//! The only module that knows bincode. The encoding is that of bincode 1.3's `DefaultOptions`, which tarpc uses as
-//! well: little-endian, with integers of variable length. Everything that is decoded has a size limit and no trailing
-//! bytes.
+//! The binary encoding of records, contexts and messages. It is bincode 1.3 with `DefaultOptions`: little-endian, with
+//! variable-length integers. `starling-proto` passes the same [`options`] to tarpc. [`decode`] enforces a size limit
+//! and rejects trailing bytes.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// For a value that fails a check after it was decoded.
+    /// The error for a value that was decoded and then failed a check.
     pub fn invalid(what: &'static str, reason: impl std::fmt::Display) -> DecodeError {
         DecodeError { what, source: serde::de::Error::custom(reason) }
     }
@@ -41,7 +41,7 @@ impl Serialize for ByteSlice<'_> {
     }
 }
 
-/// Encodes a value of one of Starling's types, none of which fails to serialise.
+/// Encodes a value. Serialising one of Starling's types never fails.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     options().serialize(value).expect("our types serialise without errors")
 }
@@ -56,7 +56,7 @@ pub(crate) fn encode_short<T: Serialize>(value: &T) -> SmallVec<[u8; 128]> {
 /// Decodes at most `limit` bytes. `what` names the value in the error.
 ///
 /// # Errors
-/// [`DecodeError`] if there are more than `limit` bytes, too few or too many for a `T`, or others than a `T` has.
+/// [`DecodeError`] if there are more than `limit` bytes, or if the bytes are not exactly one `T`.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8], limit: usize, what: &'static str) -> Result<T, DecodeError> {
     check_length(bytes, limit, what)?;
     options().with_limit(limit as u64).deserialize(bytes).map_err(|source| DecodeError { what, source })
@@ -89,12 +89,12 @@ where
     deserializer.deserialize_seq(Items(SmallVec::new()))
 }
 
-/// bincode's own limit does not count single bytes.
+/// Checks the length first, because bincode's own limit does not count single bytes.
 fn check_length(bytes: &[u8], limit: usize, what: &'static str) -> Result<(), DecodeError> {
     if bytes.len() > limit { Err(DecodeError { what, source: bincode::ErrorKind::SizeLimit.into() }) } else { Ok(()) }
 }
 
-/// The options of all our encodings, for codecs that take them.
+/// The bincode options of all our encodings, for libraries that call bincode themselves.
 pub fn options() -> bincode::DefaultOptions {
     bincode::DefaultOptions::new()
 }

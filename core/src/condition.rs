@@ -49,8 +49,9 @@ pub struct RequestIdentity {
 
 impl Condition {
     /// Checks the condition on `found`, the result of the read before the write. Returns the condition that the
-    /// coordinator then has to check on its own copy. There is none for a retry of a write that was carried out: the
-    /// coordinator's copy may lack this write, and contain others.
+    /// coordinator then has to check on its own copy. Returns none for a retry of a write that was already carried out.
+    /// A second check could wrongly fail then, because the coordinator's copy may lack that write and contain other
+    /// writes.
     ///
     /// # Errors
     /// [`ConditionNotMet`]

@@ -2,8 +2,8 @@
 //!
 //! It is opaque to clients. On the wire it is a version byte, the encoded body, and the low 32 bits of XXH3-64 over
 //! both, little-endian. The body names the cluster and the key, so a context that is used for another key is rejected
-//! and removes no siblings there (R5). It contains the clock that was read, and the youngest requests behind this clock
-//! (R7).
+//! and removes no siblings there (R5). It contains the clock that was read, and the most recent requests that this
+//! clock covers (R7).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,10 @@ use crate::object::CausalContext;
 use crate::request::RequestRing;
 use crate::token::Token;
 
-/// Longest context that is decoded. More than 10,000 histories fit; keys have far fewer.
+/// The maximum size of a context that is decoded. It has room for more than 10,000 histories, and keys have far fewer.
 pub const MAX_CONTEXT_BYTES: usize = 256 * 1024;
 
-/// Version 1 had no requests: a retry of a write that such a context had superseded could bring it back.
+/// Version 1 contained no requests. With such a context, the retry of a superseded write could bring that write back.
 const VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -79,7 +79,7 @@ impl Context {
         }
     }
 
-    /// What the writer has seen. Cluster and key have to be those that the context was read from.
+    /// Returns what the writer has seen. The context must have been read from this cluster and this key.
     ///
     /// # Errors
     /// [`InvalidContext::OtherCluster`] or [`InvalidContext::OtherKey`].

@@ -7,8 +7,8 @@
 //! 2. If a clock has dots that this replica cannot have minted, the data directory was copied, and the write is refused (R3).
 //! 3. The condition of a conditional write has to hold on this copy.
 //! 4. The write gets the next dot of this replica (R2), and a timestamp greater than all that it supersedes (R6).
-//! 5. The new sibling replaces the siblings that the writer's context covers. In a last-write-wins bucket it replaces
-//!    all siblings that the coordinator holds (R6).
+//! 5. The new sibling replaces the siblings that the writer's context covers. The [`ValueKind`] can widen this: a
+//!    last-write-wins write replaces all siblings that the coordinator holds (R6).
 //! 6. The limits on siblings and object size are checked (R14).
 //!
 //! The function is pure. So a batch is a fold: the store applies one write after another to the record in memory, and
@@ -26,20 +26,20 @@ use crate::object::{CausalContext, Object, Sibling, Value};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mutation {
     pub value: Value,
-    /// What the writer has seen, from its context; empty without one.
+    /// What the writer has seen, according to its context. Empty if the write has no context.
     pub seen: CausalContext,
     pub request: RequestId,
     /// Checked on the coordinator's copy.
     pub condition: Option<Condition>,
     pub kind: ValueKind,
-    /// The time of the write, by [`crate::expiry::ExpiryTime`].
+    /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random birth, used if a new history has to begin.
     pub fresh_birth: Birth,
 }
 
-/// Upper limit of [`ObjectLimits::bytes`]. Even the merge of seven such objects, one from each replica, fits one
-/// message.
+/// Upper limit of [`ObjectLimits::bytes`]. Even the merge of seven objects of this size, one from each replica, fits
+/// into one message.
 pub const MAX_OBJECT_BYTES: usize = 64 << 20;
 
 /// How much one key may hold before a client's write is refused (R14). Merges between replicas have no limits.
@@ -56,7 +56,7 @@ pub struct ObjectLimits {
 pub enum Coordinated {
     /// The object has a new sibling.
     Minted,
-    /// Nothing: an earlier attempt was carried out.
+    /// Nothing has changed, because an earlier attempt of the write was carried out.
     Repeated,
 }
 
@@ -114,7 +114,7 @@ pub fn coordinate(
 /// Whether the object remembers the request.
 ///
 /// # Errors
-/// [`WriteRefused::RequestReused`] if it had another value.
+/// [`WriteRefused::RequestReused`] if the remembered request had a different value.
 fn is_repeated(object: &Object, write: &Mutation) -> Result<bool, WriteRefused> {
     let mut traces = object.traces_of(write.request).peekable();
     if traces.peek().is_none() {

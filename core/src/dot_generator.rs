@@ -1,16 +1,16 @@
-//! Minting dots: the own counter that a replica keeps for each key (R2, R3).
+//! Minting dots. For each key, a replica keeps its own counter of the dots that it has minted (R2, R3).
 //!
-//! No dot may be minted twice. The clock of the object cannot prevent this: a fallback that coordinates a write, hands
-//! its copy off, deletes it and then coordinates another write would start from an empty clock, while its first dot
-//! lives on elsewhere. So a replica stores its own counter in the record of the key ([`OwnCounter`]), and deletes it with
-//! the record. Without a counter it starts a new history, under a new random birth.
+//! No dot may be minted twice. The clock of the object cannot prevent this. Suppose that a fallback coordinates a
+//! write, hands its copy off and deletes it. For its next write the fallback would start from an empty clock, although
+//! its first dot still exists elsewhere. So a replica stores its own counter in the record of the key ([`OwnCounter`]),
+//! and deletes it with the record. Without a counter it starts a new history, under a new random birth.
 //!
 //! The counter is local. It is never sent, and never learnt from a merged clock: that could bring back the counter of a
 //! copy that was deleted.
 //!
-//! A coordinator sends a write while it syncs it. After a crash, peers can therefore know one dot more than its counter: a
-//! *lost dot*. It is never minted again, because no history is continued after a crash. If the disk refuses the commit, the
-//! store drops the counter.
+//! A coordinator sends a write while it syncs it. After a crash, peers can therefore know one dot more than its
+//! counter: a *lost dot*. A lost dot is never minted again, because no history is continued after a crash. If the disk
+//! refuses the commit, the store drops the counter.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,23 +23,23 @@ use crate::ids::{Birth, DirectoryId};
 pub struct OwnCounter {
     pub birth: Birth,
     pub counter: u64,
-    /// In which run of the directory.
+    /// The run of the directory in which the dot was minted.
     pub run: u64,
 }
 
-/// Which counters may be continued. Others start a new history.
+/// Which stored counters a replica may continue. For any other counter it starts a new history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrustedCounters {
-    /// Only those of the current run. An earlier run may have crashed after peers got dots that were never synced here,
-    /// or the directory may be an old copy.
+    /// Only counters of the current run. An earlier run may have crashed after peers got dots that were never synced
+    /// here, or the directory may be an old copy.
     OfThisRun,
-    /// Those since this run: every run since then ended cleanly, and a majority of peers confirmed that the current run
-    /// is the latest.
+    /// Counters of this run number and later. Every run since then has ended cleanly, and a majority of peers has
+    /// confirmed that the current run is the latest.
     Since(u64),
 }
 
-/// A clock is further ahead of this replica's own counter than a lost dot explains. So another copy of this directory mints
-/// dots too, and this one has to stop.
+/// A clock is further ahead of this replica's own counter than one lost dot can explain. So another copy of this
+/// directory is minting dots too, and this node has to stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("directory {directory} was copied: it has minted {minted} dots of birth {birth}, and a peer knows dot {seen}")]
 pub struct DirectoryCopied {
@@ -82,7 +82,8 @@ impl DotGenerator {
         Err(DirectoryCopied { directory: self.directory, birth: own.birth, minted: own.counter, seen })
     }
 
-    /// Like [`DotGenerator::check`], for a clock that is merged. A lost dot in it ends the history of the counter.
+    /// Like [`DotGenerator::check`], for a clock that is about to be merged. If the clock contains a lost dot, the
+    /// counter is dropped, which ends its history.
     pub(crate) fn merge(&self, own: &mut Option<OwnCounter>, seen: &Clock) -> Result<(), DirectoryCopied> {
         self.check(own.as_ref(), seen)?;
         own.take_if(|own| seen.counter(&History { directory: self.directory, birth: own.birth }) > own.counter);

@@ -1,7 +1,7 @@
 //! The time by which a node decides whether a value has expired (R12).
 //!
-//! A value with a time to live carries its expiry time, and the node that serves a request compares it with the time of
-//! day. If the node used its own clock, one wrong clock could lose data:
+//! A value with a TTL carries its expiry time, and the node that serves a request compares it with the time of day. If
+//! the node used its own clock, one wrong clock could lose data:
 //!
 //! 1. The clock of n3 is 400 days ahead. A client reads a key through n3, which considers the value expired, and
 //!    returns "not found" and a context.
@@ -9,22 +9,23 @@
 //!
 //! Therefore no single clock decides.
 //!
-//! - **Common time.** Nodes compare their clocks. The common time is their median, which one wrong clock of three or
-//!   more cannot move further than the others differ. With an even number of clocks the lower median counts: a value
-//!   that is shown for too long is not lost. A node uses its own clock as long as it is within [`CLOCK_PRECISION`] of the
-//!   common time, because the comparison is no more exact than that.
-//! - **Contexts.** What has expired by the common time is covered by the reader's context, so a key that is written
-//!   again after each expiry does not collect siblings. A value can thus be replaced [`CLOCK_PRECISION`] before its expiry
-//!   time, or earlier by as much as the correct clocks differ.
-//! - **Alone.** A node that has not reached any peer since its start has only its own clock, which may be wrong. It
-//!   hides what has expired by this clock, but its contexts do not cover it ([`ExpiryTime::doubts`]): the next write
-//!   adds a sibling, and other nodes still show the hidden value. Values that were written since the start are covered
-//!   once they have expired, because the node has measured their whole life. They belong to new histories (R3), so the
-//!   gap in the context does not concern them, and no siblings collect here either.
-//! - **New values.** A new expiry time is lost if the clock that sets it is wrong. So a node sets one only if its own
-//!   clock agrees with the common time ([`ExpiryTime::own_error`]). If only two clocks are known and they differ, neither
-//!   node knows which one is right. A node that is alone uses its own clock for this too, because it would have to refuse
-//!   these writes otherwise.
+//! - **Common time.** Nodes compare their clocks. The common time is the median of the clocks. With three or more
+//!   clocks, one wrong clock cannot move the median outside the range of the correct clocks. With an even number of
+//!   clocks the lower median counts, because showing a value for too long loses no data. A node uses its own clock as
+//!   long as it is within [`CLOCK_PRECISION`] of the common time, because the comparison is no more exact than that.
+//! - **Contexts.** The reader's context covers the values that have expired by the common time, so a key that is
+//!   written again after each expiry does not collect siblings. A value can thus be replaced [`CLOCK_PRECISION`] before
+//!   its expiry time, or earlier by as much as the correct clocks differ.
+//! - **Alone.** A node that has not reached any peer since its start has only its own clock, which may be wrong. The
+//!   node hides values that have expired by this clock, but its contexts do not cover them ([`ExpiryTime::doubts`]):
+//!   the next write adds a sibling, and other nodes still show the hidden value. Values that were written since the
+//!   start are covered once they have expired, because the node has measured their whole life. These values belong to
+//!   new histories (R3), so leaving older values out of the context does not affect them, and they do not pile up as
+//!   siblings.
+//! - **New values.** A value can be lost if a wrong clock sets its expiry time. So a node sets an expiry time only if
+//!   its own clock agrees with the common time ([`ExpiryTime::own_error`]). If only two clocks are known and they
+//!   differ, neither node knows which one is right. A node that is alone uses its own clock for this too, because it
+//!   would have to refuse these writes otherwise.
 //!
 //! The deletion of expired values has stricter rules ([`crate::tombstone_gc`]).
 
@@ -42,7 +43,8 @@ pub const CLOCK_PRECISION: Duration = Duration::from_secs(1);
 pub struct KnownClocks {
     /// This node's clock.
     pub own: WallTime,
-    /// How many milliseconds the clocks of peers are ahead of it. Clocks that were not compared yet are missing.
+    /// How many milliseconds each peer's clock is ahead of this node's clock. Clocks that were not compared yet are
+    /// left out.
     pub offsets: Vec<i64>,
     /// Whether there are other members.
     pub has_peers: bool,
@@ -94,7 +96,8 @@ impl ExpiryTime {
     }
 }
 
-/// The lower and the upper median of all clocks, relative to the own one. They are equal for an odd number of clocks.
+/// The lower and the upper median of all clocks, relative to this node's clock. The two are equal for an odd number of
+/// clocks.
 fn medians(mut offsets: Vec<i64>) -> (i64, i64) {
     const OWN: i64 = 0;
     offsets.push(OWN);

@@ -47,7 +47,7 @@ faults! {
     TrustMarksAfterCrash = "trust-marks-after-crash",
     /// R4: two writes of a batch are both applied to the record as it was before the batch.
     BatchFromOneBase = "batch-from-one-base",
-    /// R9: a hint is removed by any confirmation, whatever clock this confirms.
+    /// R9: any confirmation removes a hint, even if it confirms an older clock.
     DropMarkerUnseen = "drop-marker-unseen",
     /// R10: a held copy is deleted because its target seems to have left.
     DropCopyForDeparted = "drop-copy-for-departed",
@@ -85,9 +85,9 @@ faults! {
     NeverWaitForRepair = "never-wait-for-repair",
     /// A fallback without a copy of the key counts towards `r`.
     CountFallbackNotFound = "count-fallback-notfound",
-    /// R8: a replica that is filling counts towards `r`.
+    /// R8: a replica that is rebuilding counts towards `r`.
     CountRebuilding = "count-filling",
-    /// R8: a replica that recovers its data considers itself complete after a comparison with one other primary.
+    /// R8: a rebuilding replica considers itself complete after a comparison with only one other primary.
     RebuildFromOne = "fill-from-one",
     /// R15: an acceptor forgets its promises.
     ForgetfulAcceptor = "forgetful-acceptor",
@@ -162,7 +162,7 @@ impl FromStr for Fault {
 
 static SWITCHED_ON: AtomicU8 = AtomicU8::new(u8::MAX);
 
-/// Makes this process make that mistake from now on, and no other.
+/// From now on this process has this fault, and no other.
 ///
 /// # Panics
 /// In a release build, which has no faults.
@@ -173,7 +173,7 @@ pub fn switch_on(fault: Fault) {
     SWITCHED_ON.store(fault as u8, Ordering::SeqCst);
 }
 
-/// Whether this process makes that mistake.
+/// Whether this process has this fault.
 pub fn is_on(fault: Fault) -> bool {
     cfg!(debug_assertions) && SWITCHED_ON.load(Ordering::Relaxed) == fault as u8
 }

@@ -1,21 +1,21 @@
-//! The get machine: from the replies of replicas to one merged object, and to replicas that agree (Dynamo, section
-//! 4.5).
+//! The get machine merges the replies of replicas into one object, and repairs the replicas that are behind (Dynamo,
+//! section 4.5).
 //!
 //! 1. The coordinator asks all primaries at once ([`Action::Ask`]). If a nearby fallback holds hints for a primary,
 //!    this primary lacks writes (R8). Then the fallback is asked as well, and the primary counts only when the other
 //!    nodes have replied or are overdue.
 //! 2. If a primary is considered dead, fails or is slow, the next fallback is asked. A "not found" counts only from a
-//!    primary. The reply of a replica that is filling is merged but does not count; a fallback is asked in its place if
-//!    the quorum needs it.
+//!    primary. The reply of a rebuilding replica is merged but does not count. A fallback is asked in place of that
+//!    replica if the quorum needs it.
 //! 3. The client gets the merged object when the read quorum is met ([`Action::Answer`]). If the quorum becomes
-//!    impossible, the read fails as soon as the nodes within their usual delay have replied, so its report says what
-//!    they have. It fails at the deadline at the latest.
+//!    impossible, the read still waits for the nodes that are not yet slow, so that its report can show what they hold.
+//!    Then it fails, at the deadline at the latest.
 //! 4. Read repair: when every attempt has ended, each replica that replied with less than the merged object is sent
-//!    this object ([`Action::Repair`]). A fallback without a copy is not given one.
+//!    this object ([`Action::Repair`]). A fallback without a copy is not repaired.
 //! 5. A read with `wait_for_repair` is answered only when a quorum holds the result, so a later read with the same
 //!    quorum cannot return less. While the ring changes, a quorum of each layout that is written has to hold it. Such a
-//!    read starts its repairs when its quorum has replied and the other replicas have had as much time again. Replicas
-//!    that reply or are repaired after that still count.
+//!    read starts its repairs after twice the time that its quorum took to reply. Replicas that reply or are repaired
+//!    after that still count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,24 +35,24 @@ use crate::wall::WallTime;
 
 pub use crate::attempt::Candidate;
 
-/// Number of fallbacks that a read asks at most for each primary. A write uses the first fallbacks that are up, so the
-/// others rarely have a copy and only cost time.
+/// The maximum number of fallbacks that a read asks for each primary. A write uses the first fallbacks that are up, so
+/// later fallbacks rarely have a copy, and asking them only costs time.
 const FALLBACKS_PER_PRIMARY: usize = 2;
 
-/// What the coordinator knows at the start of a read. All times are counted from there.
+/// What the coordinator knows at the start of a read. All durations count from that start.
 #[derive(Debug, Clone)]
 pub struct GetPlan {
-    /// The primaries in all layouts that are written. Those that are not primaries in the layout that reads use reply
-    /// as [`ReplicaState::Rebuilding`].
+    /// The primaries of all layouts that are written. A node that is not a primary in the layout for reads replies as
+    /// [`ReplicaState::Rebuilding`].
     pub primaries: Vec<Candidate>,
     pub fallbacks: Vec<Candidate>,
     /// Primaries for which another node holds hints.
     pub hinted: Vec<HintHolder>,
-    /// In the layout that reads use.
+    /// The quorum in the layout that reads use.
     pub quorum: Quorum,
     pub wait_for_repair: bool,
-    /// Of a read that waits for its repair: the quorums in the other layouts. There are none unless the ring changes
-    /// (R16).
+    /// The quorums in the other layouts, which a read that waits for its repair also needs. Empty unless the ring is
+    /// changing (R16).
     pub repair_quorums: Vec<LayoutQuorum>,
     pub deadline: Duration,
     /// The wall-clock time of the read, for values that expire.
@@ -72,8 +72,8 @@ pub struct HintHolder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
     Complete,
-    /// It may lack acknowledged writes: its directory is new, part of its data was quarantined, or it becomes a primary
-    /// with the next layout.
+    /// The replica may lack acknowledged writes: its directory is new, part of its data was quarantined, or it becomes
+    /// a primary only with the next layout.
     Rebuilding,
 }
 
@@ -116,7 +116,7 @@ pub enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether the quorum was met. The object is the merge of all replies in any case.
+    /// Whether the quorum was met. Either way, `object` is the merge of all replies.
     pub met: bool,
     pub object: Object,
     /// The replicas that count towards the quorum. If the read waits for its repair, only those that hold the result.
@@ -181,14 +181,13 @@ impl GetMachine {
             Event::Tick => {}
         }
         self.advance(now, &mut actions);
-        // At every step, because an event may come instead of the tick that was due.
+        // Check at every step, because another event may arrive instead of the tick that was due.
         self.check_delays(now, &mut actions);
         self.advance(now, &mut actions);
         actions
     }
 
-    /// When the machine needs its next [`Event::Tick`] if nothing else happens before. This can be in the past if time
-    /// has passed since the last step.
+    /// When the machine needs its next [`Event::Tick`], unless another event comes first. The time may lie in the past.
     pub fn next_wake(&self, now: Duration) -> Option<Duration> {
         let last_step = now.min(self.last_step);
         let attempts = self.attempts.next_wake(last_step, self.plan.give_up_after);
@@ -237,7 +236,7 @@ impl GetMachine {
         if self.phase == Phase::Reading {
             self.merged.merge(&object);
         } else {
-            // Too late for the result, but not for a repair.
+            // The reply is too late for the result, but the replica can still be repaired.
             self.repair_if_stale(&reply, actions);
         }
         self.replies.push(reply);
@@ -297,8 +296,8 @@ impl GetMachine {
         is_possible || self.attempts.iter().any(|attempt| self.is_awaited(attempt, now))
     }
 
-    /// If a quorum needs them, asks fallbacks in place of replicas that have replied and do not count, or whose repair
-    /// failed.
+    /// Asks fallbacks in place of replicas whose reply does not count or whose repair failed, but only if a quorum
+    /// needs them.
     fn replace_useless_replicas(&mut self, now: Duration, actions: &mut Vec<Action>) {
         while self.needs_more_fallbacks() {
             let useful: BTreeSet<NodeId> = self.useful().map(|attempt| attempt.node).collect();
@@ -318,7 +317,8 @@ impl GetMachine {
             && self.can_be_held_in_other_layouts(more)
     }
 
-    /// Whether the quorum is met by replicas that are not known to lack writes, or no better quorum is to be expected.
+    /// Whether the quorum is met, and waiting would not improve it. Waiting can improve a quorum that relies on a
+    /// replica that is known to lack writes.
     fn may_answer(&self, now: Duration) -> bool {
         let known_stale: BTreeSet<NodeId> = self.plan.hinted.iter().map(|hinted| hinted.primary).collect();
         let others_ended = self.attempts.iter().all(|a| known_stale.contains(&a.node) || !self.is_awaited(a, now));
@@ -334,8 +334,8 @@ impl GetMachine {
             || (self.plan.quorum.is_met(self.up_to_date()) && self.plan.repair_quorums.iter().all(is_met))
     }
 
-    /// Whether the repairs can start: a replica lacks part of the result, and every attempt has ended, or the read waits
-    /// for its repair and has waited long enough for the others.
+    /// Whether the repairs can start. Some replica must lack part of the result. Also, every attempt must have ended,
+    /// unless the read waits for its repair and has already waited long enough for the other replicas.
     fn can_begin_repairs(&self, now: Duration) -> bool {
         let waits_only_for_repair = self.waits_only_for_repair(now);
         let late = self.repair_time().is_some_and(|at| now >= at);
@@ -343,7 +343,8 @@ impl GetMachine {
             .attempts
             .iter()
             .all(|a| !a.is_pending() || (waits_only_for_repair && (late || !self.is_awaited(a, now))));
-        // Repairs make the result final. As long as none is needed, a further reply still becomes part of it.
+        // Starting the repairs makes the result final. As long as no repair is needed, further replies are still merged
+        // into the result.
         settled && self.has_to_repair() && (self.answered || self.may_answer(now))
     }
 
@@ -377,8 +378,8 @@ impl GetMachine {
         }
     }
 
-    /// The role in which a replica has to be repaired, if it does. A fallback without a copy has no obligations, and a
-    /// repair would create one.
+    /// The role in which a replica has to be repaired; none if it needs no repair. A fallback without a copy is not
+    /// repaired, because it would then have a hint to deliver.
     fn to_be_repaired_as(&self, reply: &Reply) -> Option<Role> {
         let role = self.attempts.iter().find(|attempt| attempt.node == reply.from).map(|attempt| attempt.role);
         role.filter(|role| self.is_stale(reply) && (*role == Role::Primary || !reply.clock.is_empty()))
@@ -402,7 +403,7 @@ impl GetMachine {
         }
         self.answered = true;
         if !met && self.phase == Phase::Reading {
-            // Without a quorum nothing is repaired. The next read that meets its quorum does it.
+            // Without a quorum nothing is repaired. The next read that meets its quorum repairs the replicas.
             self.phase = Phase::Done;
         }
         let counted = if self.plan.wait_for_repair { self.up_to_date() } else { self.counted() };
@@ -428,7 +429,7 @@ impl GetMachine {
         tally(self.counting())
     }
 
-    /// The counting attempts without those whose repair failed.
+    /// The attempts that count, except those whose repair failed.
     fn useful(&self) -> impl Iterator<Item = &Attempt> {
         self.counting().filter(|attempt| !self.plan.wait_for_repair || !matches!(attempt.repair, Repair::Failed(_)))
     }
@@ -437,7 +438,7 @@ impl GetMachine {
         tally(self.useful())
     }
 
-    /// The counting attempts whose replicas hold the result.
+    /// The attempts that count and whose replicas hold the result.
     fn up_to_date(&self) -> Tally {
         tally(self.counting().filter(|attempt| self.is_holder(attempt)))
     }

@@ -42,15 +42,16 @@ macro_rules! hex_id {
 }
 
 hex_id! {
-    /// A member of a cluster. Stays the same across restarts.
+    /// Identifies a member of a cluster. It stays the same across restarts.
     NodeId, u64, "16"
 }
 hex_id! {
-    /// One unbroken life of a data directory. A wiped or repaired directory gets a new id.
+    /// Identifies a data directory for as long as its contents are unbroken. A wiped or repaired directory gets a new
+    /// id.
     DirectoryId, u64, "16"
 }
 hex_id! {
-    /// A cluster, drawn by `cluster init`. Nodes of different clusters never exchange data.
+    /// Identifies a cluster. `cluster init` draws it. Nodes of different clusters never exchange data.
     ClusterId, u64, "16"
 }
 hex_id! {
@@ -59,15 +60,15 @@ hex_id! {
     Birth, u64, "16"
 }
 hex_id! {
-    /// A write, drawn by the client. Retries carry the same id.
+    /// Identifies a write. The client draws it, and retries carry the same id.
     RequestId, u128, "32"
 }
 hex_id! {
-    /// An access token. The id is not secret: it names the token in listings and revokes it.
+    /// Identifies an access token. The id is not secret: listings show it, and a revocation names it.
     TokenId, u64, "16"
 }
 hex_id! {
-    /// A change of users or roles, drawn by the node that makes it.
+    /// Identifies a change of users or roles. The node that makes the change draws it.
     ChangeId, u64, "16"
 }
 
@@ -87,12 +88,12 @@ pub struct Run {
 /// How a node's run compares with the run that a peer remembers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunVerdict {
-    /// Later than the remembered run, or the first one: the peer records it.
+    /// The run is later than the remembered run, or the peer remembers none. The peer records it.
     Newer,
     /// The remembered run itself: the node has reconnected.
     Known,
-    /// Not later than the remembered run, or not its successor although it has the next number: the directory is an old
-    /// copy.
+    /// The directory is an old copy. Either the run is not later than the remembered run, or it has the next number but
+    /// the wrong nonce.
     OldCopy,
 }
 
@@ -113,9 +114,9 @@ impl Run {
         }
     }
 
-    /// Whether the directory was copied and both copies have been started: the two runs cannot follow each other. A
-    /// later run may belong to either copy, so none is trusted. A run with a lower counter proves nothing, since its
-    /// hello may have been delayed.
+    /// Whether the directory was copied and both copies have been started, so that neither run can follow from the
+    /// other. A later run may belong to either copy, so no later run is trusted. A run with a lower counter proves
+    /// nothing, because its hello may have been delayed.
     pub fn has_forked_from(&self, known: &Run) -> bool {
         let is_same_start = self.counter == known.counter && self.nonce != known.nonce;
         let is_next = self.counter == known.counter + 1;
@@ -156,7 +157,8 @@ mod tests {
         assert_eq!(run(3, 7).judge(Some(&run(4, 7))), RunVerdict::OldCopy);
     }
 
-    /// Nodes of different builds check each other's runs. If this fails, every restart would look like an old copy.
+    /// Nodes of different builds check each other's runs. If the nonce changed, every restart would look like an old
+    /// copy.
     #[test]
     fn the_nonce_of_the_next_start_is_frozen() {
         assert_eq!(Run::nonce_after(None, 7), 7);

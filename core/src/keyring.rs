@@ -1,13 +1,13 @@
-//! The keys of a cluster for one purpose. Several are accepted and one is used, so a key can be replaced while the
+//! The keys of a cluster for one purpose. Nodes accept several keys and use one, so a key can be replaced while the
 //! cluster runs:
 //!
 //! 1. [`Keyring::add`] makes the next generation. Nodes accept it, but do not use it yet.
-//! 2. Once every node has it, [`Keyring::switch_to`] puts it in use.
+//! 2. Once every node has the new key, [`Keyring::switch_to`] puts it in use.
 //! 3. Once every node uses it, [`Keyring::retire_older`] drops the earlier generations.
 //!
-//! Any node takes these steps alone, and [`Keyring::merge`] spreads them. The generation in use and the oldest accepted
-//! one only grow, so an old copy undoes no step. Of two keys of one generation the earlier one wins, so a joining node
-//! gives up its own key for the cluster's.
+//! Any node can take these steps on its own, and [`Keyring::merge`] spreads them. The generation in use and the oldest
+//! accepted generation only grow, so merging an old copy undoes no step. If two keys have the same generation, the
+//! older key wins. So a joining node replaces its own key with the cluster's key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::wall::WallTime;
 
-/// Keys that are accepted at once. A further one retires the oldest.
+/// The maximum number of keys that are accepted at once. Adding another key retires the oldest.
 pub const MAX_KEYS: usize = 8;
 
 /// 256 random bits. `Debug` leaves them out.
@@ -76,11 +76,11 @@ pub struct KeyringSummary {
 #[serde(try_from = "UncheckedKeyring")]
 pub struct Keyring {
     in_use: Generation,
-    /// Consecutive generations, with the one in use among them.
+    /// The accepted keys. Their generations are consecutive and include the generation in use.
     keys: BTreeMap<Generation, DatedKey>,
 }
 
-/// The order decides between two keys of one generation.
+/// Of two keys with the same generation, the smaller `DatedKey` wins a merge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct DatedKey {
     made: WallTime,
@@ -139,8 +139,8 @@ impl Keyring {
         *self != before
     }
 
-    /// Adds the generation after the one in use, and returns it. If it exists already, its key stays: so an interrupted
-    /// rotation can be repeated.
+    /// Adds the generation after the one in use, and returns it. If that generation already exists, its key is kept, so
+    /// that an interrupted rotation can be repeated.
     pub fn add(&mut self, key: SecretKey, made: WallTime) -> Generation {
         let next = Generation(self.in_use.0.saturating_add(1));
         self.keys.entry(next).or_insert(DatedKey { made, key });

@@ -59,7 +59,7 @@ pub struct Member {
 /// The settings of a bucket that affect placement or the meaning of its data (R1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketRules {
-    /// None for as many as the cluster keeps; otherwise at most that many.
+    /// The number of replicas, which cannot exceed the cluster's. None means the cluster's number.
     pub replicas: Option<ReplicaCount>,
     pub mode: SiblingMode,
 }
@@ -123,7 +123,8 @@ pub struct Layout {
     buckets: BTreeMap<BucketName, BucketRules>,
 }
 
-/// A layout as it is decoded. An adopted layout stays for good, so a contradictory one has to be rejected here.
+/// A layout that was decoded but not yet checked. An adopted layout is permanent, so a contradictory layout has to be
+/// rejected during decoding.
 #[derive(Deserialize)]
 struct UncheckedLayout {
     version: LayoutVersion,
@@ -233,7 +234,8 @@ impl Layout {
         Layout { version: LayoutVersion(1), cluster, parent: None, members, ..self.clone() }
     }
 
-    /// The layout for a client that may not know all buckets. Its checksum differs if a bucket is left out.
+    /// The layout with only the rules of the buckets that a client may see. Its checksum differs if a bucket is left
+    /// out.
     #[must_use]
     pub fn with_rules_of(&self, keep: impl Fn(&BucketName) -> bool) -> Layout {
         let mut layout = self.clone();
@@ -258,7 +260,7 @@ impl Layout {
         self.partitions
     }
 
-    /// The number of replicas in the cluster, if it has enough members.
+    /// The configured number of replicas. A cluster with fewer members keeps fewer.
     pub fn replicas(&self) -> ReplicaCount {
         self.replicas
     }
@@ -342,7 +344,7 @@ impl Layout {
         let mut met: Vec<bool> = self.members.iter().map(|member| primaries.contains(&member.node)).collect();
         let (before, after) = self.primaries.split_at(usize::from(start.0));
         let clockwise = after.iter().chain(before).flatten().map(|index| usize::from(*index));
-        // A member that is too light to hold a partition can still be a fallback.
+        // A member whose weight is too low to get any partition can still be a fallback.
         let new = clockwise.chain(0..self.members.len()).filter(|index| !std::mem::replace(&mut met[*index], true));
         new.take(self.members.len() - primaries.len()).map(|index| self.members[index].node).collect()
     }

@@ -1,16 +1,16 @@
-//! Metadata: named texts that are stored with a value, such as its content type.
+//! Metadata: named text fields that are stored with a value, such as its content type.
 //!
-//! It is encoded as one line `name:value` for each field, ascending by name. So a later release can add names without a new
-//! format, and a record shares the memory of its metadata like that of its values.
+//! Metadata is encoded as one line `name:value` for each field, ascending by name. So new names need no new format, and
+//! a decoded record can refer to its metadata without copying it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Longest encoded metadata. HTTP clients accept about twice as many bytes of headers.
+/// The maximum size of encoded metadata. HTTP clients accept about twice as many bytes of headers.
 pub const MAX_METADATA_BYTES: usize = 8 << 10;
-/// Most fields of one value. HTTP clients accept 100 headers.
+/// The maximum number of fields of one value. HTTP clients accept 100 headers.
 pub const MAX_FIELDS: usize = 64;
 
 /// The media type of the value.

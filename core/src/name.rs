@@ -13,7 +13,7 @@ use crate::token::Token;
 pub const MAX_LABEL_BYTES: usize = 63;
 /// Longest bucket name, in bytes.
 pub const MAX_BUCKET_BYTES: usize = 255;
-/// Longest name of a bucket that clients can write to. Buckets from before this limit may have longer names.
+/// Longest name of a bucket that clients can write to. Stored data may contain longer names, which stay readable.
 pub const MAX_WRITTEN_BUCKET_BYTES: usize = 128;
 /// Longest name of a user, in bytes.
 pub const MAX_USER_BYTES: usize = 128;
@@ -100,11 +100,11 @@ checked_string! {
     BucketName, is_bucket, InvalidName, |_| InvalidName::Bucket
 }
 checked_string! {
-    /// A person or a program that logs in. Most email addresses fit.
+    /// The name of a person or a program that authenticates. Most email addresses are valid names.
     UserName, is_user, InvalidUserName, |_| InvalidUserName
 }
 checked_string! {
-    /// A named set of grants.
+    /// The name of a set of permissions.
     RoleName, is_label, InvalidName, InvalidName::Label
 }
 
@@ -150,7 +150,7 @@ impl TryFrom<&str> for BucketType {
 const ROOT: &str = "root";
 
 impl UserName {
-    /// The user that always exists and has all rights. It logs in by certificate only.
+    /// The user that always exists and has all permissions. It authenticates by certificate only.
     pub fn root() -> UserName {
         UserName(ROOT.to_owned())
     }
@@ -176,8 +176,8 @@ fn is_user(text: &str) -> bool {
     (1..=MAX_USER_BYTES).contains(&text.len()) && text.chars().all(allowed)
 }
 
-/// The full name of an object: a bucket, and a key in it. Clones share the name and its token, because each step of a
-/// request needs them.
+/// The full name of an object: a bucket, and a key in that bucket. Clones are cheap and share the precomputed token,
+/// because each step of a request needs the name and the token.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(from = "KeyParts")]
 pub struct ObjectKey(Arc<HashedKey>);

@@ -5,9 +5,9 @@
 //! that the object has seen. A dot that is covered and belongs to no sibling was superseded. The merge follows from
 //! this:
 //!
-//! 1. A sibling that both objects have stays.
-//! 2. A sibling that only one of them has stays if the clock of the other does not cover it, and was superseded
-//!    otherwise.
+//! 1. If both objects have a sibling, it stays.
+//! 2. If only one object has a sibling, the other object's clock decides. If that clock covers the sibling's dot, the
+//!    sibling was superseded and is dropped. Otherwise it stays.
 //!
 //! A sibling can have an expiry time (R12). Readers compare it with the time of day ([`crate::expiry`]), and nothing that
 //! is stored changes, so replicas whose wall clocks differ hold the same objects. Once all siblings have expired, the
@@ -63,17 +63,17 @@ impl Sibling {
 /// Why an object can be deleted for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GcReason {
-    /// It has only tombstones. `since` is the timestamp of the last write.
+    /// The object has only tombstones. `since` is the timestamp of the last write.
     Deleted { since: Hlc },
-    /// Its last value expires at this time.
+    /// The object's last value expires at this time.
     Expires { at: WallTime },
 }
 
-/// What a reader has seen of an object. Its next write supersedes this.
+/// What a reader has seen of an object. The reader's next write supersedes these versions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CausalContext {
     pub clock: Clock,
-    /// The youngest requests that the clock covers, including those of siblings.
+    /// The most recent requests that the clock covers, including the requests of siblings.
     pub requests: RequestRing,
 }
 
@@ -101,7 +101,7 @@ pub struct Object(Arc<ObjectParts>);
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct ObjectParts {
     clock: Clock,
-    /// Ascending by dot. Most objects have one.
+    /// Ascending by dot. Most objects have exactly one sibling.
     #[serde(deserialize_with = "crate::codec::short_list")]
     siblings: SmallVec<[Sibling; 1]>,
     requests: RequestRing,
@@ -113,7 +113,7 @@ impl Serialize for Object {
     }
 }
 
-/// An object that no writes and merges can produce.
+/// Why a decoded object is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidObject {
     #[error("an object's siblings are out of order")]
@@ -183,7 +183,8 @@ impl Object {
         siblings.extend(other.siblings().iter().filter(|s| !clock.covers(&s.dot)).cloned());
         siblings.sort_by_key(|sibling| sibling.dot);
         clock.merge(other.clock());
-        // The requests of siblings that are gone are in the ring of the object that had superseded them.
+        // A sibling that was dropped above needs no new trace: the object that superseded it already has the trace in
+        // its ring.
         requests.merge(&other.0.requests);
     }
 
@@ -192,8 +193,8 @@ impl Object {
         self.seen_up_to(self.0.clock.clone())
     }
 
-    /// What a reader has seen at that time: everything, except values that only a wrong clock may hide. Later siblings
-    /// of the same history are left out with them, since a clock has no gaps.
+    /// What a reader has seen at this time. The result leaves out values that may be hidden only because this node's
+    /// clock is wrong. It also leaves out later siblings of the same history, because a clock has no gaps.
     pub fn seen_at(&self, time: &ExpiryTime) -> CausalContext {
         let mut clock = self.0.clock.clone();
         self.siblings().iter().filter(|sibling| time.doubts(sibling)).for_each(|hidden| clock.remove_from(&hidden.dot));
@@ -208,7 +209,8 @@ impl Object {
         CausalContext { clock, requests }
     }
 
-    /// Replaces the siblings that `seen` covers by a new one. The caller has minted its dot for this object.
+    /// Replaces the siblings that `seen` covers with a new sibling. The caller has minted the new sibling's dot for
+    /// this object.
     pub(crate) fn supersede(&mut self, seen: &CausalContext, sibling: Sibling) {
         let ObjectParts { clock, siblings, requests } = self.parts_mut();
         siblings.iter().filter(|old| seen.clock.covers(&old.dot)).for_each(|old| requests.add(old.trace()));
@@ -233,8 +235,8 @@ impl Object {
         kind.visible(self, now)
     }
 
-    /// Whether the key was written and has no value now. A reader gets a context then, which its next write should
-    /// carry.
+    /// Whether the key was written and has no value now. A reader of such a key gets a context, which its next write
+    /// should carry.
     pub fn is_deleted(&self, kind: ValueKind, now: WallTime) -> bool {
         !self.is_unwritten() && self.present(kind, now).is_empty()
     }
@@ -264,7 +266,8 @@ impl Object {
         outline
     }
 
-    /// Whether any sibling has a value at time `now`. If all objects of a key have none, neither has their merge.
+    /// Whether any sibling has a value at time `now`. If this is false for every copy of a key, it is also false for
+    /// their merge.
     pub fn may_be_present(&self, now: WallTime) -> bool {
         self.siblings().iter().any(|sibling| sibling.is_live(now))
     }
@@ -274,14 +277,14 @@ impl Object {
         &self.0.requests
     }
 
-    /// The attempt of the same write that expires last.
+    /// Of all siblings that are attempts of the same write as `of`, the sibling that expires last.
     pub(crate) fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
         let is_attempt = |s: &&Sibling| (s.request, s.value_hash) == (of.request, of.value_hash);
         let lifetime = |s: &Sibling| (s.value.until().is_none(), s.value.until());
         self.siblings().iter().filter(is_attempt).max_by_key(|s| (lifetime(s), s.dot)).unwrap_or(of)
     }
 
-    /// The object as it is sent to another replica: a copy of it.
+    /// The object to send to another replica. It is an exact copy, unless a deliberate fault is on.
     pub fn as_sent(&self) -> Object {
         let mut sent = self.clone();
         if fault::is_on(Fault::ClockAheadOfSiblings) && sent.siblings().len() > 1 {

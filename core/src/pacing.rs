@@ -1,13 +1,13 @@
 //! The rate of background work, which gives way to requests.
 //!
-//! Handoff and copies use the capacity that requests leave over, without anybody having to measure the disk or the
-//! processor. The method is that of LEDBAT (RFC 6817):
+//! Handoff and copies use the capacity that requests leave over, without anybody having to measure the disk or the CPU.
+//! The method is that of LEDBAT (RFC 6817):
 //!
 //! 1. The node measures how long its own part of each read and write takes ([`Pacing::note`]).
 //! 2. At the end of each [`WINDOW`] it compares the mean with the base: the lowest mean of a window in the last ten
 //!    minutes.
-//! 3. Delay above the base is caused by other work. If it exceeds the allowance the rate falls at once, otherwise it
-//!    rises slowly.
+//! 3. Any delay above the base is attributed to background work. If this delay exceeds the allowance, the rate falls at
+//!    once. Otherwise the rate rises slowly.
 //! 4. The rate never falls below [`LEAST_SHARE`] of the maximum, because background work has to finish too.
 //!
 //! As in LEDBAT, a base that was measured during background work is too high. It is corrected as soon as that work
@@ -20,13 +20,13 @@ use std::time::Duration;
 pub const LEAST_SHARE: f64 = 1.0 / 8.0;
 /// Period over which delays are averaged.
 pub const WINDOW: Duration = Duration::from_millis(200);
-/// A window with fewer delays than this is extended by the next.
+/// A window with fewer measured delays than this is combined with the next window.
 const MIN_DELAYS: u32 = 5;
-/// Requests may take twice as long as without background work, or this much longer.
+/// Background work may double the time that requests take, or add this much time, whichever is more.
 const MIN_ALLOWANCE: Duration = Duration::from_millis(2);
 /// The minimum number of windows from a rate of zero to the maximum.
 const WINDOWS_TO_RISE: f64 = 25.0;
-/// The base is the minimum over this many periods. Older measurements are outdated.
+/// The length of a period. The base is the lowest mean of the last `PERIODS` periods.
 const PERIOD: Duration = Duration::from_secs(60);
 const PERIODS: usize = 10;
 
@@ -51,7 +51,7 @@ pub struct Pacing {
 /// The delays of reads, or of writes.
 #[derive(Debug, Clone, Default)]
 struct Delays {
-    /// Of the current window.
+    /// The sum of the delays in the current window.
     sum: Duration,
     count: u32,
     /// The lowest mean of the windows of each period, by the period's number.
@@ -97,8 +97,8 @@ impl Pacing {
 }
 
 impl Delays {
-    /// Ends the window. Returns the unused share of the allowed delay, which is negative if the delay was exceeded;
-    /// none if there are too few delays.
+    /// Ends the window. Returns the unused share of the allowed delay, which is negative if the allowance was exceeded.
+    /// Returns none if the window has too few delays.
     fn close(&mut self, now: Duration) -> Option<f64> {
         if self.count < MIN_DELAYS {
             return None;

@@ -10,8 +10,8 @@
 //!    them, or with its own value if there is none. An acceptor accepts the value unless it has promised a later ballot
 //!    ([`Vote::accept`]).
 //! 3. **Chosen.** A value that a majority has accepted is chosen for good: every later proposer meets an acceptor that
-//!    knows it, and continues with it. So the commit of one operator can end with the plan of another. The commit
-//!    reports this.
+//!    knows it, and continues with it. So one operator's commit can end up applying another operator's plan, and the
+//!    commit then says so.
 //!
 //! An acceptor makes its [`Vote`] durable before it replies. An acceptor that has lost its vote must not reply again,
 //! since a majority relies on its promises. The caller ensures this: only the registered directory of a member votes,
@@ -26,12 +26,13 @@
 //! excludes the lost members ([`Exclusion`]). Such a *forced* ballot differs from a regular one:
 //!
 //! - It needs all survivors instead of a majority, and is higher than every regular ballot.
-//! - An acceptor that has promised a forced ballot takes part in no regular ballot any more. One that has accepted a
-//!   forced value adopts no other value ([`Vote::may_adopt`]). So once a forced value is chosen, no survivor follows a
-//!   value that the excluded members choose among themselves.
+//! - An acceptor that has promised a forced ballot takes part in no regular ballot any more. An acceptor that has
+//!   accepted a forced value adopts no other value ([`Vote::may_adopt`]). So once a forced value is chosen, no survivor
+//!   follows a value that the excluded members choose among themselves.
 //! - If two forced values can both be adopted, the later one excludes a member that agreed to the earlier one. A
-//!   proposer may meet an earlier forced value that excludes more members than its own, and that may be chosen. It then
-//!   gives up and reports this value, which has to be finished first ([`Action::Bound`]).
+//!   proposer may find an earlier forced value that may have been chosen and that excludes more members than the
+//!   proposer's own value. The proposer then gives up and reports the earlier value, which has to be finished first
+//!   ([`Action::Bound`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,8 @@ use serde::{Deserialize, Serialize};
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 
-/// The number of a proposal, unique because of proposer and nonce. A node that proposes again draws another nonce.
+/// The number of a proposal. The proposer's id and a nonce make it unique. A node that proposes again draws a new
+/// nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ballot {
     pub round: u64,
@@ -122,9 +124,9 @@ impl<V: Clone> Vote<V> {
         self.accepted.as_ref().map(|(_, value)| value)
     }
 
-    /// Whether this acceptor may adopt a value that is reported as chosen. `adopted_by` is a member that has adopted it,
-    /// if known. An acceptor that has accepted a forced value adopts no other, with one exception: if the forced value
-    /// needs the member `adopted_by`, it was not chosen and never will be.
+    /// Whether this acceptor may adopt a value that is reported as chosen. `adopted_by` is a member that has already
+    /// adopted the value, if one is known. An acceptor that has accepted a forced value adopts no other value, with one
+    /// exception: if the forced value needs the agreement of `adopted_by`, it was not chosen and never will be.
     pub fn may_adopt(&self, value: &V, adopted_by: Option<NodeId>) -> bool
     where
         V: PartialEq + Exclusion,
@@ -171,9 +173,10 @@ pub enum Action<V> {
     },
     /// Another proposer is active. Wait for a random time, then send [`Event::Tick`].
     BackOff,
-    /// This value is chosen. Comes once, unless [`Action::Bound`] comes.
+    /// This value is chosen. A proposer ends with either this action or [`Action::Bound`], exactly once.
     Chosen(V),
-    /// The proposer has given up. This forced value may be chosen, and excludes more members than its own.
+    /// The proposer has given up in favour of this forced value, which may have been chosen and excludes more members
+    /// than the proposer's value.
     Bound(V),
 }
 
@@ -185,7 +188,7 @@ enum Phase<V> {
     Done,
 }
 
-/// One proposal, until some value is chosen.
+/// Drives one proposal until some value is chosen.
 #[derive(Debug, Clone)]
 pub struct Proposer<V> {
     acceptors: BTreeSet<NodeId>,
@@ -214,7 +217,7 @@ impl<V: Clone + Exclusion> Proposer<V> {
             Event::Accepted { by, ballot } if ballot == self.ballot => self.accepted(by),
             Event::Overtaken { ballot, promised } if ballot == self.ballot => self.overtaken(promised),
             Event::Tick => self.next_round(),
-            // Replies to an earlier ballot.
+            // These are replies to an earlier ballot.
             Event::Promised { .. } | Event::Accepted { .. } | Event::Overtaken { .. } => Vec::new(),
         }
     }
@@ -297,9 +300,9 @@ impl<V: Clone + Exclusion> Proposer<V> {
     }
 }
 
-/// The latest forced value among the promises that excludes at least the members in `excluded` and may be chosen. It
-/// may be chosen if every member that it needs was asked and has accepted it, or a later value. Other forced values
-/// need a member that is excluded now.
+/// The latest forced value among the promises that excludes at least the members in `excluded` and may be chosen. A
+/// forced value may have been chosen only if every member that it needs was asked and has accepted this value or a
+/// later value. Any other forced value needs a member that is now excluded.
 fn latest_forced_without<'a, V: Exclusion>(
     excluded: &BTreeSet<NodeId>,
     promises: &'a BTreeMap<NodeId, Option<(Ballot, V)>>,

@@ -3,7 +3,8 @@
 //! For any members, weights and zones it guarantees:
 //!
 //! 1. The replicas of a partition are on different nodes.
-//! 2. They are in different zones if there are enough. Otherwise every zone has at least one.
+//! 2. The replicas of a partition are in different zones if there are enough zones. Otherwise every zone has at least
+//!    one replica.
 //! 3. The number of replicas of each node is its share by weight, rounded up or down, as far as 1 and 2 allow.
 //!
 //! The algorithm has two steps:
@@ -15,8 +16,9 @@
 //!    the same two whole numbers until the end, and the algorithm never gets stuck. The same holds for the nodes of a
 //!    zone, whose average is at most one.
 //!
-//! Who is rounded up is random, with a probability in proportion to the remainder. The random numbers come from a hash
-//! of the partition. So each node shares partitions with all others, and its failure loads them evenly.
+//! Which zones and nodes are rounded up is random, with a probability proportional to the remainder. The random numbers
+//! come from a hash of the partition. So each node shares partitions with all others, and the load of a failed node
+//! spreads evenly.
 
 mod rebalance;
 
@@ -62,7 +64,7 @@ impl ZoneQuotas {
     }
 }
 
-/// Assigns the replicas of one partition. `left` counts the partitions to go, including this one.
+/// Assigns the replicas of one partition. `left` is the number of partitions that remain, including this partition.
 fn deal(zones: &mut [ZoneQuotas], left: u64, per_partition: u64, prng: &mut Prng) -> Vec<u16> {
     let rests: Vec<u64> = zones.iter().map(ZoneQuotas::rest).collect();
     let takes = round_average(&rests, left, per_partition, prng);
@@ -151,8 +153,8 @@ fn zone_quotas(members: &[Member], quotas: &[u64]) -> Vec<ZoneQuotas> {
     by_zone(members).into_iter().map(|zone| ZoneQuotas(zone.into_iter().map(quota).collect())).collect()
 }
 
-/// The quota of each member. Where a share has to be rounded, members that already hold more than the whole part are
-/// rounded up.
+/// The quota of each member. If a share has to be rounded, it is rounded up for members that already hold more than its
+/// integer part.
 fn quotas_of(members: &[Member], partitions: u64, per_partition: u64, holds: &[u64]) -> Vec<u64> {
     let weighed = |member: u16| (member, u64::from(members[usize::from(member)].weight));
     let zones: Vec<Vec<(u16, u64)>> =
@@ -164,8 +166,8 @@ fn quotas_of(members: &[Member], partitions: u64, per_partition: u64, holds: &[u
     quotas_of
 }
 
-/// The quota of each member, grouped by zone. `zones` contains pairs of member and weight, the result pairs of member
-/// and quota.
+/// The quota of each member, grouped by zone. `zones` contains pairs of member and weight. The result contains pairs of
+/// member and quota.
 fn quotas(zones: &[Vec<(u16, u64)>], partitions: u64, per_partition: u64, holds: &[u64]) -> Vec<Vec<(u16, u64)>> {
     let zone_count = zones.len() as u64;
     let bounds: Vec<Bounds> =
@@ -184,7 +186,7 @@ fn quotas(zones: &[Vec<(u16, u64)>], partitions: u64, per_partition: u64, holds:
     round(zones, &node_shares, &bounds, partitions * per_partition, holds)
 }
 
-/// A weight, and the least and the most replicas that it may get.
+/// A weight, and the minimum and maximum number of replicas that it may get.
 #[derive(Clone, Copy)]
 struct Bounds {
     weight: u64,
@@ -192,8 +194,8 @@ struct Bounds {
     most: u64,
 }
 
-/// With enough zones, a zone has at most one replica of each partition. Otherwise it has at least one, and at most one
-/// on each of its nodes.
+/// With enough zones, a zone has at most one replica of each partition. With fewer zones, a zone has at least one
+/// replica of each partition, and at most one on each of its nodes.
 fn zone_bounds(nodes: &[(u16, u64)], partitions: u64, per_partition: u64, zones: u64) -> Bounds {
     let weight = nodes.iter().map(|(_, weight)| weight).sum();
     if zones >= per_partition {
@@ -233,9 +235,9 @@ fn shares(bounds: &[Bounds], total: u128) -> Vec<u128> {
     }
 }
 
-/// Rounds the shares to whole numbers with the sum `total`. All are rounded down first. Then those are rounded up whose
-/// members hold more than that, and then those with the largest fractions. Zones below their lower bound are served
-/// first; only rounding down can have put them there.
+/// Rounds the shares to whole numbers with the sum `total`. All shares are rounded down first. The remaining replicas
+/// go first to zones that rounding has put below their lower bound, then to shares whose members already hold more, and
+/// then to the shares with the largest fractions.
 fn round(
     zones: &[Vec<(u16, u64)>],
     shares: &[Vec<u128>],
@@ -324,7 +326,7 @@ mod tests {
         fn without_zones_in_the_way_every_node_holds_its_share_rounded(
             weights in prop::collection::vec(1u32..4, 4..24),
         ) {
-            // Each node its own zone, and no weight so large that a node would need two replicas of a partition.
+            // Each node has its own zone, and no weight is so large that a node would need two replicas of a partition.
             let members: Vec<Member> = weights.iter().enumerate().map(|(i, w)| member(i, i, *w)).collect();
             let total: u64 = weights.iter().map(|w| u64::from(*w)).sum();
             prop_assume!(weights.iter().all(|w| u64::from(*w) * 3 <= total));

@@ -75,12 +75,12 @@ impl LayoutQuorum {
 
 /// A key's primaries in all layouts in effect.
 ///
-/// While the ring changes, a write needs a quorum in each layout. So that a copy counts in every layout, a node that is
-/// not a primary in one of them keeps its copy until a primary of that layout has confirmed it
-/// ([`Primaries::confirmers_of`]). In that layout it counts as a fallback.
+/// While the ring changes, a write needs a quorum in each layout. A node counts as a fallback in each layout in which
+/// it is not a primary. It therefore keeps its copy until a primary of that layout has confirmed the copy
+/// ([`Primaries::confirmers_of`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primaries {
-    /// In each layout that is written, oldest first.
+    /// The primaries in each layout that is written, oldest layout first.
     written: Vec<Vec<NodeId>>,
     /// The index of the layout that reads use.
     read: usize,
@@ -101,7 +101,7 @@ impl Primaries {
         &self.written[self.read]
     }
 
-    /// The primaries of all layouts, those of the layout that reads use first.
+    /// The primaries of all layouts. The primaries of the layout that reads use come first.
     pub fn all(&self) -> Vec<NodeId> {
         let mut all = self.read().to_vec();
         for node in self.written.iter().flatten() {
@@ -117,15 +117,15 @@ impl Primaries {
         self.written.iter().any(|primaries| primaries.contains(&node))
     }
 
-    /// Whether the node's copy is complete as far as reads are concerned. It is not if the node is a primary only in
-    /// layouts that reads do not use.
+    /// Whether reads can rely on the node's copy. They cannot if the node is a primary only in layouts that reads do
+    /// not use.
     pub fn is_read_from(&self, node: NodeId) -> bool {
         self.read().contains(&node) || !self.contains(node)
     }
 
-    /// The primaries that have to confirm the node's copy before the node may delete it. For a node that is no primary
-    /// these are all primaries. For one that is a primary in some layouts only, it is one primary in each of the
-    /// others: the one that it replaces, or that replaces it.
+    /// The primaries that have to confirm the node's copy before the node may delete it. If the node is not a primary
+    /// in any layout, all primaries have to confirm. Otherwise one primary of each other layout has to confirm: the
+    /// primary that the node replaces, or that replaces the node.
     pub fn confirmers_of(&self, node: NodeId) -> BTreeSet<NodeId> {
         if !self.contains(node) {
             return self.written.iter().flatten().copied().collect();
@@ -133,7 +133,8 @@ impl Primaries {
         self.written.iter().filter_map(|primaries| self.counterpart(node, primaries)).collect()
     }
 
-    /// The quorum of a write in each layout. In layouts with fewer replicas it is limited to their number.
+    /// The quorum of a write in each layout. In a layout with fewer replicas, the quorum is limited to that number of
+    /// replicas.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
@@ -149,8 +150,8 @@ impl Primaries {
         written.iter().skip(skipped).map(of).collect()
     }
 
-    /// Pairs the primaries that exist in only one of the two layouts, in order. If the node has no partner, the first
-    /// primary is taken. None if the node is one of these `primaries` itself.
+    /// The node's counterpart among `primaries`. The primaries that exist in only one of the two layouts are paired in
+    /// order, and a node without a partner gets the first primary. None if the node is itself among `primaries`.
     fn counterpart(&self, node: NodeId, primaries: &[NodeId]) -> Option<NodeId> {
         let own = self.written.iter().find(|own| own.contains(&node))?;
         let place = own.iter().filter(|own| !primaries.contains(own)).position(|own| *own == node)?;
@@ -169,7 +170,7 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// `reads` is the list of the layout that reads use, `newest` that of the newest layout.
+    /// `reads` is the preference list in the layout that reads use, and `newest` is the list in the newest layout.
     pub(crate) fn new(primaries: Primaries, reads: PreferenceList, newest: PreferenceList) -> Preference {
         let in_order = newest.primaries.into_iter().chain(newest.fallbacks);
         let fallbacks = in_order.filter(|node| !primaries.contains(*node)).collect();
@@ -196,7 +197,7 @@ impl Preference {
         self.primaries.write_quorums(w, pw)
     }
 
-    /// For a read that waits for its repair: its quorum in the layouts that are written but not read.
+    /// The quorums that a read needs in the layouts that are written but not read, if it waits for its repair.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
@@ -214,8 +215,8 @@ fn copies_in(primaries: &[NodeId]) -> ReplicaCount {
 /// A node that is slower than the fastest by more than this factor is asked last.
 const FAR_SLOWER: u32 = 4;
 
-/// Orders nodes, each given with its usual delay: those that are much slower than the fastest come last, and the others
-/// keep their order. Otherwise several requests in a row would wait for the same slow node.
+/// Moves nodes that are much slower than the fastest node to the end, and keeps the order of the other nodes. Each node
+/// is given with its usual latency. Without this, several requests in a row would wait for the same slow node.
 pub fn slow_ones_last(mut nodes: Vec<(NodeId, Duration)>) -> Vec<NodeId> {
     move_slow_ones_last(&mut nodes);
     nodes.into_iter().map(|(node, _)| node).collect()

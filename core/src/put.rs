@@ -1,21 +1,21 @@
-//! The put machine: from a client's write to an acknowledged write (Dynamo, sections 4.5 and 4.6).
+//! The put machine replicates a client's write until it can be acknowledged (Dynamo, sections 4.5 and 4.6).
 //!
 //! 1. The coordinator applies the write to its own copy and syncs it ([`Action::Coordinate`]).
-//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]): during its sync if its store allows
-//!    that ([`Event::Minted`]), otherwise after it. Primaries that gossip considers dead are included: gossip can be
-//!    wrong, and a connection to a dead node fails quickly.
+//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]). If its store allows it
+//!    ([`Event::Minted`]), this happens during the sync, and otherwise after the sync. Primaries that gossip considers
+//!    dead are included: gossip can be wrong, and a connection to a dead node fails quickly.
 //! 3. If a primary is considered dead, fails or is slow, the next fallback stores the object with a hint for this
 //!    primary. Each node is asked once.
-//! 4. The client gets its answer ([`Action::Answer`]) when the write quorum is met; while the ring changes, when it is
-//!    met in each layout that is written. Until the deadline the answer also waits for the coordinator's sync, because
-//!    the client's next read goes there first.
+//! 4. The client gets its answer ([`Action::Answer`]) when the write quorum is met. While the ring changes, the quorum
+//!    has to be met in each layout that is written. Until the deadline the answer also waits for the coordinator's
+//!    sync, because the client's next read goes there first.
 //! 5. If the quorum becomes impossible, or the deadline passes, the result is [`Verdict::Unknown`], because the copies
-//!    that exist may survive. An impossible write first waits for nodes that are within their usual delay, so that the
-//!    answer can say how many copies there are.
-//! 6. After the answer the machine continues until every attempt has ended, so a primary that fails late gets its hint
-//!    as well. A slow primary gets one only after `give_up_after`, and only if no other node has stored the write in
-//!    its place. After the deadline a fallback that fails is not replaced, because in a ring with many dead nodes this
-//!    could go on for long.
+//!    that exist may survive. Even if the quorum is impossible, the machine first waits for nodes that are not yet
+//!    slow, so that the answer can say how many copies there are.
+//! 6. After the answer the machine continues until every attempt has ended, so a hint is also stored for a primary that
+//!    fails late. For a slow primary, a hint is stored only after `give_up_after`, and only if no other node has stored
+//!    the write in its place. After the deadline a fallback that fails is not replaced, because in a ring with many
+//!    dead nodes this could take a long time.
 
 use std::time::Duration;
 
@@ -28,15 +28,16 @@ use crate::report::{Failure, Outcome, Refusal, ReplicaReport, Role};
 
 pub use crate::attempt::Candidate;
 
-/// What the coordinator knows at the start of a write. All times are counted from there.
+/// What the coordinator knows at the start of a write. All durations count from that start.
 #[derive(Debug, Clone)]
 pub struct PutPlan {
     pub coordinator: NodeId,
-    /// The primaries in all layouts that are written, in order of preference. Includes the coordinator if it is one.
+    /// The primaries in all layouts that are written, in order of preference. Includes the coordinator if it is a
+    /// primary.
     pub primaries: Vec<Candidate>,
-    /// In order of preference; includes the coordinator if it is one.
+    /// The fallbacks in order of preference. Includes the coordinator if it is a fallback.
     pub fallbacks: Vec<Candidate>,
-    /// One for each layout that is written: more than one only while the ring changes (R16).
+    /// One quorum for each layout that is written. There are several only while the ring changes (R16).
     pub quorums: Vec<LayoutQuorum>,
     pub deadline: Duration,
     /// A node that is silent for this long has failed.
@@ -51,8 +52,8 @@ pub enum Event {
     NotCoordinated(Refusal),
     /// The object is durable on this node.
     Stored { by: NodeId },
-    /// The node has not stored the object. From the coordinator itself: its store cannot tell whether the write is
-    /// durable, for instance after a failed sync (R13).
+    /// The node has not stored the object. If the node is the coordinator, its store cannot tell whether the write is
+    /// durable, for example after a failed sync (R13).
     Failed { by: NodeId, failure: Failure },
     /// Time has passed.
     Tick,
@@ -76,16 +77,16 @@ pub enum Verdict {
     Acknowledged,
     /// The quorum is not met, and some replicas may have the write.
     Unknown,
-    /// No replica has it.
+    /// No replica has the write.
     NothingDone(Refusal),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     pub verdict: Verdict,
-    /// The first quorum that is not met, or the first of all.
+    /// The first quorum that is not met. If all are met, the first quorum.
     pub quorum: Quorum,
-    /// The nodes on which the write is durable, as they count for `quorum`.
+    /// The nodes on which the write is durable, counted by their role in the layout of `quorum`.
     pub acknowledged: Tally,
     pub replicas: Vec<ReplicaReport>,
 }
@@ -109,8 +110,8 @@ impl PutMachine {
         (put, vec![Action::Coordinate])
     }
 
-    /// Whether this step may depend on the fallbacks. No step of a healthy write does, and listing them takes longer the
-    /// larger the cluster is. So a caller may start without them, and set them before the first such step.
+    /// Whether this step may need the fallbacks. A healthy write never needs them, and listing them is expensive in a
+    /// large cluster. So a caller may start without fallbacks, and set them before the first step that needs them.
     pub fn may_need_fallbacks(&self, now: Duration, event: &Event) -> bool {
         let is_doubtful = |primary: &Candidate| primary.believed_down || now >= primary.slow_after;
         let is_success = matches!(event, Event::Minted | Event::Coordinated | Event::Stored { .. });
@@ -159,14 +160,13 @@ impl PutMachine {
             Event::Tick => {}
         }
         self.answer_if_decided(now, &mut actions);
-        // At every step, because an event may come instead of the tick that was due.
+        // Check at every step, because another event may arrive instead of the tick that was due.
         self.check_delays(now, &mut actions);
         self.answer_if_decided(now, &mut actions);
         actions
     }
 
-    /// When the machine needs its next [`Event::Tick`] if nothing else happens before. This can be in the past if time
-    /// has passed since the last step.
+    /// When the machine needs its next [`Event::Tick`], unless another event comes first. The time may lie in the past.
     pub fn next_wake(&self, now: Duration) -> Option<Duration> {
         let attempts = self.attempts.next_wake(now.min(self.last_step), self.plan.give_up_after);
         let deadline = (!self.answered).then_some(self.plan.deadline);
@@ -226,12 +226,13 @@ impl PutMachine {
         }
     }
 
-    /// Whether the primary that `node` was asked for has stored the write, or a fallback in its place.
+    /// `node` was asked on behalf of some primary. Whether that primary, or a fallback in its place, has stored the
+    /// write.
     fn is_stored_for_same_primary(&self, node: NodeId) -> bool {
         self.attempts_for_same_primary(node).any(|attempt| attempt.outcome == Outcome::Stored)
     }
 
-    /// Whether a fallback was asked for the primary that `node` was asked for.
+    /// `node` was asked on behalf of some primary. Whether a fallback was asked in place of that primary.
     fn has_fallback(&self, node: NodeId) -> bool {
         self.attempts_for_same_primary(node).any(|attempt| !attempt.is_primary())
     }

@@ -1,5 +1,5 @@
-//! Quorums: how many replicas a request needs. Every [`Quorum`] value can be met, because an impossible one is rejected
-//! when it is made.
+//! Quorums: how many replicas a request needs. Every [`Quorum`] value can be met, because its constructors reject an
+//! impossible quorum.
 
 use std::fmt;
 use std::str::FromStr;
@@ -79,7 +79,7 @@ pub enum Level {
     One,
     Quorum,
     All,
-    /// The setting of the bucket, or else of the node.
+    /// The bucket's setting, or the node's setting if the bucket has none.
     #[default]
     Default,
 }
@@ -93,7 +93,8 @@ impl Level {
         }
     }
 
-    /// The number of nodes for an object with this many replicas. [`Level::Default`] is `default`.
+    /// The number of nodes that this level means for an object with this many replicas. [`Level::Default`] resolves to
+    /// `default`.
     fn resolve(self, field: &'static str, replicas: ReplicaCount, default: u8) -> Result<u8, InvalidQuorum> {
         let asked = match self {
             Level::Count(count) => count,
@@ -154,7 +155,7 @@ impl TryFrom<(u8, u8)> for Quorum {
 }
 
 impl Quorum {
-    /// From `r` and `pr`. `r` defaults to a majority, `pr` to none.
+    /// The read quorum for `r` and `pr`. By default `r` is a majority and `pr` is 0.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy it.
@@ -162,7 +163,7 @@ impl Quorum {
         Quorum::of(("r", r), ("pr", pr), copies)
     }
 
-    /// From `w` and `pw`. `w` defaults to a majority, `pw` to none.
+    /// The write quorum for `w` and `pw`. By default `w` is a majority and `pw` is 0.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy it.
@@ -188,7 +189,7 @@ impl Quorum {
         usize::from(self.replicas)
     }
 
-    /// How many of them have to be primaries.
+    /// How many of the answering nodes have to be primaries.
     pub fn primaries(&self) -> usize {
         usize::from(self.primaries)
     }

@@ -3,17 +3,19 @@
 //! The member starts with a new, empty directory, which an entry of the layout log registers for it. Then:
 //!
 //! 1. It accepts writes at once, and they count towards write quorums.
-//! 2. It compares each of its partitions with every other primary, and copies what it lacks. Every one of them is
-//!    needed: an acknowledged write may be on the lost disk and on only one other.
-//! 3. [`Rebuild`] records the finished comparisons. Until a partition was compared with all other primaries it is
-//!    *filling*: the node counts in no read quorum, serves no listing, and leaves coordination to complete replicas.
+//! 2. It compares each of its partitions with every other primary, and copies what it lacks. All primaries are needed,
+//!    because an acknowledged write may have been only on the lost disk and on one other primary.
+//! 3. [`Rebuild`] records the finished comparisons. A partition is *rebuilding* until it was compared with all other
+//!    primaries. For such a partition the node counts in no read quorum, serves no listing, and leaves coordination to
+//!    complete replicas.
 //!
 //! A comparison counts only if the peer has adopted the epoch in which the new directory was registered. From then on
 //! the peer accepts no write that counted the lost disk, so nothing can be missed. Copies for a new layout rely on the
 //! same fence (R16).
 //!
-//! The other primaries are those of the layout that reads use. Later primaries copy from these. Members that were
-//! declared dead are not waited for. Members that are filling are compared too, because they may have accepted writes.
+//! The other primaries are those of the layout that reads use. The primaries of later layouts copy their data from
+//! them. Members that were declared dead are not waited for. Members that are themselves rebuilding are compared too,
+//! because they may have accepted writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,19 +24,19 @@ use crate::ids::NodeId;
 use crate::ring::Ring;
 use crate::token::Partition;
 
-/// The partitions that are filling, each with the primaries that it was compared with.
+/// The partitions that are rebuilding, each with the primaries that it was already compared with.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rebuild(BTreeMap<Partition, BTreeSet<NodeId>>);
 
 impl Rebuild {
-    /// The start: all partitions of which `node` is a primary. Partitions that it only gains with the next layout are
-    /// copied like by any new primary (R16).
+    /// Starts a rebuild of all partitions of which `node` is a primary. Partitions that the node gains only with the
+    /// next layout are not included, because the ring change copies them (R16).
     pub fn begin(ring: &Ring, node: NodeId) -> Rebuild {
         let own = ring.read().partitions().all().filter(|partition| others(ring, node, *partition).is_some());
         Rebuild(own.map(|partition| (partition, BTreeSet::new())).collect())
     }
 
-    /// As it was stored.
+    /// Restores a rebuild from its stored state.
     pub fn from_parts(compared: BTreeMap<Partition, BTreeSet<NodeId>>) -> Rebuild {
         Rebuild(compared)
     }
@@ -43,17 +45,17 @@ impl Rebuild {
         self.0.contains_key(&partition)
     }
 
-    /// The partitions that are filling, in ascending order.
+    /// The partitions that are rebuilding, in ascending order.
     pub fn partitions(&self) -> impl Iterator<Item = Partition> {
         self.0.keys().copied()
     }
 
-    /// The primaries with which a partition was compared; none if the partition is not filling.
+    /// The primaries with which a partition was compared; none if the partition is not rebuilding.
     pub fn compared(&self, partition: Partition) -> Option<&BTreeSet<NodeId>> {
         self.0.get(&partition)
     }
 
-    /// The primaries with which each partition has still to be compared.
+    /// For each partition, the primaries that it still has to be compared with.
     pub fn left(&self, ring: &Ring, node: NodeId) -> BTreeMap<Partition, BTreeSet<NodeId>> {
         let left = self.0.iter().map(|(partition, compared)| {
             let others = others(ring, node, *partition).unwrap_or_default();

@@ -1,14 +1,15 @@
-//! Which directory may take the place of a member's registered one (R3, R15).
+//! Decides when a new data directory may replace a member's registered directory (R3, R15).
 //!
 //! The cluster knows a member by its name, and its data directory by an id. A member that has lost its disk comes back
-//! with a new directory. So does a stranger that was started with a copy of the member's configuration, and the member
-//! itself while its disk is not mounted. Nobody can tell these apart. If such a directory were registered at once, the
-//! member would be excluded with all its data when it returns from a restart.
+//! with a new directory. But a new directory can also belong to a stranger that was started with a copy of the member's
+//! configuration, or to the member itself while its disk is not mounted. The cluster cannot tell these cases apart. If
+//! such a directory were registered at once, the member would be excluded with all its data when it returns from a
+//! restart.
 //!
-//! So a new directory waits until the registered one has been away for longer than maintenance takes, or until an
-//! operator confirms it ([`Claim`]). If a stranger was registered by mistake, an operator can give the place back to the
-//! old directory. It returns under a new id with its data, except for partitions in which tombstone GC continued without
-//! it ([`replaced_in`]).
+//! So a new directory waits until the registered directory has been away for longer than maintenance takes, or until an
+//! operator confirms the replacement ([`Claim`]). If a stranger was registered by mistake, an operator can give the
+//! place back to the old directory. The old directory returns under a new id with its data, except for partitions in
+//! which tombstone GC continued without it ([`replaced_in`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::layout::Member;
 use crate::name::Zone;
 use crate::ring::{Epoch, LogDecree, LogEntry, Ring};
 
-/// On what grounds a directory asks for a member's place.
+/// Why a directory asks for a member's place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
     /// The member itself asks, because its registered directory must not serve any more.
@@ -27,23 +28,23 @@ pub enum Claim {
     Newcomer,
     /// A newcomer that an operator has confirmed: the registered directory is lost.
     Confirmed,
-    /// An operator gives up the registered directory, although it may be in use.
+    /// An operator gives up the registered directory, even though that directory may be in use.
     TakenBack,
 }
 
 /// What a member knows of the directory that would be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
-    /// A node may still serve with it.
+    /// A node may still be running on the directory.
     pub may_be_alive: bool,
-    /// How long it has been away, at least.
+    /// A lower bound on how long the directory has been away.
     pub away: Duration,
 }
 
 /// Why a directory does not get the place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotNow {
-    /// Two nodes with one identity would lose each other's writes.
+    /// The registered directory may be in use. Two nodes with one identity would lose each other's writes.
     Alive,
     /// The registered directory may come back. After this time it counts as lost.
     TooEarly { left: Duration },
@@ -81,8 +82,8 @@ pub fn witnesses_since(log: &[LogEntry], epoch: Epoch, node: NodeId) -> BTreeSet
     others.filter(|other| before.directory_of(*other) == now.directory_of(*other)).collect()
 }
 
-/// The epoch in which another directory replaced a member's `directory`; none if that was its `successor`. From then on
-/// tombstone GC continued without `directory`, so it may hold values whose tombstones are gone.
+/// The epoch in which a member's `directory` was replaced; none if it was replaced by its own `successor`. From that
+/// epoch on, tombstone GC continued without `directory`, so `directory` may hold values whose tombstones are gone.
 pub fn replaced_in(log: &[LogEntry], node: NodeId, directory: DirectoryId, successor: DirectoryId) -> Option<Epoch> {
     let registered = log.iter().filter_map(|entry| match &entry.decree {
         LogDecree::Register { node: of, directory } if *of == node => Some((entry.epoch, *directory)),

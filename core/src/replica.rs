@@ -6,16 +6,18 @@
 //!
 //! # Hints (R9, R10)
 //!
-//! A node can hold a key without being one of its primaries: it stood in for one that was down, or a ring change has moved
-//! the key away. Such a copy is a *hint* for the primaries, and is deleted only on proof that they have it:
+//! A node can hold a key without being one of its primaries: it stood in for a primary that was down, or a ring change
+//! has moved the key away. Such a copy is a *hint* for the primaries, and is deleted only when they have confirmed it:
 //!
 //! 1. When the copy changes, it becomes a hint for every current primary, and earlier confirmations are void.
-//! 2. A primary confirms with the clock of what it has stored. That counts only if it covers the clock of the copy.
+//! 2. A primary confirms with the clock of what it has stored. The confirmation counts only if this clock covers the
+//!    clock of the copy.
 //! 3. Once every current primary has confirmed, the copy is deleted.
 //!
-//! Current are the primaries by the ring of the batch. After a ring change the hints are retargeted, and confirmations from
-//! before it are void. While several layouts are in effect, a node that is a primary in only some of them keeps hints too,
-//! for its counterparts in the others ([`crate::preference::Primaries::confirmers_of`]), so that its copy counts in each layout.
+//! The ring of the batch determines the current primaries. After a ring change the hints are retargeted, and earlier
+//! confirmations are void. While several layouts are in effect, a node that is a primary in only some layouts keeps
+//! hints for its counterparts in the other layouts ([`crate::preference::Primaries::confirmers_of`]). So its copy
+//! counts in every layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,17 +43,17 @@ use crate::tree::{Fingerprint, ReplicationClass};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
     pub object: Object,
-    /// What this replica remembers of its own writes of the key (R2). Never sent, and deleted with the record.
+    /// This replica's counter of its own writes to the key (R2). It is never sent, and is deleted with the record.
     pub own_counter: Option<OwnCounter>,
-    /// Primaries that have not confirmed the object's present clock.
+    /// Primaries that have not confirmed the object's current clock.
     pub hints_for: BTreeSet<NodeId>,
-    /// Primaries that have confirmed it.
+    /// Primaries that have confirmed the object's current clock.
     pub confirmed_by: BTreeSet<NodeId>,
-    /// The ring to which the two sets above refer; none while both are empty.
+    /// The epoch to which `hints_for` and `confirmed_by` refer; none while both are empty.
     pub hinted_in: Option<Epoch>,
-    /// Under which class the record has its leaf in the hash tree of its partition; none if it has no leaf.
+    /// The replication class of the record's leaf in the hash tree; none if the record has no leaf.
     pub class: Option<ReplicationClass>,
-    /// The round that has marked the record for deletion (R11). It has no leaf then.
+    /// The round of tombstone GC that has marked the record for deletion (R11). A marked record has no leaf.
     pub marked_by: Option<RoundId>,
     pub options: RecordOptions,
 }
@@ -81,7 +83,7 @@ impl Record {
     }
 }
 
-/// Who owns a key by the ring of a batch, as seen from one node.
+/// This node's role for a key, according to the ring of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ownership {
     pub epoch: Epoch,
@@ -89,8 +91,7 @@ pub struct Ownership {
     pub class: ReplicationClass,
     /// Whether this node is a primary in any layout in effect.
     pub is_primary: bool,
-    /// The nodes that have to confirm this node's copy. If it is no primary, these are all primaries. Otherwise they are its
-    /// counterparts in the layouts in which it is none.
+    /// The nodes that have to confirm this node's copy. See [`crate::preference::Primaries::confirmers_of`].
     pub confirmers: BTreeSet<NodeId>,
 }
 
@@ -113,11 +114,11 @@ impl Ownership {
 #[derive(Debug)]
 pub struct BatchContext<'a> {
     pub minter: DotGenerator,
-    /// False once this node has left. It accepts nothing then: after it has reported that it is empty, nobody would look for
-    /// a copy there.
+    /// False once this node has left the cluster. The node then accepts nothing, because nobody would look for a copy
+    /// there after it has reported that it is empty.
     pub is_member: bool,
     pub room: DiskRoom,
-    /// Bytes of stored values that [`Replica::maintain`] may still write again. The last record may exceed it.
+    /// Bytes of stored values that [`Replica::maintain`] may still rewrite. The last record may exceed the budget.
     pub rewrite_budget: u64,
     pub hints: HintQuota,
     pub fences: &'a GcFences,
@@ -127,7 +128,7 @@ pub struct BatchContext<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskRoom {
     Enough,
-    /// The disk is full for new values. It takes tombstones, so that deleting can free it.
+    /// The disk has no room for new values. It still takes tombstones, so that deletes can free space.
     ForDeletes,
     None,
 }
@@ -171,7 +172,7 @@ impl From<Refusal> for Rejected {
     }
 }
 
-/// The coordinator's own copy after a write, which is sent to the other replicas.
+/// The result of a write: the coordinator's own copy, which is then sent to the other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Minted {
     pub object: Object,
@@ -181,20 +182,20 @@ pub struct Minted {
 /// What a primary's confirmation has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Confirmed {
-    /// Nothing: the copy has changed since, and the confirmation does not cover it.
+    /// Nothing has changed, because the copy is newer than the confirmed clock.
     Outdated,
-    /// The hint is gone; other primaries have still to confirm.
+    /// The hint for this primary is gone. Other primaries still have to confirm.
     HintRemoved,
-    /// All have confirmed, and the copy is gone.
+    /// All primaries have confirmed, and the copy is deleted.
     CopyDeleted,
-    /// Nothing: there was no hint for this primary.
+    /// Nothing has changed, because there was no hint for this primary.
     NoHint,
 }
 
-/// A step of a round that deletes tombstones (R11), or what has expired (R12).
+/// A step of a round of tombstone GC, which deletes tombstones (R11) and expired objects (R12).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GcStep {
-    /// Does this node agree that the tombstone may go?
+    /// Asks whether this node agrees to the deletion of the tombstone.
     Agree {
         standing: GcRole,
         tombstone: Object,
@@ -219,9 +220,9 @@ pub enum GcStep {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IndexEntries {
     pub hints_for: BTreeSet<NodeId>,
-    /// Of all its values: what each hint has to move.
+    /// The total size of the record's values. Delivering a hint moves this many bytes.
     pub value_bytes: u64,
-    /// In the hash tree.
+    /// The record's leaf in the hash tree.
     pub leaf: Option<(ReplicationClass, Fingerprint)>,
     /// When the record can be deleted for good.
     pub gc_reason: Option<GcReason>,
@@ -230,7 +231,7 @@ pub struct IndexEntries {
 /// What a batch has made of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finished {
-    /// None if it is to be deleted.
+    /// None if the record has to be deleted.
     pub record: Option<Record>,
     pub before: IndexEntries,
     pub after: IndexEntries,
@@ -246,7 +247,8 @@ pub struct Replica {
     before: IndexEntries,
     moved_to: BTreeSet<NodeId>,
     has_changed: bool,
-    /// Nothing is stored. The object is the tombstone that this node has agreed to act upon as if it held it (R11).
+    /// True if no record is stored, and `record` only holds a guard: the tombstone of a GC round that this node has
+    /// agreed to. The node acts as if it held that tombstone (R11).
     is_guard: bool,
     #[cfg(debug_assertions)]
     loaded: Record,
@@ -266,8 +268,8 @@ impl Replica {
         }
     }
 
-    /// The replica of a key that this node does not hold. `guard` is the tombstone of the round that binds this node, if one
-    /// does.
+    /// The replica of a key that this node does not hold. If the node has agreed to a GC round for the key, `guard` is
+    /// that round's tombstone.
     pub fn missing(owners: Ownership, guard: Option<&Object>) -> Replica {
         let guard = guard.filter(|guard| is_guarded(guard, owners.is_primary));
         let record = guard.map_or_else(Record::default, |guard| Record { object: guard.clone(), ..Record::default() });
@@ -280,10 +282,14 @@ impl Replica {
 
     /// Whether the result of this write may go to other replicas before the batch is synced. Ask before the write is applied.
     ///
-    /// - Only the first change of a batch may, so a crash loses at most one dot that peers know ([`crate::dot_generator`]).
-    /// - A conditional write may not: after a crash, the condition would hold for a second writer.
-    /// - A last-write-wins write may only if its timestamp is the wall clock's. The next write would repeat any other (R6).
-    /// - A hint may not, and neither may a copy that tombstone GC has marked or guards. Their rules rely on synced state.
+    /// - Only the first change of a key in a batch may be sent early, so a crash loses at most one dot that peers know
+    ///   ([`crate::dot_generator`]).
+    /// - A conditional write must be synced first. Otherwise, after a crash, the condition would hold again for a
+    ///   second writer.
+    /// - A last-write-wins write may be sent early only if its timestamp comes from the wall clock. After a crash, the
+    ///   next write would repeat a timestamp that was derived from the stored object (R6).
+    /// - Hints must be synced first, and so must copies that tombstone GC has marked or guards. Their rules rely on
+    ///   synced state.
     pub fn may_send_before_sync(&self, write: &Mutation) -> bool {
         let is_plain_copy = self.owners.confirmers.is_empty() && !self.is_guard && self.record.marked_by.is_none();
         let seen = self.record.object.greatest_stamp().max(write.seen.requests.greatest_stamp());
@@ -320,7 +326,8 @@ impl Replica {
         Ok(Minted { object, how })
     }
 
-    /// Merges what another replica has sent. `over` is what the sender knew of finished rounds before it read the object.
+    /// Merges an object that another replica has sent. `gc_fence` is the fence that the sender knew before it read the
+    /// object.
     ///
     /// # Errors
     /// [`Rejected`], with nothing changed.
@@ -350,8 +357,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Merges what an old primary has, while this node becomes a primary. Nobody counts on such a copy yet, so it needs no
-    /// confirmation.
+    /// Merges an object from an old primary while this node becomes a primary. No quorum has counted this copy yet, so
+    /// it needs no confirmation.
     ///
     /// # Errors
     /// [`Rejected`], with nothing changed.
@@ -361,15 +368,16 @@ impl Replica {
         }
         self.check_intake(batch, &BTreeSet::new(), || true)?;
         if self.take_in(batch, object)? && self.record.hinted_in.is_some() {
-            // It holds a write that was counted here as well, and that copy has changed now.
+            // The record also holds a write that a quorum has counted. That copy has now changed, so it has to be
+            // confirmed again.
             self.renew_hints(batch);
         }
         Ok(())
     }
 
-    /// Applies a request that changes only the hints or the mark of the record. The record is then stored again with all its
-    /// values, so a ring change or the removal of expired values could fill a disk. Requests that change nothing, or that
-    /// leave no values, need no room.
+    /// Applies a request that changes only the hints or the GC mark of the record. Even such a request rewrites the
+    /// record with all its values, so a ring change or the removal of expired values could fill a disk. The rewritten
+    /// bytes therefore count against the batch's budget. A request that changes nothing or leaves no values is free.
     ///
     /// # Errors
     /// [`Refusal::DiskFull`] if the batch has used up its budget. Nothing has changed then.
@@ -390,7 +398,7 @@ impl Replica {
         Ok(answer)
     }
 
-    /// A primary has stored what has this clock.
+    /// Records that the primary `by` has stored the object up to `clock`.
     pub fn confirm(&mut self, batch: &mut BatchContext, by: NodeId, clock: &Clock) -> Confirmed {
         self.retarget_hints(batch);
         if !self.record.hints_for.contains(&by) {
@@ -412,8 +420,8 @@ impl Replica {
         Confirmed::CopyDeleted
     }
 
-    /// After a ring change, points the hints of a copy at the new primaries, and has its leaf moved to where the ring wants
-    /// it. True if hints are left.
+    /// After a ring change, points the hints of the copy at the new primaries, and moves its leaf to the new
+    /// replication class. Returns true if hints are left.
     pub fn retarget_hints(&mut self, batch: &mut BatchContext) -> bool {
         let Record { hinted_in, class, .. } = self.record;
         let keeps_old_ones = hinted_in.is_some() && fault::is_on(Fault::ConfirmByOldRing);
@@ -429,7 +437,7 @@ impl Replica {
         !self.record.hints_for.is_empty()
     }
 
-    /// Whether this node has done what the step asks for.
+    /// Carries out a step of tombstone GC. Returns whether this node has done what the step asks for.
     pub fn collect(&mut self, step: &GcStep) -> bool {
         let nothing = Object::default();
         let held = if self.is_guard { &nothing } else { &self.record.object };
@@ -471,8 +479,8 @@ impl Replica {
         Some(Finished { record, before: self.before, after, moved_to: self.moved_to })
     }
 
-    /// Full disks and full quotas refuse new copies; what is held stays (R10). `accepted_for` are the primaries in whose
-    /// place this node would accept the copy.
+    /// Refuses a new copy if the disk or a hint quota is full. Copies that are already stored stay (R10).
+    /// `accepted_for` are the primaries in whose place this node would accept the copy.
     fn check_intake(
         &self,
         batch: &BatchContext,
@@ -494,12 +502,13 @@ impl Replica {
         Ok(())
     }
 
-    /// False if all of the object was there.
+    /// Merges the object. Returns false if the record already contained all of it.
     fn take_in(&mut self, batch: &BatchContext, object: &Object) -> Result<bool, Rejected> {
         batch.minter.merge(&mut self.record.own_counter, object.clock()).map_err(WriteRefused::from)?;
         let held = &mut self.record.object;
         if self.is_guard {
-            // The guard is stored nowhere yet, and the sender relies on all that this node answers for.
+            // The guard has to be stored with the object, because the sender relies on everything that this node
+            // acknowledges.
             *held = takes_in(held, object).ok_or(Refusal::BeingReaped)?;
         } else if held.clock().covers_all(object.clock()) {
             return Ok(false);
@@ -510,7 +519,8 @@ impl Replica {
         Ok(true)
     }
 
-    /// Whether the copy came by [`Replica::copy`] alone. As soon as a request counts on it, it needs its hints.
+    /// Whether the copy has arrived only through [`Replica::copy`]. Such a copy needs hints as soon as a quorum counts
+    /// it.
     fn was_only_copied(&self) -> bool {
         self.record.hinted_in.is_none() && self.holds_something() && !self.owners.confirmers.is_empty()
     }
@@ -519,12 +529,12 @@ impl Replica {
         !self.is_guard && !self.record.object.is_unwritten()
     }
 
-    /// Primaries for which this copy is not a hint yet, and would be after a change.
+    /// The primaries for which a change of the copy would add a hint.
     fn missing_hints(&self) -> Vec<NodeId> {
         self.owners.confirmers.difference(&self.record.hints_for).copied().collect()
     }
 
-    /// The copy has changed: it is a hint for all who have to confirm it.
+    /// Makes the changed copy a hint for every node that has to confirm it.
     fn renew_hints(&mut self, batch: &mut BatchContext) {
         self.missing_hints().into_iter().for_each(|target| batch.hints.add(target));
         for target in self.record.hints_for.difference(&self.owners.confirmers) {
@@ -536,7 +546,7 @@ impl Replica {
         self.record.hinted_in = (!self.owners.confirmers.is_empty()).then_some(self.owners.epoch);
     }
 
-    /// From now on the record is stored as it is, and no round has marked it.
+    /// Notes that the record has to be stored. It is then no longer a guard, and no longer marked by a GC round.
     fn note_write(&mut self) {
         (self.is_guard, self.has_changed) = (false, true);
         self.record.marked_by = None;

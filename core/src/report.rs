@@ -11,49 +11,50 @@ use crate::ids::NodeId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     Primary,
-    /// In place of a primary that is down, is slow, or lacks writes.
+    /// The node is asked in place of a primary that is down, is slow, or lacks writes.
     Fallback {
         stands_in_for: NodeId,
     },
 }
 
-/// Why a replica refused a request. It did nothing.
+/// Why a replica refused a request. The replica did nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Its queue is full.
+    /// The replica's queue is full.
     Overloaded,
-    /// Its free disk space is down to the reserve.
+    /// The replica's free disk space is down to the reserve.
     DiskFull,
-    /// It holds the maximum number of hints.
+    /// The replica holds the maximum number of hints.
     HintsFull,
-    /// It is shutting down.
+    /// The replica is shutting down.
     Stopping,
-    /// A sync failed. It serves nothing until it is restarted (R13).
+    /// A sync failed. The replica serves nothing until it is restarted (R13).
     StorageFailed,
-    /// It is not a member of the layout: it never joined, was wiped, or runs on an old copy of its directory.
+    /// The replica is not a member of the layout: it never joined, was wiped, or runs on an old copy of its directory.
     NotAMember,
-    /// Its layout differs from that of the sender.
+    /// The replica's layout differs from the sender's.
     OtherLayout,
-    /// It received or processed the request after the deadline.
+    /// The replica received or processed the request after the deadline.
     DeadlinePassed,
     /// The object does not fit into a message.
     TooLarge,
-    /// Its clock is too far ahead of its peers' for the timestamp of a last-write-wins write (R6), or too far from
-    /// theirs for an expiry time.
+    /// The replica's clock differs too much from the clocks of its peers. It cannot set an expiry time, or it is too
+    /// far ahead to set the timestamp of a last-write-wins write (R6).
     ClockDrift,
-    /// Its record of the key cannot be read.
+    /// The replica cannot read its record of the key.
     Damaged,
-    /// It recovers its data and may lack acknowledged writes (R8).
+    /// The replica is rebuilding its data and may lack acknowledged writes (R8).
     Filling,
-    /// The object was read before tombstones of its partition were deleted, and could bring a deleted value back (R11).
+    /// The object was read before tombstone GC deleted tombstones of its partition, so it could bring a deleted value
+    /// back (R11).
     Reaped,
-    /// It has agreed to the deletion of the key, whose values have expired. Until the round is over it accepts only
-    /// objects that supersede these values (R12).
+    /// The replica has agreed that tombstone GC deletes this expired key. Until the round is over, it accepts only
+    /// objects that supersede the expired values (R12).
     BeingReaped,
 }
 
 impl Refusal {
-    /// Whether the refusal is about this object only, so others may be accepted.
+    /// Whether the refusal concerns only this object, so that the replica may accept other objects.
     pub fn concerns_the_object(self) -> bool {
         match self {
             Refusal::TooLarge | Refusal::Damaged | Refusal::BeingReaped => true,
@@ -103,7 +104,7 @@ pub enum Failure {
     /// The connection broke. The request may have been carried out.
     Disconnected,
     Refused(Refusal),
-    /// Its sync failed (R13). The write may or may not survive there.
+    /// The replica's sync failed (R13). The write may or may not survive there.
     SyncFailed,
 }
 
@@ -135,11 +136,11 @@ pub enum Outcome {
     Pending,
     /// The write is durable there.
     Stored,
-    /// It has the key, with this many live siblings: none if the key is deleted.
+    /// The replica has the key, with this many live siblings. The number is 0 if the key is deleted.
     Found {
         siblings: usize,
     },
-    /// It has no record of the key.
+    /// The replica has no record of the key.
     NotFound,
     Failed(Failure),
 }
@@ -157,10 +158,10 @@ pub enum Repair {
 pub struct ReplicaReport {
     pub node: NodeId,
     pub role: Role,
-    /// Asked because another node was slow, not because it had failed.
+    /// The node was asked because another node was slow, not because that node had failed.
     pub hedge: bool,
     pub outcome: Outcome,
-    /// From the request to its outcome, or to this report if the outcome is pending.
+    /// The time from the request to its outcome, or to this report if the outcome is pending.
     pub took: Duration,
     pub repair: Repair,
 }

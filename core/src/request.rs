@@ -1,15 +1,16 @@
 //! Request ids make retries safe (R7): a write that is sent twice is one write.
 //!
-//! 1. A sibling carries the id of its request. When it is superseded, a trace of it moves to a ring in the object,
-//!    which keeps the [`RING_SIZE`] youngest traces.
+//! 1. A sibling carries the id of its request. When the sibling is superseded, a trace of the request moves to a ring
+//!    buffer in the object, which keeps the [`RING_SIZE`] newest traces.
 //! 2. A coordinator that finds the id among the siblings or in the ring does not write again.
 //! 3. Two replicas that coordinated the same request create two siblings with the same id. Readers see one of them.
 //! 4. A retry that comes after [`RING_SIZE`] later writes were superseded is not recognised. It creates an additional
 //!    sibling, and loses nothing.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
-//! contexts carry traces too ([`crate::object::CausalContext`]). Thus the ring depends on the clock alone: it contains the
-//! youngest traces of all dots that the clock covers and no sibling has. Replicas with equal clocks are equal.
+//! contexts carry traces too ([`crate::object::CausalContext`]). Thus the ring depends on the clock alone: it contains
+//! the newest traces among the dots that the clock covers and that belong to no sibling. So replicas with equal clocks
+//! hold equal objects.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,7 @@ pub struct RequestTrace {
     pub value_hash: ValueHash,
 }
 
-/// The youngest superseded requests of an object. A merge keeps the youngest of both rings, so it is commutative,
+/// The newest superseded requests of an object. A merge keeps the newest traces of both rings, so it is commutative,
 /// associative and idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Vec<RequestTrace>")]
@@ -102,7 +103,7 @@ impl RequestRing {
         if self.0.len() < RING_SIZE {
             self.0.insert(at, trace);
         } else if at > 0 {
-            // It replaces the oldest in place, so that a full ring needs no larger allocation.
+            // The new trace replaces the oldest trace in place, so that a full ring needs no larger allocation.
             self.0[0] = trace;
             self.0[..at].rotate_left(1);
         }

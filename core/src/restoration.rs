@@ -1,13 +1,14 @@
 //! Restoring a whole cluster from copies of its data directories (R3).
 //!
-//! The usual cold backup stops one node after another, copies its directory, and starts it again. Put back together,
-//! each copy remembers later starts of the nodes that were copied before it, and calls them old copies. That is right:
-//! the originals may still run. But then no majority is left, and nobody can read the data.
+//! The usual cold backup stops one node after another, copies its directory, and starts it again. Each copy therefore
+//! remembers a later start of the nodes that were copied before it. When the copies are started together, they reject
+//! each other as old copies. That is correct, because the originals may still be running. But then no majority is left,
+//! and nobody can read the data.
 //!
-//! If an operator says that all copies together are a restoration, they begin a cluster of their own, whose id and
-//! directory ids are new ([`log_of_copies`]). It has the members, partitions and primaries of the copied cluster. The
-//! copies were made at different times, so each one counts in reads only after it was compared with the other primaries
-//! of a partition, like a member with a new disk ([`crate::rebuild`]).
+//! If an operator confirms the restoration, the copies form a new cluster with a new cluster id and new directory ids
+//! ([`log_of_copies`]). The new cluster has the members, partitions and primaries of the copied cluster. The copies
+//! were made at different times, so each one counts in reads only after it was compared with the other primaries of a
+//! partition, like a member with a new disk ([`crate::rebuild`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +22,9 @@ use crate::ring::{LogDecree, LogEntry, Ring};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
     Serving,
-    /// It must not serve, for example because its directory is an old copy.
+    /// The member must not serve, for example because its directory is an old copy.
     Excluded,
-    /// It does not answer, or has another reason not to serve.
+    /// The member does not answer, or does not serve for another reason.
     Unavailable,
 }
 
@@ -92,8 +93,8 @@ pub fn check_copies(
 }
 
 /// The layout log of the new cluster. It begins with the layout that the copied cluster reads, and registers the new
-/// directory of each copy. Members without a copy are removed as dead. Otherwise the copies would wait for their data and
-/// for their votes.
+/// directory of each copy. Members without a copy are removed as dead. Otherwise the copies would wait for the data and
+/// the votes of these members.
 ///
 /// # Errors
 /// [`ChangeError`] if a node is no member, or a directory is not new.

@@ -1,14 +1,14 @@
 //! The ring: the layouts that reads and writes use now, and how they change (R15, R16).
 //!
-//! The ring is a fold over a log of [`LogDecree`]s. The members choose each entry with Paxos ([`crate::paxos`]), so every
-//! node that has the same log has the same [`Ring`]. The number of entries is the [`Epoch`]. Every request between
-//! nodes carries it, and is served only by a node of the same epoch.
+//! The ring is a fold over a log of [`LogDecree`]s. The members choose each entry with Paxos ([`crate::paxos`]), so
+//! every node that has the same log has the same [`Ring`]. The number of entries is the [`Epoch`]. Every request
+//! between nodes carries the sender's epoch, and only a node with the same epoch serves the request.
 //!
 //! A new layout replaces the old one in three steps:
 //!
 //! 1. [`LogDecree::Begin`] starts phase **dual**. Writes need a quorum in both layouts, and reads use the old one. Each
-//!    new primary copies its data from the old primaries. These serve copies only in the new epoch, in which they
-//!    accept no more writes for the old layout alone.
+//!    new primary copies its data from the old primaries. An old primary serves its data only after it has adopted the
+//!    new epoch, because from then on it accepts no write that goes to the old layout alone.
 //! 2. [`LogDecree::Switch`] starts phase **switch**, once all copies are complete. Writes still need a quorum in both
 //!    layouts, and reads use the new one.
 //! 3. [`LogDecree::End`] removes the old layout, once no old primary serves reads of it.
@@ -17,10 +17,10 @@
 //!
 //! # A commit during a change
 //!
-//! If a member dies during a change, a further commit can remove it. In phase dual the new layout takes the place of
-//! the one that was coming. In phase switch it comes next, and writes include the oldest layout until both changes have
-//! ended. Which of the two applies depends on the order of the commit and the switch. That is why phases are entries of
-//! the log, and not a decision of each node.
+//! If a member dies during a change, a further commit can remove it. In phase dual, the layout of this commit replaces
+//! the layout that was being prepared. In phase switch it becomes the next layout, and writes include the oldest layout
+//! until both changes have ended. Which of the two applies depends on the order of the commit and the switch. That is
+//! why phases are entries of the log, and not a decision of each node.
 //!
 //! The acceptors are the members of the oldest layout that is still written, without those declared dead. So a joining
 //! node that dies cannot block the choice of what to do about it.
@@ -113,7 +113,7 @@ impl Exclusion for LogDecree {
 /// A decree and its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// The epoch that begins with it.
+    /// The epoch that begins with this entry.
     pub epoch: Epoch,
     /// The checksum of the previous entry; none for the first.
     pub parent: Option<EntryChecksum>,
@@ -150,9 +150,9 @@ impl fmt::Display for Phase {
 /// Why a node is no longer a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// It has left. It may still hold copies, and hands them off.
+    /// The node has left. It may still hold copies, and hands them off.
     Left,
-    /// It was declared dead.
+    /// The node was declared dead.
     Removed,
 }
 
@@ -160,13 +160,13 @@ pub enum Departure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Membership {
     Member,
-    /// It has left.
+    /// The node has left.
     Left,
-    /// It was declared dead.
+    /// The node was declared dead.
     Removed,
     /// The node is a member, but with another directory.
     OtherDirectory(DirectoryId),
-    /// It was never a member.
+    /// The node was never a member.
     Stranger,
 }
 
@@ -215,7 +215,7 @@ pub struct Ring {
     epoch: Epoch,
     /// The checksum of the last entry.
     tip: EntryChecksum,
-    /// Earlier ids of the cluster, oldest first. It gets a new one when it continues without a majority.
+    /// Earlier ids of the cluster, oldest first. The cluster gets a new id when it continues without a majority.
     former: Vec<ClusterId>,
     /// Layouts that are still written but not read, because an old primary may not have adopted the switch. Oldest
     /// first.
@@ -323,7 +323,7 @@ impl Ring {
         self.newest().cluster()
     }
 
-    /// The first id of the cluster. Contexts contain this one, so they stay valid when the cluster gets another id.
+    /// The first id of the cluster. Contexts contain this id, so they stay valid when the cluster gets another id.
     pub fn origin(&self) -> ClusterId {
         self.former.first().copied().unwrap_or_else(|| self.cluster())
     }
@@ -411,7 +411,7 @@ impl Ring {
         }
     }
 
-    /// Why a node is no longer a member; none if it is one, or never was.
+    /// Why a node is no longer a member; none if it is still a member or never was.
     pub fn departure_of(&self, node: NodeId) -> Option<Departure> {
         self.departed.get(&node).copied()
     }

@@ -1,18 +1,19 @@
-//! Settings of buckets: defaults for requests that do not state a quorum or a time to live, and limits.
+//! Settings of buckets: limits, and defaults for requests that do not state a quorum or a TTL.
 //!
 //! The number of replicas and the sibling mode are part of the layout instead (R1). The settings here move no data and
-//! do not change the meaning of stored data, so any node can change them alone, and then tells the others.
+//! do not change the meaning of stored data, so any node can change them without a vote. The node then tells the other
+//! nodes.
 //!
 //! Each setting of each bucket is a last-write-wins register:
 //!
-//! 1. A change gets a [`Version`] above the one that its node knows, whatever the node's clock shows. So an operator's
-//!    change always replaces the value that the operator saw.
-//! 2. Of two concurrent changes the one with the later time wins, then the one of the greater directory id.
+//! 1. A change gets a [`Version`] above the latest version that its node knows, whatever the node's clock shows. So an
+//!    operator's change always replaces the value that the operator saw.
+//! 2. Of two concurrent changes, the later change wins. If the times are equal, the greater directory id wins.
 //! 3. [`Settings::merge`] keeps the later version of each register. It is commutative, associative and idempotent, so
 //!    all nodes end with the same settings.
 //!
 //! Names and values are kept as text, so a node passes on settings that only a newer build knows. A cleared setting
-//! keeps its register for ever. Otherwise a merge could bring the old value back.
+//! keeps its register forever. Otherwise a merge could bring the old value back.
 
 mod any_setting;
 
@@ -35,8 +36,8 @@ use crate::wall::{InvalidLifetime, Lifetime, WallTime};
 
 /// Maximum number of buckets with settings.
 pub const MAX_BUCKETS: usize = 1000;
-/// Maximum number of buckets that have or had settings. The two sides of a network partition can each reach it, and a
-/// merge then exceeds it.
+/// Maximum number of buckets that have or had settings. Both sides of a network partition can reach this limit, and
+/// their merged settings then exceed it.
 pub const MAX_REMEMBERED: usize = 10_000;
 /// Upper limit of `max_siblings`.
 pub const MAX_SIBLINGS: usize = 10_000;
@@ -48,7 +49,7 @@ pub enum Setting {
     R,
     /// Default write quorum.
     W,
-    /// Default time to live of values.
+    /// Default TTL of values.
     Ttl,
     /// [`ObjectLimits::siblings`].
     MaxSiblings,
@@ -154,20 +155,23 @@ pub struct BucketSettings {
 /// Defaults of the parameters that only HTTP requests have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HttpDefaults {
-    /// Replicas that have to sync a write. Every acknowledgement is synced, so it raises `w`.
+    /// The number of replicas that have to sync a write. Every acknowledgement is synced anyway, so `dw` only raises
+    /// `w`.
     pub dw: Option<Level>,
     /// `r` and `w` of a delete.
     pub rw: Option<Level>,
-    /// Different nodes that have to answer. Replicas are always on different nodes, so it raises `r` and `w`.
+    /// The number of different nodes that have to answer. Replicas are always on different nodes, so this only raises
+    /// `r` and `w`.
     pub node_confirms: Option<Level>,
     /// If false, a read that finds nothing asks further replicas.
     pub notfound_ok: Option<bool>,
-    /// If true, it then asks only a majority.
+    /// If true, a read with `notfound_ok=false` asks only a majority of the replicas.
     pub basic_quorum: Option<bool>,
 }
 
 impl BucketSettings {
-    /// Parses a value: quorums are words or numbers, times milliseconds, sizes bytes.
+    /// Parses the value of a setting. A quorum is a word or a number, a time is in milliseconds, and a size is in
+    /// bytes.
     fn read(&mut self, setting: Setting, text: &str) -> Result<(), InvalidSetting> {
         match setting {
             Setting::R => self.r = Some(read_level(setting, text)?),
@@ -189,8 +193,8 @@ impl BucketSettings {
         Ok(())
     }
 
-    /// The read quorum of a request that asks for `asked`. The bucket's setting applies to [`Level::Default`], limited
-    /// to the number of replicas.
+    /// The read quorum of a request that asks for `asked`. If `asked` is [`Level::Default`], the bucket's setting
+    /// applies, limited to the number of replicas.
     pub fn r_for(&self, asked: Level, replicas: ReplicaCount) -> Level {
         asked_or(asked, self.r, replicas)
     }
@@ -210,7 +214,7 @@ impl BucketSettings {
         asked_or(asked, self.pw, replicas)
     }
 
-    /// The bucket's limits, or those of `otherwise` where it has none.
+    /// The bucket's limits. A limit that the bucket does not set is taken from `otherwise`.
     pub fn limits_or(&self, otherwise: ObjectLimits) -> ObjectLimits {
         ObjectLimits {
             siblings: self.max_siblings.unwrap_or(otherwise.siblings),
@@ -249,12 +253,12 @@ pub struct Version {
     /// The time of the change by its node's clock, or just after the previous change that the node knew, if that is
     /// later.
     pub at: WallTime,
-    /// The directory of the node that made it.
+    /// The directory of the node that made the change.
     pub by: DirectoryId,
 }
 
-/// The last change of a setting. The order includes the text, so that all nodes choose the same one of two changes with
-/// equal versions. Only a copied directory can produce these.
+/// The last change of a setting. Registers are ordered by version and then by text, so that all nodes pick the same
+/// winner even if two changes have equal versions. Only a copied directory can produce equal versions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Register {
     pub version: Version,
@@ -292,7 +296,7 @@ impl Settings {
         self.0.iter()
     }
 
-    /// The settings for a client that may not know all buckets.
+    /// The settings of only those buckets that a client may see.
     #[must_use]
     pub fn only_of(&self, keep: impl Fn(&BucketName) -> bool) -> Settings {
         let kept = self.buckets().filter(|(bucket, _)| keep(bucket));
@@ -340,7 +344,7 @@ impl Settings {
         now: WallTime,
         by: DirectoryId,
     ) -> Result<(), InvalidSetting> {
-        // To clear a setting that was never set changes nothing.
+        // Clearing a setting that was never set changes nothing.
         let known = |name| self.0.get(bucket).is_some_and(|registers| registers.contains_key(name));
         let changes: Vec<_> = changes.iter().filter(|(name, text)| text.is_some() || known(*name)).collect();
         if changes.is_empty() {

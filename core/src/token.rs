@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::name::{BucketName, ObjectKey};
 
-/// The only bucket type. It is part of the hash, so more types can be added without moving a key.
+/// The name of the default bucket type. The type is part of the hash, so more types can be added without moving a key.
 pub const DEFAULT_BUCKET_TYPE: &str = "default";
 
 /// A position on the ring of 64-bit hashes.
@@ -107,7 +107,7 @@ mod tests {
         ObjectKey::new(bucket.parse().unwrap(), key).unwrap()
     }
 
-    /// An on-disk format: if this fails, the code is wrong, not the test.
+    /// Tokens are part of the on-disk format. If this test fails, fix the code and not the test.
     #[test]
     fn tokens_are_frozen() {
         assert_eq!(Token::of(&key("carts", "alice")).to_string(), "78f0c2fdf9d1b2d8");

@@ -5,10 +5,10 @@
 //! *round* over many of its keys ([`GcLeader`]):
 //!
 //! 1. **Asking.** The leader asks every member about each key ([`agrees`]). A primary agrees if it has exactly this
-//!    tombstone and is not filling. Any other member agrees if it has no record of the key. Members answer at different
-//!    times, when they are up. So an agreement is durable and binding ([`GcPromise`]): until the round is over, a
-//!    member without a record acts as if it had the tombstone, and merges every older version with it
-//!    ([`GcPromise::guard`]).
+//!    tombstone and is not rebuilding. Any other member agrees if it has no record of the key. Members can answer at
+//!    very different times, so an agreement is durable and binding ([`GcPromise`]): until the round is over, a member
+//!    without a record acts as if it had the tombstone, and merges every older version that it receives with the
+//!    tombstone ([`GcPromise::guard`]).
 //! 2. **Marking.** If all members agree, the primaries mark the tombstone, unless it has changed since. A marked
 //!    tombstone has no leaf in the hash tree, so anti-entropy does not see a difference between primaries that have
 //!    marked it and primaries that have not yet.
@@ -17,23 +17,23 @@
 //!
 //! # Fences
 //!
-//! At the end of a round no member has an older version of the key. But a message with one can still be under way, if
-//! it was read before its sender agreed: a process can pause for any time. So each message with objects carries a fence
-//! ([`GcFence`]): the last round of the partition that its sender knew to be over before it read them. A receiver
-//! that knows a later round rejects the message. A round that is over has bound all members, so nothing that was read
-//! with knowledge of it can be older.
+//! At the end of a round no member has an older version of the key. But a message with an older version can still be in
+//! flight: its sender may have read that version before it agreed, and then paused for any length of time. So each
+//! message with objects carries a fence ([`GcFence`]): the last round of the partition that its sender knew to be over
+//! before it read the objects. A receiver that knows a later round rejects the message. A finished round has bound all
+//! members, so a sender that already knew of the round cannot have read an older version.
 //!
 //! A cancelled round raises no fence. Otherwise rounds that are cancelled again and again would keep replicas from
-//! converging, and later rounds wait for that.
+//! converging, and later rounds need converged replicas.
 //!
 //! # Changes of the ring
 //!
 //! A round belongs to an epoch and ends with it, because nodes reject requests of other epochs. The numbers start again
-//! in the next epoch. Tombstones that are marked and not deleted by then are unmarked and stay. This does no harm where
-//! others have deleted theirs, since all members had agreed.
+//! in the next epoch. Tombstones that are marked and not deleted by then are unmarked and stay. It does no harm if
+//! other members have already deleted these tombstones, because all members had agreed.
 //!
 //! A node that has left may hold copies until it has handed them off, and no round can bind it. So there are no rounds
-//! until it is known to be empty, or declared dead ([`crate::ring::Ring::allows_tombstone_gc`]).
+//! until that node is known to be empty, or declared dead ([`crate::ring::Ring::allows_tombstone_gc`]).
 //!
 //! # Expired objects
 //!
@@ -63,7 +63,7 @@ use crate::ring::Epoch;
 use crate::token::Partition;
 use crate::wall::WallTime;
 
-/// A fence: the number of the last round of a partition, in one epoch, that has deleted anything.
+/// A fence: the number of the last round that has deleted anything, for one partition in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct GcFence(pub u64);
 
@@ -85,13 +85,13 @@ impl GcFences {
         if self.of == Some(epoch) { self.over.clone() } else { BTreeMap::new() }
     }
 
-    /// Whether an object may be merged that was read by a node with the fence `over`. It may not if a later round is
-    /// known here.
+    /// Whether an object may be merged if its sender knew the fence `over` when it read the object. False if this node
+    /// knows a later round.
     pub fn admit(&self, epoch: Epoch, partition: Partition, over: GcFence) -> bool {
         over >= self.over(epoch, partition) || fault::is_on(Fault::ForgetRoundsOver)
     }
 
-    /// Raises a fence, and forgets those of earlier epochs. False if this was known.
+    /// Raises a fence, and forgets the fences of earlier epochs. Returns false if the fence was already known.
     pub fn learn(&mut self, epoch: Epoch, partition: Partition, over: GcFence) -> bool {
         if self.of < Some(epoch) {
             *self = GcFences { of: Some(epoch), over: BTreeMap::new() };
@@ -109,12 +109,13 @@ impl GcFences {
 pub struct RoundId {
     pub epoch: Epoch,
     pub partition: Partition,
-    /// Counts the rounds of this partition and epoch from 1. Never used again.
+    /// Counts the rounds of this partition and epoch, starting at 1. A number is never reused.
     pub number: u64,
 }
 
 impl RoundId {
-    /// The next round, for a leader that knows the fence `over` and has ended or cancelled round number `last` itself.
+    /// The id of the leader's next round. `over` is the fence that the leader knows, and `last` is the number of the
+    /// last round that it has ended or cancelled.
     pub fn next(epoch: Epoch, partition: Partition, over: GcFence, last: u64) -> RoundId {
         RoundId { epoch, partition, number: over.0.max(last) + 1 }
     }
@@ -137,7 +138,7 @@ pub struct Round {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcPromise {
     pub round: Round,
-    /// Only at the leader: the keys that it has decided to delete. Decided once.
+    /// Set only at the leader: the keys that it has decided to delete. The decision never changes.
     pub ending: Option<BTreeSet<ObjectKey>>,
 }
 
@@ -146,14 +147,16 @@ impl GcPromise {
         GcPromise { round, ending: None }
     }
 
-    /// The object that a member without a record of the key acts upon, if the promise is valid in that epoch.
+    /// The guard of a key: the object that a member without a record has to act as if it held. None if the promise is
+    /// not valid in that epoch.
     pub fn guard(&self, epoch: Epoch, key: &ObjectKey) -> Option<&Object> {
         let binds = self.round.id.epoch == epoch && !fault::is_on(Fault::ForgetBindingAnswer);
         self.round.tombstones.get(key).filter(|_| binds)
     }
 
-    /// Whether it is decided that every member deletes what this one holds. The leader deletes its own record last, and
-    /// answers reads as if it had done so: the others would refuse to store the tombstone again.
+    /// Whether the leader has decided that every member deletes the object `held`. The leader deletes its own record
+    /// last, but already answers reads as if the record were gone. Otherwise read repair would send the tombstone to
+    /// members that refuse to store it again.
     pub fn will_delete(&self, epoch: Epoch, key: &ObjectKey, held: &Object) -> bool {
         let is_decided = self.ending.as_ref().is_some_and(|ending| ending.contains(key));
         let is_same = || self.round.tombstones.get(key).is_some_and(|tombstone| holds_exactly(held, tombstone));
@@ -165,18 +168,19 @@ impl GcPromise {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GcRole {
     Primary,
-    /// It recovers its data, and may lack a version of the key (R8).
+    /// A primary that is rebuilding its data and may lack a version of the key (R8).
     RebuildingPrimary,
     Other,
 }
 
-/// Whether a primary may mark what it holds: it has not changed, and is still expired by the primary's own clock.
+/// Whether a primary may mark the object that it holds. The object must be unchanged, and its values must still be
+/// expired by the primary's own clock.
 pub fn may_mark(held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> bool {
     holds_exactly(held, tombstone) && believes_gone(held, expired)
 }
 
 /// Whether a member agrees to the deletion of a tombstone or an expired object. A primary has to hold exactly this
-/// object, other members no record at all.
+/// object. Any other member must hold no record of the key.
 pub fn agrees(standing: GcRole, held: &Object, tombstone: &Object, expired: ExpiryCutoff) -> bool {
     match standing {
         GcRole::Primary => {
@@ -191,7 +195,7 @@ pub fn agrees(standing: GcRole, held: &Object, tombstone: &Object, expired: Expi
 /// How far a node trusts its clock with expired values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpiryCutoff {
-    /// Values that expired before this time are gone for good: the node's clock minus a margin for errors.
+    /// Values that expired before this time are gone for good. The time is the node's clock minus a margin for errors.
     By(WallTime),
     /// The clock cannot be trusted, so nothing counts as expired.
     Unknown,
@@ -219,8 +223,8 @@ fn believes_gone(object: &Object, expired: ExpiryCutoff) -> bool {
     is_gone(object, expired) || fault::is_on(Fault::ExpireByOneClock)
 }
 
-/// Whether a guard applies to a node without a record. One without its values applies only to nodes that are not
-/// primaries.
+/// Whether a guard applies to a node without a record. The guard of an expired object lacks the values, and applies
+/// only to nodes that are not primaries.
 pub fn is_guarded(guard: &Object, is_primary: bool) -> bool {
     guard.is_tombstone() || !is_primary
 }
@@ -236,8 +240,8 @@ pub fn takes_in(guard: &Object, coming: &Object) -> Option<Object> {
     coming.clock().covers_all(guard.clock()).then(|| coming.clone())
 }
 
-/// Whether a node without a record that is bound by `guard` can coordinate a write. It cannot if values would remain
-/// beside the new one, because it does not have them.
+/// Whether a node that has only `guard` and no record can coordinate a write. It cannot if the write would leave some
+/// of the guard's values as siblings, because the node does not have these values.
 pub fn can_write(guard: &Object, write: &Mutation) -> bool {
     let covers = write.kind.superseded(guard, write.seen.clone()).clock.covers_all(guard.clock());
     let is_repeated = guard.traces_of(write.request).next().is_some();
@@ -261,14 +265,14 @@ pub enum Stage {
     Over,
 }
 
-/// A round as its leader sees it. It can continue after a crash: asking and marking can be repeated, and the keys to
-/// delete are durable before any member is told ([`GcPromise::ending`]).
+/// The leader's state of a round. The round can continue after a crash, because asking and marking can be repeated, and
+/// the keys to delete are durable before any member is told ([`GcPromise::ending`]).
 #[derive(Debug, Clone)]
 pub struct GcLeader {
     id: RoundId,
     leader: NodeId,
     members: BTreeSet<NodeId>,
-    /// The primaries of each key, which have to mark it.
+    /// For each key, the primaries that have to mark it.
     primaries: BTreeMap<ObjectKey, BTreeSet<NodeId>>,
     stage: Stage,
     /// Keys to which no member has objected.
@@ -310,8 +314,8 @@ impl GcLeader {
         &self.left
     }
 
-    /// The members that have not finished the current stage. The leader ends its round last, because it forgets the
-    /// round then.
+    /// The members that have not finished the current stage. The leader ends the round on its own node last, because it
+    /// then forgets the round.
     pub fn waits_for(&self) -> BTreeSet<NodeId> {
         let asked = match self.stage {
             Stage::Asking | Stage::Ending => self.members.clone(),
@@ -342,14 +346,14 @@ impl GcLeader {
         }
     }
 
-    /// A member has refused what the stage asks for. False if it has to be asked again.
+    /// Records that a member has refused what the stage asks for. Returns false if the member has to be asked again.
     pub fn refused(&mut self, stage: Stage, by: NodeId, refusal: Refusal) -> bool {
         match (stage, refusal) {
-            // It is bound by the maximum number of rounds. To wait for it could be a deadlock.
+            // The member has already agreed to the maximum number of rounds. Waiting for it could deadlock.
             (Stage::Asking, Refusal::Overloaded) => self.call_off(),
             // This leader runs on an undetected old copy of its directory, and has used the number of an earlier round.
             (Stage::Asking, Refusal::Reaped) => self.call_off(),
-            // The member runs on such a copy and has lost its promise, so nothing may be deleted.
+            // The member runs on an old copy of its directory and has lost its promise, so nothing may be deleted.
             (Stage::Marking, Refusal::Reaped) => self.heard(stage, by, &BTreeSet::new()),
             _ => return false,
         }

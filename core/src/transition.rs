@@ -1,23 +1,24 @@
 //! When a change of the ring may proceed to its next phase (R16).
 //!
 //! 1. **Dual → switch.** Every new primary must have copied the data of the old primaries ([`Ring::pulls_of`]). A page
-//!    of a copy counts only if the source read it in the new epoch. From this epoch on the source accepts no write that
-//!    is not sent to the new primary too, so the new primary gets all that the page lacks. It copies from all old
-//!    primaries except those declared dead, because an acknowledged write may be on any of them.
+//!    of a copy counts only if the source read it in the new epoch. From this epoch on the source accepts only writes
+//!    that are also sent to the new primary, so the new primary receives every write that the page lacks. The new
+//!    primary copies from all old primaries except those declared dead, because an acknowledged write may be on any of
+//!    them.
 //! 2. **Switch → settled.** Every old primary, except those declared dead, must have adopted the switch. Then none of
-//!    them serves reads of the old layout, and writes no longer need it.
+//!    them serves reads of the old layout, and writes no longer need a quorum in that layout.
 //!
 //! [`Ring::next_decree`] checks these conditions. Each member reports what it has durably done ([`Progress`]), because
-//! gossip is not reliable enough. A report stays valid for the rest of the epoch, so any node may use an older one. It
-//! counts only if it comes from the registered directory of the member: a replacement for a lost directory has copied
-//! nothing, and its registration begins another epoch.
+//! gossip is not reliable enough. A report stays valid for the rest of the epoch, so any node may use a report that it
+//! got earlier. A report counts only if it comes from the registered directory of the member: a replacement for a lost
+//! directory has copied nothing, and its registration begins another epoch.
 //!
 //! # Why a strict read quorum sees every acknowledged write
 //!
-//! Some primaries of the new layout were primaries before and still have their data. The others have copied the data of
-//! all old primaries, except for dead disks. A read quorum that contains one of these sees the write. Any other read
-//! quorum lies within the old layout, where it overlaps with every write quorum, provided that the key has at least as
-//! many replicas as before. If it has fewer, the remaining primaries copy from each other too.
+//! Some primaries of the new layout were primaries before and still have their data. The new primaries have copied the
+//! data of all old primaries that are not dead. So a read quorum that contains a new primary sees the write. Any other
+//! read quorum lies within the old layout, where it overlaps with every write quorum, provided that the key has at
+//! least as many replicas as before. If the key has fewer replicas, the remaining primaries copy from each other too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -47,20 +48,20 @@ pub struct Progress {
     pub directory: DirectoryId,
     /// The member serves no request of an earlier epoch.
     pub adopted: Epoch,
-    /// The newest layout for which it has copied everything.
+    /// The newest layout for which the member has copied all its data.
     pub copied: Option<LayoutVersion>,
 }
 
 /// Why the ring waits for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitReason {
-    /// It has not reported its progress.
+    /// The member has not reported its progress.
     NoAnswer,
     /// The report comes from a directory that is not registered.
     OtherDirectory,
-    /// It has not adopted the switch.
+    /// The member has not adopted the switch.
     NotAdopted,
-    /// It is still copying.
+    /// The member is still copying data.
     NotCopied,
 }
 
@@ -80,7 +81,7 @@ impl fmt::Display for WaitReason {
 pub struct Waiting(pub BTreeMap<NodeId, WaitReason>);
 
 impl Ring {
-    /// What a node has to copy before reads can use the next layout; empty if there is none.
+    /// What a node has to copy before reads can use the next layout; empty if there is no next layout.
     pub fn pulls_of(&self, node: NodeId) -> BTreeSet<Pull> {
         let Some(coming) = self.coming() else { return BTreeSet::new() };
         let placements = placements(self.read(), coming);
@@ -159,7 +160,8 @@ impl Ring {
         if waiting.is_empty() { Ok(()) } else { Err(Waiting(waiting)) }
     }
 
-    /// The members with something to copy. In one pass, because few of a thousand members have any.
+    /// The members that have something to copy. They are found in one pass over the partitions, because in a large
+    /// cluster only few members copy anything.
     fn copying_members(&self) -> BTreeSet<NodeId> {
         let coming = self.newest();
         let placements = placements(self.read(), coming);
@@ -203,8 +205,8 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// The placements in the old and in the new layout, once for each different pair of numbers of replicas that buckets
-/// have.
+/// The placements in the old and in the new layout. There is one pair for each combination of old and new replica count
+/// that some bucket has.
 fn placements<'a>(old: &'a Layout, new: &'a Layout) -> Vec<(Placement<'a>, Placement<'a>)> {
     let all = |layout: &'a Layout| Placement { layout, replicas: layout.replicas().at_most(layout.members().len()) };
     let named: BTreeSet<&BucketName> = old.buckets().keys().chain(new.buckets().keys()).collect();

@@ -3,17 +3,18 @@
 //! A node has a tree for each of its partitions. A key has a [`Position`] in its partition, which follows from its
 //! token. A [`Branch`] contains all keys whose positions start with the same bits, and has sixteen children. Its
 //! [`Sum`] consists of the number of keys and the sum of one hash for each key and its clock. Objects with equal clocks
-//! are equal, so replicas with equal sums hold the same. Each write can update the sums exactly, since they are sums,
-//! and any branch can be summed up from its keys.
+//! are equal, so replicas with equal sums hold the same objects. Because the hashes are added, a write can update the
+//! sums without reading other keys, and the sum of any branch can be recomputed from its keys.
 //!
 //! One node asks ([`Comparison`]) and the other answers ([`answer`]):
 //!
 //! 1. The asker sends its own sum of a branch, beginning with the root.
-//! 2. The answer is that the sums are equal, or the sums of the children, or, if both sides have few keys, all keys.
+//! 2. If the sums are equal, the answer says so. Otherwise the answer lists all keys if both sides have few keys, and
+//!    the sums of the children if not.
 //! 3. The asker continues with the children that differ.
 //!
-//! So the comparison of two equal partitions costs one exchange. To find `d` differences among `n` keys takes a number
-//! of bytes in proportion to `d · log n`.
+//! So the comparison of two equal partitions costs one exchange. Finding `d` differences among `n` keys takes
+//! `O(d · log n)` bytes.
 //!
 //! Buckets can have fewer replicas than the cluster keeps. The third primary of a partition holds nothing of a bucket
 //! with two replicas. So two nodes compare only the keys that both should hold ([`ReplicationClass`]).
@@ -153,15 +154,16 @@ impl Sum {
     }
 }
 
-/// The number of replicas that a bucket asks for. Keys of a bucket with two replicas are left out when a node is
-/// compared with the third primary. Most buckets ask for as many replicas as the cluster keeps, whatever their number.
+/// The number of replicas that a bucket asks for. It decides which primaries compare the bucket's keys: with two
+/// replicas, the keys are left out of comparisons with the third primary. Most buckets have the class
+/// [`ReplicationClass::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicationClass(pub u8);
 
 impl ReplicationClass {
     /// Buckets with as many replicas as the cluster keeps.
     pub const ALL: ReplicationClass = ReplicationClass(u8::MAX);
-    /// The least class. No bucket has it.
+    /// The lowest class, which no bucket has. As a lower bound it selects all keys.
     pub const ANY: ReplicationClass = ReplicationClass(0);
 
     pub fn of(bucket: &BucketName, layout: &Layout) -> ReplicationClass {
@@ -172,8 +174,8 @@ impl ReplicationClass {
         ReplicationClass(u8::try_from(replicas.get()).expect("there are at most 7 replicas"))
     }
 
-    /// The lowest class of the keys that two primaries of a partition both hold. They are given by their places in
-    /// order of preference, from 0.
+    /// The lowest class of the keys that two primaries of a partition both hold. The arguments are the positions of the
+    /// two primaries in the preference list, starting at 0.
     pub fn shared_by(one: usize, other: usize) -> ReplicationClass {
         ReplicationClass(u8::try_from(one.max(other) + 1).unwrap_or(u8::MAX))
     }
@@ -183,8 +185,8 @@ impl ReplicationClass {
 pub type Pairs = BTreeMap<NodeId, Vec<(Partition, ReplicationClass)>>;
 
 impl Layout {
-    /// The comparisons that this node starts: of each of its partitions, with the other primaries. Of two primaries
-    /// only one starts, and each node does so for about half of what it shares.
+    /// The comparisons that this node starts with the other primaries of its partitions. In each pair of primaries only
+    /// one node starts the comparison, and each node starts about half of its comparisons.
     pub fn compared_by(&self, node: NodeId) -> Pairs {
         let mut pairs = Pairs::new();
         for partition in self.partitions().all() {
@@ -202,7 +204,7 @@ fn asks(node: NodeId, peer: NodeId, partition: Partition) -> bool {
     if partition.0.is_multiple_of(2) { node < peer } else { node > peer }
 }
 
-/// The hash tree of the keys that a node holds of a partition and that are compared.
+/// A node's hash tree of one partition, restricted to the keys that are compared.
 pub trait Tree {
     type Error;
 
@@ -260,7 +262,8 @@ pub struct Difference {
 /// The asker's side of the comparison of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Comparison {
-    /// Branches that may differ. The deepest come last and are asked first, which keeps the list short.
+    /// Branches that may differ. The deepest branches are at the end and are asked about first, which keeps the list
+    /// short.
     open: Vec<Branch>,
 }
 
@@ -275,8 +278,8 @@ impl Comparison {
         self.open.split_off(from)
     }
 
-    /// Handles an answer and returns the keys that differ. If it has the wrong number of sums, all children are asked
-    /// about.
+    /// Handles an answer and returns the keys that differ. If the answer has the wrong number of sums, the comparison
+    /// continues with all children.
     ///
     /// # Errors
     /// The asker's own tree cannot be read.
@@ -316,7 +319,7 @@ mod tests {
         ObjectKey::new("carts".parse().unwrap(), text).unwrap()
     }
 
-    /// An on-disk format: if this fails, the code is wrong, not the test.
+    /// Sums are part of the on-disk format. If this test fails, fix the code and not the test.
     #[test]
     fn sums_are_frozen() {
         let sum = Sum::of(&key("alice"), Fingerprint(7));

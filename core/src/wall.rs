@@ -1,6 +1,6 @@
 //! Wall clocks: the time that they show, and whether it can be trusted.
 //!
-//! Values expire by the wall clock (R12). To a clock that was set forward by mistake, all of them look long expired. So
+//! Values expire by the wall clock (R12). If a clock was set forward by mistake, all values with a TTL look expired. So
 //! a node does not agree to delete an expired value if its clock was set recently ([`ClockStepDetector`]).
 
 use std::time::Duration;
@@ -31,11 +31,11 @@ impl WallTime {
     }
 }
 
-/// The time to live of a value: from 1 ms to 100 years.
+/// The TTL of a value: from 1 ms to 100 years.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lifetime(Duration);
 
-/// A time to live that is too short or too long.
+/// A TTL that is too short or too long.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a time to live is from 1 millisecond to 100 years")]
 pub struct InvalidLifetime;
@@ -43,7 +43,7 @@ pub struct InvalidLifetime;
 impl Lifetime {
     /// The precision of wall clocks.
     pub const LEAST: Duration = Duration::from_millis(1);
-    /// 100 years of 365.25 days, which is how durations are read.
+    /// 100 years of 365.25 days, which is the length of a year when a duration is parsed.
     pub const MOST: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
 
     pub fn get(self) -> Duration {
@@ -67,7 +67,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How far this node's clock is from the others. At least one of the two is zero.
+/// How far this node's clock is from the clocks of its peers. At least one of the two fields is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClockSkew {
     pub ahead: Duration,
@@ -75,9 +75,10 @@ pub struct ClockSkew {
 }
 
 impl ClockSkew {
-    /// Compares this node's clock with the median of all known clocks, its own included. `offsets` tells how many
-    /// milliseconds each peer's clock is ahead of it. None if fewer than half of the `peers` are known: with this node,
-    /// half of them are a majority. Of two clocks, the one that is behind is considered right.
+    /// Compares this node's clock with the median of all known clocks, including its own. `offsets` says how many
+    /// milliseconds each peer's clock is ahead of this node's clock. Returns none if fewer than half of the `peers` are
+    /// known, because the known clocks would not be a majority. If there are only two clocks, the slower clock is
+    /// considered right.
     pub fn of(offsets: impl IntoIterator<Item = i64>, peers: usize) -> Option<ClockSkew> {
         const OWN: i64 = 0;
         let mut offsets: Vec<i64> = offsets.into_iter().collect();
@@ -92,10 +93,10 @@ impl ClockSkew {
     }
 }
 
-/// Detects that the wall clock was set, by comparing it with a clock that nobody can set.
+/// Detects that the wall clock was set, by comparing it with the monotonic clock.
 #[derive(Debug, Clone)]
 pub struct ClockStepDetector {
-    /// The error of the wall clock that its users allow for.
+    /// The error of the wall clock that callers tolerate.
     margin: Duration,
     /// Wall-clock time minus monotonic time, in milliseconds, when the clock was first read or last found to be set.
     offset: Option<i128>,
@@ -119,10 +120,10 @@ impl ClockStepDetector {
         }
     }
 
-    /// Whether the clock can be trusted. It cannot while it is more than `most` ahead of the `others`.
+    /// Whether the clock can be trusted. It is not trusted while it is more than `most` ahead of the `others`.
     ///
     /// A clock that was set is trusted again after `margin`, which leaves time to notice a mistake. A clock that was
-    /// never set is trusted at once if the clocks of others are known, and else after `margin` too.
+    /// never set is trusted at once if the clocks of peers are known. Otherwise it also has to wait for `margin`.
     pub fn is_steady(&self, passed: Duration, others: Option<ClockSkew>, most: Duration) -> bool {
         let Some(since) = self.watched_since else { return false };
         let is_watched = passed.saturating_sub(since) >= self.margin;
@@ -132,7 +133,8 @@ impl ClockStepDetector {
         }
     }
 
-    /// Deviations up to this are drift or small corrections. For a margin of a day it is an hour.
+    /// A deviation up to this size counts as drift or as a small correction. For a margin of one day, the tolerance is
+    /// one hour.
     pub fn tolerance(&self) -> Duration {
         self.margin / 24
     }

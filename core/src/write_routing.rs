@@ -1,8 +1,8 @@
 //! Write routing: which node coordinates a write, and what the client may be told when a coordinator falls silent.
 //!
-//! 1. A primary coordinates the write, because it has the key's clock. A node that is no primary, or that is still
-//!    rebuilding its data (R8), forwards the write to one. If no primary takes it, this node coordinates it as a
-//!    fallback.
+//! 1. A primary coordinates the write, because it has the key's clock. A node that is not a primary, or that is still
+//!    rebuilding its data (R8), forwards the write to a primary. If no primary takes the write, the node coordinates it
+//!    itself, as a fallback.
 //! 2. A conditional write goes to the first reachable primary, so that all conditional writes of a key pass through one
 //!    node ([`crate::condition`]).
 //! 3. A coordinator that received the write and did not answer may have carried it out. From then on the client is told
@@ -27,12 +27,12 @@ pub struct Primary {
     pub slow_write_after: Duration,
 }
 
-/// What a node knows when it routes a write by one ring.
+/// What a node knows when it routes a write. The plan is valid for one ring.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoutingPlan {
-    /// In order of preference, without this node.
+    /// The other primaries, in order of preference.
     pub primaries: Vec<Primary>,
-    /// This node's place among the primaries, if it is one and has all data of the partition.
+    /// This node's position among the primaries, if it is a primary and has all data of the partition.
     pub own_place: Option<usize>,
     pub is_conditional: bool,
     /// Longest wait for the answer to a conditional write.
@@ -40,7 +40,7 @@ pub struct RoutingPlan {
 }
 
 impl RoutingPlan {
-    /// For a write that another node forwarded to this one. It is never forwarded a second time.
+    /// The plan for a write that another node has forwarded. Such a write is never forwarded a second time.
     pub fn forwarded_here() -> RoutingPlan {
         RoutingPlan { own_place: Some(0), ..RoutingPlan::default() }
     }
@@ -85,8 +85,8 @@ pub enum Coordinator {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     Acknowledged,
-    /// Nothing was done, and another coordinator would say the same: the write is at fault, or this node was the last
-    /// choice.
+    /// Nothing was done, and there is no point in trying another coordinator. Either the write itself is invalid, or
+    /// this node was the last choice.
     NothingDone,
     /// Some replicas may have the write.
     Unknown,
@@ -109,14 +109,14 @@ pub enum Action {
 pub enum Answer {
     /// What the last coordinator said.
     AsSaid,
-    /// The write is acknowledged. The last coordinator may have called it a repetition, but of an attempt of this node,
-    /// not of the client.
+    /// The write is acknowledged. The last coordinator may have reported a repeated request, but only because this node
+    /// retried the write. The client did not.
     AcknowledgedAfterRetry,
     /// The write may have been carried out.
     Unknown,
 }
 
-/// The routing of one write, over all rings that come into effect while it runs.
+/// The routing of one write. It continues across ring changes that happen during the write.
 #[derive(Debug, Clone, Default)]
 pub struct WriteRouting {
     is_conditional: bool,
@@ -127,7 +127,7 @@ pub struct WriteRouting {
 }
 
 impl WriteRouting {
-    /// Routes the write by a ring. To be called again when a newer ring is in effect.
+    /// Routes the write according to one ring. Call it again when a newer ring is in effect.
     pub fn begin(&mut self, plan: &RoutingPlan, time_left: Duration) -> Coordinator {
         self.is_conditional = plan.is_conditional;
         self.replica_timeout = plan.replica_timeout;
@@ -144,7 +144,8 @@ impl WriteRouting {
                 Action::Answer(Answer::AsSaid)
             }
             Event::NothingDone => self.answer_nothing_done(),
-            // Another primary would let a second conditional write through while this one coordinates the first.
+            // If this node tried another primary, that primary could accept a second conditional write while the
+            // overloaded primary coordinates the first.
             Event::Overloaded if self.is_conditional => self.answer_nothing_done(),
             Event::Refused | Event::Overloaded => Action::Try(self.next(time_left)),
             Event::Silent => {
@@ -161,11 +162,11 @@ impl WriteRouting {
     fn next(&mut self, time_left: Duration) -> Coordinator {
         let Some(primary) = self.to_ask.pop_front() else { return Coordinator::ThisNode };
         let patience = if self.is_conditional {
-            // Half of the time is left for the next primary. A second coordinator may let a concurrent write through,
-            // so the first one gets as long as a replica.
+            // Keep half of the time for the next primary. Switching to a second coordinator may let a concurrent write
+            // through, so wait for the first coordinator as long as for a replica.
             self.replica_timeout.min(time_left / 2)
         } else {
-            // At worst the coordinator's own sync and a replica's, one after the other.
+            // In the worst case the coordinator syncs first and a replica syncs afterwards.
             (primary.slow_write_after * 2).min(time_left)
         };
         Coordinator::Primary { node: primary.node, patience }

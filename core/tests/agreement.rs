@@ -36,7 +36,7 @@ fn agreement_of(replies: Vec<Reply>, quorum: Quorum) -> Option<Answer> {
     agreed(replies[0].object.clone(), replies.into_iter().map(short).collect(), quorum, NOW)
 }
 
-/// What the get machine answers, if it does so after exactly these replies.
+/// The answer of the get machine after exactly these replies; none if it does not answer yet.
 fn answer_of_machine(replies: &[Reply], quorum: Quorum) -> Option<Answer> {
     let (mut machine, _) = GetMachine::start(read_plan(quorum));
     let mut actions = Vec::new();

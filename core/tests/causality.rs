@@ -1,6 +1,6 @@
-//! Causality, checked against a model that keeps exact histories as plain sets (`support/causality_model.rs`). There are random
-//! histories of replicas and clients, and fixed ones for certain rules. The latter also prove that the checks notice
-//! when the rule is broken.
+//! Causality, checked against a model that keeps exact histories as plain sets (`support/causality_model.rs`). There
+//! are random histories of replicas and clients, and fixed histories for certain rules. The fixed histories also prove
+//! that the checks notice when the rule is broken.
 
 use crate::support::cases;
 use crate::support::causality_model::{CausalityModel, PRIMARIES, REPLICAS, Sabotage, Step, Stop, What};
@@ -50,7 +50,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Each round is a read from two of three replicas, and a write with its copy: r = w = 2.
+/// Each round reads from two of three replicas, and then writes with the context of that read: r = w = 2.
 fn rounds() -> impl Strategy<Value = Vec<[usize; 4]>> {
     prop::collection::vec([0..PRIMARIES, 1..PRIMARIES, 0..PRIMARIES, 1..PRIMARIES], 1..20)
 }
@@ -119,8 +119,8 @@ fn a_fallback_starts_a_new_history_after_it_has_deleted_its_copy() {
 
 #[test]
 fn a_replica_does_not_learn_its_own_counter_from_a_late_message() {
-    // The fallback sends its first write, writes again, hands both off and deletes its copy. Then it receives its first
-    // message: with a counter learnt from this, it would mint the second dot again.
+    // The fallback sends its first write, writes again, hands both writes off and deletes its copy. Then its own first
+    // message comes back to it. If it took its counter from that message, it would mint the second dot again.
     let steps = [
         write(3),
         Step::Send { from: 3 },

@@ -126,7 +126,7 @@ fn a_renamed_member_keeps_its_id_and_its_partitions() {
     assert_eq!(decree(&ring, &[rename(name(9), name(7))]), Err(ChangeError::NoMember(name(9))));
 }
 
-/// On disk and on the wire: if this fails, the code is wrong, not the test.
+/// These bytes are on disk and on the wire. If this test fails, fix the code and not the test.
 #[test]
 fn changes_are_frozen() {
     let hex = |change: &Change| codec::encode(change).iter().map(|byte| format!("{byte:02x}")).collect::<String>();

@@ -54,7 +54,8 @@ fn alone(own: WallTime, uptime: Duration) -> ExpiryTime {
     ExpiryTime::from(KnownClocks { own, offsets: Vec::new(), has_peers: true, uptime })
 }
 
-/// A write by the node that holds this object. `own` is its counter, which is none after a restart without peers (R3).
+/// A write by the node that holds this object. `own` is the node's own counter, which is none after a restart without
+/// peers (R3).
 fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: WallTime, seen: CausalContext) {
     let write = Mutation {
         value: Value::live(format!("v{number}").into()).expiring_at(now.after(DAY)),

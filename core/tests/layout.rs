@@ -179,8 +179,8 @@ proptest! {
 }
 
 /// Nodes store these bytes and compare layouts by their checksum. If only this test fails, the encoding has changed,
-/// and no existing cluster can be read. If the next one fails too, the placement has changed: clusters keep their
-/// layout, but two builds no longer plan the same one.
+/// and no existing cluster can be read. If the next test fails too, the placement has changed: clusters keep their
+/// layout, but two builds no longer plan the same layout.
 #[test]
 fn a_small_layout_is_frozen_to_the_byte() {
     let layout = small();

@@ -163,13 +163,13 @@ fn a_proposer_continues_with_an_earlier_forced_value_that_excludes_as_many_accep
     assert_eq!(all_promise(&mut proposer, first, &promises), [Action::Bound(more)]);
     assert!(proposer.is_done());
 
-    // The value that excludes more needs a member that has not accepted it and no longer will.
+    // The value that excludes more members needs a member that has not accepted it and never will.
     let (own, more) = (Plan::forced(1, [4, 5]), Plan::forced(2, [3, 4, 5]));
     let (mut proposer, first) = forced(&[1, 2, 3], own.clone());
     let promises = [(1, Some((first, more))), (2, None), (3, None)];
     assert_eq!(all_promise(&mut proposer, first, &promises), [Action::Accept { ballot: first, value: own }]);
 
-    // The value that excludes less needs a member that is excluded now.
+    // The value that excludes fewer members needs a member that is now excluded.
     let (own, less) = (Plan::forced(1, [2, 3, 4, 5]), Plan::forced(2, [3, 4, 5]));
     let (mut proposer, first) = forced(&[1], own.clone());
     let promises = [(1, Some((first, less)))];
@@ -178,7 +178,8 @@ fn a_proposer_continues_with_an_earlier_forced_value_that_excludes_as_many_accep
 
 #[test]
 fn a_proposer_is_bound_by_the_latest_forced_value_that_may_be_chosen() {
-    // The members 1 to 3 agreed to the earlier value, then 2 to 4 to the later one, which excludes member 1.
+    // Members 1 to 3 agreed to the earlier value. Then members 2 to 4 agreed to the later value, which excludes member
+    // 1.
     let (earlier, later) = (Plan::forced(2, [4, 5]), Plan::forced(3, [1, 5]));
     let (mut proposer, third) = forced(&[1, 2, 3, 4], Plan::forced(1, [5]));
     let (first, second) = (Ballot { nonce: 1, ..third }, Ballot { nonce: 2, ..third });

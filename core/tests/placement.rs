@@ -201,7 +201,7 @@ fn no_replica_moves_if_the_cluster_keeps_fewer() {
     assert_eq!(moved(&before, &next_layout(&before, members, copies(4))), 0);
 }
 
-/// If a node fails, all others take over its requests alike.
+/// If a node fails, its requests are spread evenly over all other nodes.
 #[test]
 fn each_pair_of_nodes_shares_few_partitions_after_changes_too() {
     let first = first_layout(equal_members(10, 10), 256, copies(1));

@@ -1,4 +1,4 @@
-//! When a directory may take the place of a member's registered one.
+//! When a new directory may replace a member's registered directory.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 use std::time::Duration;

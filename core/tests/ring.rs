@@ -337,7 +337,7 @@ fn a_copy_counts_in_each_layout() {
     assert_eq!(preference.fallbacks(), &[] as &[NodeId], "all members are primaries");
 }
 
-/// A node that wrongly counts as one does not look for copies that it has to hand off.
+/// A node that wrongly counts as a primary of the whole partition would not look for copies that it has to hand off.
 #[test]
 fn the_primaries_of_a_whole_partition_hold_even_buckets_with_few_replicas() {
     let ring = ring_of([1, 2, 3]);
@@ -360,7 +360,7 @@ fn hex(value: &impl serde::Serialize) -> String {
     codec::encode(value).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// On disk and on the wire: if this fails, the code is wrong, not the test.
+/// These bytes are on disk and on the wire. If this test fails, fix the code and not the test.
 #[test]
 fn entries_of_the_log_are_frozen() {
     let ring = ring_of([1]);
@@ -379,7 +379,7 @@ fn entries_of_the_log_are_frozen() {
     assert_eq!(entry(force), format!("0201fd694e08be09f93aea05{}0109", hex(&layout)));
 }
 
-/// On disk and on the wire, too.
+/// These bytes are also on disk and on the wire.
 #[test]
 fn votes_and_progress_are_frozen() {
     let ballot = Ballot { round: 3, proposer: NodeId(4), nonce: 5 };

@@ -1,4 +1,4 @@
-//! Settings of buckets: all nodes end with the same ones, in whatever order changes reach them, and an operator's
+//! Settings of buckets: all nodes end with the same settings, in whatever order changes reach them, and an operator's
 //! change replaces the value that the operator saw.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 

@@ -1,5 +1,5 @@
-//! The way of a write to its coordinator. A client is never told that nothing was done if a node may have applied the
-//! write.
+//! How a write is routed to its coordinator. A client is never told that nothing was done if a node may have applied
+//! the write.
 
 use proptest::prelude::*;
 use starling_core::ids::NodeId;

@@ -7,9 +7,9 @@ use crate::record::{Body, decode_body};
 
 /// The format byte of the store's `identity` entry.
 ///
-/// A release would take a record in an unknown format for damage, and a salvage would drop that record. But every release
-/// reads the `identity` entry first, and refuses to start if the entry has an unknown format. So this format is raised
-/// no later than the first record that needs it is committed, and it is never lowered.
+/// A release would take a record in an unknown format for damage, and a salvage would drop that record. But every
+/// release reads the `identity` entry first, and refuses to start if the entry has an unknown format. So this format is
+/// raised before or together with the first record that needs it, and it is never lowered.
 ///
 /// | format | records in the store | read by |
 /// | --- | --- | --- |

@@ -1,4 +1,5 @@
-//! An engine that remembers damage, whether a client, a peer, a writer or a check has read the damaged place.
+//! An engine wrapper that remembers damage. It notices damage whether the read came from a client, a peer, a writer or
+//! a check.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The data directory: which files it has, whose it is, and that only one node uses it.
+//! The data directory: its files, its owner, and the lock that keeps a second node out.
 //!
 //! ```text
 //! DIR/STARLING   the identity of the directory; it is written last, so a directory that has it is complete
@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The node also keeps `security.json` and `audit.log` there, and a mount point has `lost+found`. A directory with only
-//! these counts as empty, and a reset leaves them alone.
+//! these entries counts as empty, and a reset leaves them alone.
 //!
 //! # A new directory
 //!
@@ -18,7 +18,8 @@
 //! 4. Rename `STARLING.new` to `STARLING`.
 //!
 //! Each step is synced before the next. After a crash, the next start begins again if there is no `db` yet, and
-//! otherwise does step 4. A `db` without any identity is refused: it is somebody's data, never an empty directory.
+//! otherwise does step 4. A `db` without any identity is refused, because it may hold data and must not be mistaken for
+//! an empty directory.
 //!
 //! # A reset
 //!
@@ -26,10 +27,10 @@
 //! store.
 //!
 //! 1. The node deletes `db.old`, writes `STARLING.new` beside `STARLING`, and stops ([`DataDirectory::request_reset`]).
-//! 2. The next start builds `db.new`, from the objects in `db` if `STARLING.new` asks for that.
+//! 2. The next start builds `db.new`. If `STARLING.new` asks for it, the objects in `db` are copied.
 //! 3. It renames `db` to `db.old`, `db.new` to `db`, and `STARLING.new` to `STARLING`.
 //!
-//! If there is a `db.old` again after a crash, `db.new` is complete, and only renames are left to do.
+//! If a start after a crash finds `db.old`, then `db.new` was complete, and only the renames are left to do.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -48,7 +49,7 @@ pub use self::identity::{Identity, Inheritance};
 
 const IDENTITY: &str = "STARLING";
 const IDENTITY_NEW: &str = "STARLING.new";
-/// An identity that is not complete yet.
+/// An identity file that is still being written.
 const IDENTITY_DRAFT: &str = "STARLING.draft";
 const LOCK: &str = "lock";
 const STORE: &str = "db";
@@ -98,11 +99,11 @@ pub enum DirectoryError {
 pub struct NewStore<'a> {
     pub path: PathBuf,
     pub identity: &'a Identity,
-    /// The store whose objects it gets.
+    /// The old store from which the new store takes its objects.
     pub salvage_from: Option<PathBuf>,
 }
 
-/// An open data directory. It is locked until this is dropped.
+/// An open data directory. The directory stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
@@ -167,8 +168,8 @@ impl DataDirectory {
         fs::read_dir(&store).map(drop).map_err(|source| DirectoryError::Io { path: store, source })
     }
 
-    /// Lets the next start use this name or the present one. A start with the new name makes it the only one. With the present
-    /// name, this withdraws a name that was allowed before.
+    /// Lets the next start use either `name` or the current name. After a start with the new name, only the new name is
+    /// allowed. Passing the current name withdraws a name that was allowed before.
     ///
     /// # Errors
     /// [`DirectoryError::Io`].
@@ -181,12 +182,12 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Whether the next start may use another name than the present one.
+    /// Whether the next start may use a different name.
     pub fn allows_new_name(&self) -> bool {
         self.allows_new_name.load(Ordering::Relaxed)
     }
 
-    /// Asks for a reset of the directory, which the next start carries out: it gets this identity and a new store.
+    /// Requests a reset of the directory. The next start then gives the directory this identity and a new store.
     ///
     /// # Errors
     /// [`DirectoryError::Io`]; the next start may reset the directory all the same.
@@ -196,7 +197,7 @@ impl DataDirectory {
         write_identity(path, identity, inherits, IDENTITY_NEW).map_err(failed)
     }
 
-    /// Corrects the id of the node, after the store was made that of a member.
+    /// Updates the node id in the identity file, after the store has taken over the place of a member.
     ///
     /// # Errors
     /// [`DirectoryError::Io`].
@@ -239,7 +240,7 @@ fn create_store<E: From<DirectoryError>>(
     Ok(rename(path, STORE_NEW, STORE).map_err(failed)?)
 }
 
-/// The node may have been renamed since it asked for the reset.
+/// Updates the name in `STARLING.new`, because the node may have been renamed since it asked for the reset.
 fn rename_successor(path: &Path, name: &NodeName) -> Result<(), DirectoryError> {
     let mut file = IdentityFile::read(&path.join(IDENTITY_NEW))?;
     if file.identity.name != *name {
@@ -267,7 +268,7 @@ fn reset_store<E: From<DirectoryError>>(path: &Path, build: impl Fn(NewStore) ->
     Ok(())
 }
 
-/// Creates a directory for its owner only, with its missing parents, and syncs the entry of each.
+/// Creates a directory that only its owner can access, creates missing parents, and syncs each new directory entry.
 fn create_durably(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|at| !at.as_os_str().is_empty() && !at.exists()).collect();
     if let (Some(parent), false) = (path.parent(), missing.is_empty()) {
@@ -327,7 +328,7 @@ fn lock(path: &Path) -> Result<File, DirectoryError> {
     }
 }
 
-/// Writes an identity file under a name of the directory. After a crash it is complete or does not exist.
+/// Writes an identity to the file `name` in the directory. After a crash the file is either complete or missing.
 fn write_identity(path: &Path, identity: &Identity, inherits: Inheritance, name: &str) -> io::Result<()> {
     write_file(path, &IdentityFile::of(identity, inherits), name)
 }

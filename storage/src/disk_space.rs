@@ -8,15 +8,16 @@
 
 use starling_core::replica::DiskRoom;
 
-/// At least this part of the configured reserve is kept for deletes.
+/// At least the configured reserve divided by this number is kept for deletes.
 const DELETES_DIVISOR: u64 = 4;
-/// A batch may rewrite this part of the spare bytes: there are two writers, and each byte goes to the WAL and to a table.
+/// A batch may rewrite the spare bytes divided by this number. There are two writers, and each byte goes to the WAL and
+/// to an SST file.
 const REWRITE_DIVISOR: u64 = 4;
 
 /// Sizes in bytes, at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// `u64::MAX` if it is unknown.
+    /// `u64::MAX` if the free space is unknown.
     free: u64,
     /// See [`Engine::working_space`](crate::Engine::working_space).
     working: u64,
@@ -28,7 +29,8 @@ impl DiskSpace {
         DiskSpace { working: engine.working_space(), free: engine.free_bytes().unwrap_or(u64::MAX), configured_reserve }
     }
 
-    /// Free bytes below which new values are refused. It exceeds the configured reserve if compactions need that.
+    /// New values are refused when fewer bytes than this are free. It exceeds the configured reserve if compactions
+    /// need more.
     pub fn reserve(self) -> u64 {
         self.configured_reserve.max(self.reserve_for_rescue())
     }
@@ -51,7 +53,7 @@ impl DiskSpace {
         self.free >= self.reserve_for_rescue()
     }
 
-    /// Bytes of stored values that one batch may write again.
+    /// Bytes of stored values that one batch may rewrite.
     pub(crate) fn rewrite_budget(self) -> u64 {
         self.free.saturating_sub(self.working).div_ceil(REWRITE_DIVISOR)
     }

@@ -4,17 +4,18 @@
 //!
 //! 1. A batch is applied as a whole or not at all, across all spaces.
 //! 2. [`Engine::commit`] returns after the sync, and reads see nothing of the batch before that (R4).
-//! 3. After a failed commit the engine refuses all later ones. Only a restart shows whether the batch survived (R13).
+//! 3. After a failed commit the engine refuses all later commits. Only a restart shows whether the batch survived
+//!    (R13).
 //! 4. A commit for which the disk has no room is refused before anything is written. Reads and later commits still work.
 //!
-//! There are two implementations: [`crate::RocksEngine`], and [`crate::MemoryEngine`], which models the log, the sync
+//! There are two implementations: [`crate::RocksEngine`], and [`crate::MemoryEngine`], which models the WAL, the sync
 //! and what a crash loses. `tests/engine_conformance.rs` runs on both.
 
 use std::path::PathBuf;
 
 use bytes::Bytes;
 
-/// A sorted key space, like a column family. A batch can change several.
+/// A sorted key space, like a column family. One batch can change several spaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
     /// What the node knows about itself, its peers and the ring.
@@ -23,7 +24,7 @@ pub enum Space {
     Objects,
     /// An index of the hints, by target.
     Hints,
-    /// Hash trees over the records, and an index of those that tombstone GC can delete.
+    /// Hash trees over the records, and an index of the records that tombstone GC can delete.
     Trees,
 }
 
@@ -66,7 +67,7 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Whether something on the disk is lost for good. Any other error can pass.
+    /// Whether something on the disk is lost for good. Any other error may be temporary.
     pub fn is_damage(&self) -> bool {
         match self {
             EngineError::Damaged(_) => true,
@@ -85,7 +86,7 @@ impl EngineError {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     changes: Vec<Change>,
-    /// Bytes by space and [`key_prefix`].
+    /// Bytes of replaced and deleted values, by space and [`key_prefix`].
     garbage: Vec<(Space, u16, u64)>,
 }
 
@@ -129,7 +130,7 @@ pub(crate) fn key_prefix(key: &[u8]) -> u16 {
     u16::from_be_bytes([0, 1].map(|at| key.get(at).copied().unwrap_or(0)))
 }
 
-/// What can be said of a key without a read of the disk.
+/// What is known about a key without reading the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InMemory {
     Present(Bytes),
@@ -142,7 +143,7 @@ pub enum InMemory {
 pub struct EngineStats {
     /// Estimated bytes that compactions still have to rewrite.
     pub compaction_debt: u64,
-    /// Lookups that the cache of records has answered.
+    /// Lookups that the record cache has answered.
     pub cache_hits: u64,
     pub cache_misses: u64,
 }
@@ -161,19 +162,19 @@ pub trait Engine: Send + Sync + 'static {
     /// The values of `keys`, in the same order.
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError>;
 
-    /// The first `limit` entries with `from <= key < until`, ascending. Without `until` the range has no end. Of large
-    /// records there may be fewer, so only an empty result shows the end of [`Space::Objects`].
+    /// The first `limit` entries with `from <= key < until`, ascending. Without `until` the range has no end. If
+    /// records are large, a scan may return fewer entries. So in [`Space::Objects`] only an empty result marks the end.
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError>;
 
     /// Returns when the batch is synced.
     ///
     /// # Errors
     /// - [`EngineError::DiskFull`], [`EngineError::Stalled`]: nothing has changed
-    /// - [`EngineError::NotDurable`], [`EngineError::OutOfSpace`]: the batch may or may not be there after a restart, and
-    ///   no commit succeeds before one
+    /// - [`EngineError::NotDurable`], [`EngineError::OutOfSpace`]: the batch may or may not be there after a restart,
+    ///   and no commit succeeds until that restart
     fn commit(&self, batch: Batch) -> Result<(), EngineError>;
 
-    /// Why the engine knows, since it was opened, that synced changes are missing; none if it knows of no loss.
+    /// If the engine found at its start that synced changes are missing, a description of the loss.
     fn lost(&self) -> Option<String> {
         None
     }
@@ -181,8 +182,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Free bytes on the disk; none if that is unknown.
     fn free_bytes(&self) -> Option<u64>;
 
-    /// Whether the disk takes new data. It can refuse although bytes are free: without free inodes, or at a quota. Blocks on
-    /// the disk.
+    /// Whether the disk takes new data. A disk with free bytes can still refuse, if it has no free inodes or a quota is
+    /// reached. Blocks on the disk.
     fn can_write(&self) -> bool;
 
     /// Approximate bytes used on disk.

@@ -1,8 +1,8 @@
-//! The index that tombstone GC searches: which objects can be deleted for good, so that no round has to scan all
-//! records.
+//! The index of objects that tombstone GC can delete. With this index, a round does not have to scan all records.
 //!
-//! It has an entry for each tombstone, and one for each object that expires as a whole, sorted by time. The entries
-//! change in the same batch as the records. They are in [`Space::Trees`], beside the entries of `trees.rs`:
+//! The index has an entry for each tombstone. It also has an entry for each object whose values all expire, and these
+//! entries are sorted by expiry time. The entries change in the same batch as the records. They are in
+//! [`Space::Trees`], beside the entries of `trees.rs`:
 //!
 //! ```text
 //!            key                                                                  value
@@ -78,7 +78,7 @@ pub(crate) fn entries_of(partition: Partition) -> [KeyRange; 2] {
     [tombstones_of(partition), KeyRange::with_prefix(entries_start(EXPIRING, partition))]
 }
 
-/// The object that the entry with this key is about.
+/// The object to which the entry with this key refers.
 pub(crate) fn object_of(key: &[u8]) -> Option<ObjectKey> {
     match key.strip_prefix(&[TOMBSTONE]) {
         Some(record) => keys::object_of(record),

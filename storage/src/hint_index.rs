@@ -23,7 +23,7 @@ const FORMAT: u8 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct HintEntry {
     pub has_moved: bool,
-    /// Of the object's values.
+    /// The size of the object's values.
     pub bytes: u64,
 }
 
@@ -47,12 +47,12 @@ impl HintEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HintBacklog {
     pub count: u64,
-    /// Of the objects' values.
+    /// The total size of the objects' values.
     pub bytes: u64,
-    /// At most this many of the hints are moved ones. No write was ever acknowledged because of them, and they do not
-    /// count towards the limit of hints.
+    /// An upper bound on the number of moved hints. No write was acknowledged because of a moved hint, so moved hints
+    /// do not count towards the limit of hints.
     pub moved: u64,
-    /// Since when this process knows of hints for this primary without a break.
+    /// Since when this process has continuously held hints for this primary.
     pub since: Instant,
 }
 

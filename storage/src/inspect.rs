@@ -120,7 +120,7 @@ pub fn tree_partition(key: &[u8]) -> Result<Partition, InspectError> {
     trees::partition_of(key).ok_or_else(|| InspectError::Misplaced(Bytes::copy_from_slice(key)))
 }
 
-/// Whether an entry of [`Space::Trees`] is a sum. Sums are up to date only after a clean stop.
+/// Whether an entry of [`Space::Trees`] is a sum. Stored sums are up to date only after a clean stop.
 pub fn is_sum(key: &[u8]) -> bool {
     trees::is_sum(key)
 }
@@ -142,8 +142,8 @@ pub fn trees_of<'a>(
     batch.changes().iter().filter_map(|change| Some((change.key.clone(), change.value.clone()?))).collect()
 }
 
-/// All records of an engine, by partition, bucket and key. Ends after an error of the engine. An entry that cannot be
-/// decoded is an item of its own. Blocks on the disk.
+/// All records of an engine, sorted by partition, bucket and key. An entry that cannot be decoded yields an error, and
+/// the iteration continues. An error of the engine ends the iteration. Blocks on the disk.
 pub fn records(engine: &dyn Engine) -> impl Iterator<Item = Result<HeldRecord, InspectError>> {
     KeyRange::all().entries(engine, Space::Objects).map(|entry| {
         let (key, value) = entry?;

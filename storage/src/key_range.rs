@@ -7,7 +7,7 @@ use crate::engine::{Engine, EngineError, Entry, Space};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     from: Vec<u8>,
-    /// Excluded; none if the range has no end.
+    /// The exclusive end of the range; none if the range has no end.
     until: Option<Vec<u8>>,
 }
 
@@ -45,7 +45,7 @@ impl KeyRange {
         self.entries_up_to(engine, space, usize::MAX)
     }
 
-    /// Like [`KeyRange::entries`], and reads nothing past `limit` entries.
+    /// Like [`KeyRange::entries`], but reads at most `limit` entries.
     pub fn entries_up_to(
         self,
         engine: &dyn Engine,
@@ -69,7 +69,7 @@ impl KeyRange {
     }
 }
 
-/// Entries that are in memory at once. A record can have megabytes, all other entries are small.
+/// The number of entries that are in memory at once. A record can be megabytes long, but all other entries are small.
 fn page_size(space: Space) -> usize {
     match space {
         Space::Objects => 16,
@@ -77,7 +77,7 @@ fn page_size(space: Space) -> usize {
     }
 }
 
-/// The smallest key above this one.
+/// The smallest key that is greater than `key`.
 pub(crate) fn next_after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

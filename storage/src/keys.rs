@@ -1,4 +1,5 @@
-//! The keys of records and hints. They are a format on disk: a change needs a new format of the data directory.
+//! The keys of records and hints. They are part of the on-disk format, so changing them needs a new format of the data
+//! directory.
 //!
 //! ```text
 //! record  partition (u16, big-endian) | bucket type | 0 | bucket | 0 | key
@@ -52,7 +53,7 @@ impl RecordKey {
     }
 }
 
-/// The records of a partition, from the one after `last`.
+/// The records of a partition that come after `last`.
 pub(crate) fn records_of(partition: Partition, last: Option<&ObjectKey>) -> KeyRange {
     let last = last.map(|last| RecordKey::new(partition, last).0);
     KeyRange::with_prefix(partition.0.to_be_bytes()).after(last)
@@ -90,7 +91,8 @@ pub(crate) fn partition_of(record_key: &[u8]) -> Option<Partition> {
     record_key.first_chunk::<2>().map(|partition| Partition(u16::from_be_bytes(*partition)))
 }
 
-/// The object whose record has this key. None for an unknown bucket type, where the same name means another object.
+/// The object whose record has this key. None if the bucket type is unknown, because the same name means a different
+/// object in another type.
 pub(crate) fn object_of(record_key: &[u8]) -> Option<ObjectKey> {
     let (_partition, rest) = record_key.split_first_chunk::<2>()?;
     let (bucket_type, rest) = split_name(rest)?;
@@ -115,7 +117,7 @@ mod tests {
         ObjectKey::new(bucket.parse().unwrap(), key).unwrap()
     }
 
-    /// A format on disk: if this fails, correct the code, not the test.
+    /// Keys are part of the on-disk format. If this test fails, fix the code and not the test.
     #[test]
     fn record_and_hint_keys_are_frozen() {
         let record = RecordKey::new(Partition(0x0102), &key("b", b"\0k"));

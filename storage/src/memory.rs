@@ -1,11 +1,11 @@
-//! The in-memory engine: a model of a disk with a log, for simulations and tests.
+//! The in-memory engine: a model of a disk with a WAL, for simulations and tests.
 //!
-//! A commit appends its batch to the log and syncs it. A crash keeps everything that was synced, and of the rest as
-//! many batches as the test chooses, from the oldest on, like a real disk.
+//! A commit appends its batch to the WAL and syncs it. A crash keeps every batch that was synced. As on a real disk,
+//! the oldest unsynced batches may survive too, and the test chooses how many.
 //!
 //! To let a crash happen between the two steps, a test appends the batch first ([`MemoryDisk::append`]) and commits it
-//! later. A sync covers the whole log before it. So an appended batch can become durable through another one's sync,
-//! but reads see it only after its own commit.
+//! later. A sync covers all earlier batches in the WAL. So an appended batch can become durable through the sync of
+//! another batch, but reads see the batch only after its own commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,13 +27,13 @@ type Contents = BTreeMap<(Space, Vec<u8>), Bytes>;
 
 #[derive(Default)]
 struct State {
-    /// What reads see: all committed batches, in the order of the log.
+    /// What reads see: all committed batches, in the order of the WAL.
     contents: Contents,
-    /// The end of the log, from the first batch that is not committed.
+    /// The end of the WAL, starting with the first batch that is not committed.
     tail: Vec<Logged>,
     /// The number of synced batches at the beginning of the tail.
     synced: usize,
-    /// The number of next syncs that will fail.
+    /// How many of the next syncs will fail.
     failing_syncs: usize,
     /// After a failed sync, commits are refused.
     has_failed: bool,
@@ -53,7 +53,8 @@ struct Logged {
 }
 
 impl MemoryDisk {
-    /// Appends a batch to the log, without a sync. A later commit of an equal batch uses this one and appends none.
+    /// Appends a batch to the WAL without a sync. A later commit of an equal batch syncs this entry instead of
+    /// appending another.
     pub fn append(&self, batch: Batch) {
         self.lock().append(batch);
     }
@@ -64,7 +65,7 @@ impl MemoryDisk {
         state.tail.len() - state.synced
     }
 
-    /// Makes the next `count` syncs fail. Their batches stay in the log, and the engine refuses further commits.
+    /// Makes the next `count` syncs fail. Their batches stay in the WAL, and the engine refuses further commits.
     pub fn fail_syncs(&self, count: usize) {
         self.lock().failing_syncs = count;
     }
@@ -93,13 +94,13 @@ impl MemoryDisk {
         self.lock().is_stalled = is_stalled;
     }
 
-    /// Calls `observer` with each batch that becomes durable, through a sync or because it survives a crash, in the
-    /// order of the log. The observer may use the disk.
+    /// Calls `observer` with each batch that becomes durable, in the order of the WAL. A batch becomes durable through
+    /// a sync or by surviving a crash. The observer may use the disk.
     pub fn observe(&self, observer: Observer) {
         self.lock().observer = Some(observer);
     }
 
-    /// Cuts the power. Open engines fail from now on, and of the unsynced batches the first `survivors` are kept.
+    /// Simulates a power cut. Open engines fail from now on. The first `survivors` unsynced batches are kept.
     pub fn crash(&self, survivors: usize) {
         let mut state = self.lock();
         state.incarnation += 1;
@@ -145,7 +146,7 @@ fn observe(state: MutexGuard<'_, State>, durable: &[Arc<Batch>]) {
 }
 
 impl State {
-    /// Returns the batches that have become durable: this one, and unsynced ones before it in the log.
+    /// Returns the batches that have become durable: this batch, and the unsynced batches before it in the WAL.
     fn commit(&mut self, batch: Batch) -> Result<Vec<Arc<Batch>>, EngineError> {
         if self.has_failed {
             return Err(EngineError::NotDurable("an earlier sync has failed".to_owned()));
@@ -182,8 +183,8 @@ impl State {
         self.tail[before..self.synced].iter().map(|logged| Arc::clone(&logged.batch)).collect()
     }
 
-    /// Shows a batch of the tail to reads. Later batches in the log may have been committed first. They are applied
-    /// again, because the order of the log counts.
+    /// Makes a batch of the tail visible to reads. Later batches may have been committed first. They are applied again,
+    /// because the order of the WAL decides the result.
     fn show(&mut self, at: usize) {
         self.tail[at].committed = true;
         let committed = self.tail[at..].iter().filter(|logged| logged.committed);
@@ -207,7 +208,7 @@ impl State {
         Ok(())
     }
 
-    /// Everything that survives a crash in any case.
+    /// Everything that is certain to survive a crash.
     fn durable(&self) -> Contents {
         let mut contents = self.contents.clone();
         self.tail[..self.synced].iter().for_each(|logged| apply(&mut contents, &logged.batch));
@@ -255,7 +256,7 @@ impl Engine for MemoryEngine {
         Ok(state.contents.get(&(space, key.to_vec())).cloned())
     }
 
-    /// As if the disk had to be read for every other key.
+    /// Pretends that half of the keys need a read from the disk.
     fn get_in_memory(&self, space: Space, key: &[u8]) -> Result<InMemory, EngineError> {
         if key.last().is_none_or(|last| last % 2 == 0) {
             return Ok(InMemory::Unknown);

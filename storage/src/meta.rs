@@ -3,8 +3,8 @@
 //! | key | value |
 //! | --- | --- |
 //! | `identity`, `run`, `retired`, `successor` | this directory; the format of `identity` is the [`StoreFormat`] |
-//! | `restored-log`, `left-out` | what its successor begins with, and does not get |
-//! | `peer-run/`, `forked/` + directory | the last known start of another directory, and which ones were copied |
+//! | `restored-log`, `left-out` | the layout log that the directory's successor begins with, and the partitions that it must not take over |
+//! | `peer-run/`, `forked/` + directory | the last known start of another directory, and the directories that were copied |
 //! | `addresses` | where the members were last reached |
 //! | `layout/` + 1 | the first layout, with which the layout log begins |
 //! | `decree/` + epoch, `vote/` + epoch | further entries of the log, and this node's vote on the next one |
@@ -76,7 +76,7 @@ pub(crate) struct OwnRun {
     pub counter: u64,
     pub nonce: u64,
     pub stopped_cleanly: bool,
-    /// All runs from this one to the one before have stopped cleanly, so their marks can be continued.
+    /// Every earlier run since this run number has stopped cleanly, so the counters of these runs can be continued.
     pub clean_since: u64,
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn write_peer_run(batch: &mut Batch, run: &Run) {
     write(batch, &numbered(PEER_RUN, run.directory.0), run);
 }
 
-/// Directories that were copied, and used both as the original and as the copy.
+/// Directories that were copied, and whose original and copy have both been started.
 pub(crate) fn read_forked(engine: &dyn Engine) -> Result<BTreeSet<DirectoryId>, EngineError> {
     read_all(engine, FORKED)
 }
@@ -204,7 +204,7 @@ pub(crate) fn write_first_layout(batch: &mut Batch, layout: &Layout) {
     write(batch, &numbered(LAYOUT, 1), layout);
 }
 
-/// The whole log of a store that has none yet, and the rebuild that the store begins with.
+/// Writes the whole layout log into a store that has none yet, together with the rebuild that the store begins with.
 pub(crate) fn write_log(batch: &mut Batch, first: &Layout, rest: &[LogEntry], rebuild: &Rebuild) {
     write_first_layout(batch, first);
     rest.iter().for_each(|entry| write_entry(batch, entry));
@@ -259,7 +259,7 @@ pub(crate) fn write_copied(batch: &mut Batch, version: LayoutVersion) {
     write(batch, COPIED, &version);
 }
 
-/// How far the pulls for this layout are. Those for other layouts are left out.
+/// The progress of the pulls for this layout. Pulls for other layouts are left out.
 pub(crate) fn read_pulls(engine: &dyn Engine, version: LayoutVersion) -> Result<BTreeMap<Pull, Pulled>, EngineError> {
     let pulls: Vec<(LayoutVersion, Pull, Pulled)> = read_all(engine, PULL)?;
     Ok(pulls.into_iter().filter(|(of, ..)| *of == version).map(|(_, pull, pulled)| (pull, pulled)).collect())
@@ -278,7 +278,8 @@ pub(crate) fn delete_pulls(engine: &dyn Engine, batch: &mut Batch) -> Result<(),
     Ok(())
 }
 
-/// The replication class of the leaves of a bucket, for buckets with a class of their own.
+/// The replication class under which the leaves of each bucket are stored. Only buckets with a class of their own are
+/// listed.
 pub(crate) fn read_replication_classes(
     engine: &dyn Engine,
 ) -> Result<BTreeMap<BucketName, ReplicationClass>, EngineError> {
@@ -293,7 +294,7 @@ pub(crate) fn read_rebuild(engine: &dyn Engine) -> Result<Rebuild, EngineError> 
     read_all(engine, REBUILD).map(Rebuild::from_parts)
 }
 
-/// Notes with which primaries a partition was compared; none ends its rebuild.
+/// Notes with which primaries a partition was compared. `None` ends the rebuild of the partition.
 pub(crate) fn write_rebuild(batch: &mut Batch, partition: Partition, compared: Option<&BTreeSet<NodeId>>) {
     let key = of_partition(REBUILD, partition);
     match compared {

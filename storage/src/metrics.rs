@@ -1,4 +1,4 @@
-//! What the store measures of itself. Writers update it without a lock.
+//! The metrics of the store. Writers update them without a lock.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 
@@ -6,7 +6,7 @@ use prometheus::{Histogram, HistogramOpts, IntCounter, exponential_buckets};
 pub struct StoreMetrics {
     /// Changes in each committed batch of a writer.
     pub batch_changes: Histogram,
-    /// The time of its commit, which is mostly the sync.
+    /// The duration of each commit, which is mostly the sync.
     pub sync_seconds: Histogram,
     /// Commits that took a second or more.
     pub write_stalls: IntCounter,

@@ -1,5 +1,5 @@
-//! The records that one batch of the writer touches: loaded together, changed by one request after another (R4), then
-//! turned into one engine batch. [`starling_core::replica`] decides what a request does to a record.
+//! The records that one batch of the writer touches. They are loaded together, changed by one request after another
+//! (R4), and then turned into one engine batch. [`starling_core::replica`] decides what a request does to a record.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub(crate) struct Changes {
 struct Loaded<'a> {
     key: &'a RecordKey,
     name: &'a ObjectKey,
-    /// Size of the stored record; 0 without one.
+    /// The size of the stored record; 0 if there is no record.
     bytes: usize,
     replica: Result<Replica, StoreError>,
 }
@@ -129,8 +129,8 @@ impl<'a> RecordBatch<'a> {
             let Finished { record, before, after, .. } = &change;
             has_options |= record.as_ref().is_some_and(Record::has_options);
             let encoded = record.as_ref().map(record::encode);
-            // An overwrite of similar size is not counted, because its own bytes drive RocksDB's compactions. A full disk
-            // takes too few writes for that.
+            // An overwrite of similar size does not count as garbage, because the new bytes already trigger RocksDB's
+            // compactions. On a full disk it does count, because such a disk takes too few writes to trigger them.
             let has_shrunk = encoded.as_ref().is_none_or(|encoded| encoded.len() <= bytes / 2);
             if bytes > 0 && (has_shrunk || self.context.room != DiskRoom::Enough) {
                 batch.note_garbage(Space::Objects, key.as_bytes(), bytes);

@@ -1,16 +1,16 @@
 //! RocksDB as an engine.
 //!
 //! Every commit is written with a sync, and RocksDB shows it to reads only after that. `record_cache.rs` makes reads
-//! cheaper, and `log_padding.rs` syncs.
+//! cheaper, and `log_padding.rs` makes syncs cheaper.
 //!
-//! After a crash, a store opens only if nothing but a torn tail of the log is missing (R3). Three checks see to that:
+//! After a crash, a store opens only if nothing but a torn tail of the WAL is missing (R3). Three checks ensure this:
 //!
 //! - The recovery mode accepts a torn last record. The default mode would stop at the first damaged record, and
 //!   silently drop acknowledged writes behind it.
 //! - `wal_check.rs` finds the damage that this mode overlooks.
-//! - `synced_mark.rs` finds a log that was cut off exactly after a commit.
+//! - `synced_mark.rs` finds a WAL that was cut off exactly after a commit.
 //!
-//! Recovered commits are written to synced table files before `open` returns, so they no longer depend on the log. That
+//! Recovered commits are written to synced SST files before `open` returns, so they no longer depend on the WAL. That
 //! is why `avoid_flush_during_recovery` stays off.
 //!
 //! # A full disk
@@ -18,13 +18,13 @@
 //! RocksDB looks at the free space only after a write has failed, and a failed write stops the store (R13). So:
 //!
 //! - The store keeps room for the next compaction, which writes before it can delete anything (`working_space.rs`).
-//! - With less than [`RocksOptions::min_free`] free, commits are refused before they reach RocksDB. The rest is for
-//!   write buffers that still have to become tables.
-//! - A store that is opened with less than that is opened for reads only, and nothing is written.
+//! - With less than [`RocksOptions::min_free`] free, commits are refused before they reach RocksDB. The remaining space
+//!   is for memtables that still have to be flushed.
+//! - If less than that is free at the start, the store is opened for reads only, and nothing is written.
 //! - A disk without free inodes counts as full.
-//! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`). If it would wait for a
-//!   compaction that has no room, it is refused at once.
-//! - The space of deleted data returns without further writes (`reclaimer.rs`).
+//! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`). A commit that would have to
+//!   wait for a compaction without room is refused at once.
+//! - The space of deleted data is freed even if no further writes arrive (`reclaimer.rs`).
 
 use std::fmt::Display;
 use std::fs::{File, Metadata};
@@ -72,18 +72,19 @@ mod synced_mark;
 mod working_space;
 mod write_stall;
 
-/// "Single-threaded" means only that spaces cannot be added or removed while it is open.
+/// "Single-threaded" only means that spaces cannot be added or removed while the database is open.
 type Db = DBWithThreadMode<SingleThreaded>;
 
-/// Enough for what RocksDB adds to a change in its batch, in bytes.
+/// An upper bound on the bytes that RocksDB adds to each change in a batch.
 const CHANGE_HEADER: usize = 24;
 
-/// The garbage counts are saved once they have changed by this part of a write buffer, so a kill loses no more.
+/// The garbage counts are saved when they have changed by the memtable size divided by this number. A killed process
+/// loses at most that much of the counts.
 const UNSAVED_GARBAGE_DIVISOR: u64 = 4;
 
-/// Opening a store and one flush of each space need fewer new files.
+/// This many inodes are enough to open a store and to flush each space once.
 const MIN_FREE_INODES: u64 = 32;
-/// A file that exists only while the disk is tried out. RocksDB ignores files with such names.
+/// A file that exists only while the engine tests whether the disk takes writes. RocksDB ignores files with such names.
 const PROBE: &str = "STARLING-PROBE";
 
 /// What has to be in the directory before a store is opened.
@@ -116,7 +117,7 @@ pub struct RocksEngine {
     measurement: Mutex<Option<Measurement>>,
     garbage: Mutex<Garbage>,
     is_read_only: bool,
-    /// Set by the first failed commit. RocksDB itself would accept later ones as soon as a full disk has room again.
+    /// Set by the first failed commit. RocksDB itself would accept later commits as soon as a full disk has room again.
     failed: AtomicBool,
 }
 
@@ -191,7 +192,8 @@ impl RocksEngine {
             }
             self.stall.pause(began)?;
         }
-        // This may include commits of other threads. They are synced too: RocksDB counts a commit only after its sync.
+        // This number may include commits of other threads. Those commits are synced too, because RocksDB counts a
+        // commit only after its sync.
         self.mark.write(self.db.latest_sequence_number());
         let mut garbage = lock(&self.garbage);
         garbage.add(batch);
@@ -199,7 +201,7 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// False if RocksDB takes no write at the moment. Nothing was written then.
+    /// Returns false if RocksDB takes no write at the moment. Nothing was written then.
     fn try_commit(&self, batch: &Batch) -> Result<bool, EngineError> {
         self.check_writable()?;
         let size = |change: &Change| CHANGE_HEADER + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
@@ -229,7 +231,7 @@ impl RocksEngine {
         }
     }
 
-    /// The most tables of any space that wait for their first compaction.
+    /// The number of SST files in level 0, in the space that has the most.
     fn new_tables(&self) -> u64 {
         let tables = |space| self.db.property_int_value_cf(self.family(space), "rocksdb.num-files-at-level0").ok()?;
         Space::ALL.into_iter().filter_map(tables).max().unwrap_or(0)
@@ -265,7 +267,8 @@ impl RocksEngine {
     }
 }
 
-/// Opens the database, for reads only if the disk has no room for more. Says whether it is.
+/// Opens the database. If the disk has no room for writes, it is opened read-only. Also returns whether it is
+/// read-only.
 fn open_database(
     path: &Path,
     expect: OpenMode,
@@ -284,7 +287,7 @@ fn open_database(
         }
     }
     tracing::error!(path = %path.display(), "the disk is full: the store is opened for reads only");
-    // The last commit stays in the log, and must not be lost after others have read it (R3).
+    // The last commit stays in the WAL. It is synced now, because it must not be lost after others have read it (R3).
     wal_check::sync(path).and_then(|()| wal_check::check(path)).map_err(|error| log_refused(path, &error))?;
     let db = Db::open_cf_descriptors_read_only(database, path, families(options), false).map_err(open_error)?;
     Ok((db, true))
@@ -294,7 +297,8 @@ fn refused(path: &Path, reason: &dyn Display) -> EngineError {
     EngineError::Open { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// Why the log was not accepted. A block that the disk cannot read is damage; other errors of the system can pass.
+/// The error for a WAL that was not accepted. A block that the disk cannot read is damage. Other system errors may be
+/// temporary.
 fn log_refused(path: &Path, error: &WalDamage) -> EngineError {
     match error {
         WalDamage::Io(io) if io.raw_os_error() != Some(Errno::IO.raw_os_error()) => refused(path, error),
@@ -314,7 +318,7 @@ fn is_no_space(error: &rocksdb::Error) -> bool {
     has_cause(error, &["No space left on device", "Disk quota exceeded"])
 }
 
-/// The binding reports only the text of the system's error.
+/// Checks the message, because the Rust binding of RocksDB reports only the text of the system's error.
 fn has_cause(error: &rocksdb::Error, causes: &[&str]) -> bool {
     error.kind() == ErrorKind::IOError && causes.iter().any(|cause| error.as_ref().contains(cause))
 }
@@ -327,14 +331,14 @@ fn free_bytes(directory: &File) -> Option<u64> {
     Some(if has_inodes { stat.f_bavail * stat.f_frsize } else { 0 })
 }
 
-/// Takes some space, and gives it back. Nothing else shows a quota.
+/// Allocates some space and frees it again. This is the only way to detect a quota.
 fn try_to_allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let probe = path.join(PROBE);
     let mut file = File::create(&probe)?;
     // Removed at once, so that a crash leaves nothing behind. The space stays taken until the file is closed.
     std::fs::remove_file(&probe)?;
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes.max(1)) {
-        // This file system cannot reserve space, so some is written.
+        // This file system cannot reserve space, so write some bytes instead.
         Err(Errno::OPNOTSUPP) => {
             io::copy(&mut io::Read::take(io::repeat(0), 1 << 20), &mut file)?;
             file.sync_all()
@@ -343,8 +347,8 @@ fn try_to_allocate(path: &Path, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// `CURRENT`, or the manifest that it names, if it is missing. RocksDB would report a file that it cannot open, not
-/// damage.
+/// The name of `CURRENT` or of the manifest, if that file is missing. RocksDB would report only that it cannot open a
+/// file, and not that the store is damaged.
 fn missing_file(path: &Path) -> Option<String> {
     const CURRENT: &str = "CURRENT";
     let manifest = match std::fs::read_to_string(path.join(CURRENT)) {
@@ -398,7 +402,8 @@ impl Engine for RocksEngine {
 
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError> {
         let mut options = ReadOptions::default();
-        // A scan of records or leaves reads most blocks once, and would evict those that requests need.
+        // A scan of records or leaves reads most blocks only once. Caching them would evict the blocks that requests
+        // need.
         options.fill_cache(space != Space::Objects && !(space == Space::Trees && trees::is_leaf(from)));
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
@@ -432,7 +437,7 @@ impl Engine for RocksEngine {
         self.files(|_| true).map(|file| file.len()).sum()
     }
 
-    /// Half of `min_free` is for rounds of tombstone GC and the node's own state, after deletes have stopped.
+    /// Includes half of `min_free`, which is left for tombstone GC and the node's own state after deletes have stopped.
     fn working_space(&self) -> u64 {
         self.compaction_room() + self.min_free + self.min_free / 2
     }
@@ -461,7 +466,8 @@ mod tests {
 
     use super::*;
 
-    /// Killing the process cannot show this, because the kernel keeps unsynced writes. So the test asks RocksDB.
+    /// Killing the process cannot test this, because the kernel keeps unsynced writes. So the test reads RocksDB's
+    /// statistics.
     #[test]
     fn every_commit_syncs_the_log() {
         let directory = tempfile::tempdir().unwrap();

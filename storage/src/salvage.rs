@@ -1,12 +1,12 @@
 //! Salvage: copying everything that can be read from one store into a new one.
 //!
-//! The new store belongs to a new directory (R3), because the old one is damaged, was replaced by mistake, or is a copy.
-//! It gets the objects with their hints, the settings of buckets, and the known runs of other directories. It does not
-//! get the counters from which the old directory minted dots (R2), its votes, or the layout log, which it learns again
-//! from other members. What could not be read comes back from the other replicas (R8).
+//! The new store belongs to a new directory (R3), because the old directory is damaged, was replaced by mistake, or is
+//! a copy. The new store gets the objects with their hints, the settings of buckets, and the known runs of other
+//! directories. It does not get the counters from which the old directory minted dots (R2), its votes, or the layout
+//! log, which it learns again from other members. What could not be read comes back from the other replicas (R8).
 //!
-//! Copies of all members of a cluster have nobody to learn from, so they bring the log of the new cluster with them
-//! ([`begin_restored`]).
+//! When a whole cluster is restored from copies, there is no member to learn the layout log from. Each copy then brings
+//! the log of the new cluster with it ([`begin_restored`]).
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ use crate::record::{self, UnreadableRecord};
 use crate::store::{read_ring, rebuild_after};
 use crate::trees::{Leaf, TreeChanges};
 
-/// Records that are in memory at once, with their values.
+/// The number of records that are in memory at once, with their values.
 const PAGE_RECORDS: usize = 64;
 /// Length of the partition at the beginning of a record's key.
 const PARTITION_BYTES: usize = 2;
@@ -34,7 +34,7 @@ const PARTITION_BYTES: usize = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Salvaged {
     pub records: u64,
-    /// Entries that the disk returned, but that are no valid records.
+    /// Entries that the disk returned, but that are not valid records.
     pub invalid: u64,
     /// Damaged places, each of which may have cost several records.
     pub gaps: u64,
@@ -43,8 +43,8 @@ pub struct Salvaged {
 /// Copies everything that can be read into an empty store.
 ///
 /// # Errors
-/// The new store cannot be written, or the layout log of the old one cannot be read, or a read failed for a reason that
-/// can pass, for example too many open files. [`EngineError::Newer`] if a record requires a newer build.
+/// The new store cannot be written, the layout log of the old store cannot be read, or a read failed for a temporary
+/// reason, for example too many open files. [`EngineError::Newer`] if a record requires a newer build.
 pub fn salvage(from: &dyn Engine, to: &dyn Engine) -> Result<Salvaged, EngineError> {
     copy_peer_runs(from, to)?;
     copy_settings(from, to)?;
@@ -80,10 +80,10 @@ fn copy_peer_runs(from: &dyn Engine, to: &dyn Engine) -> Result<(), EngineError>
     to.commit(batch)
 }
 
-/// The cluster may have newer ones, which replace them.
+/// Copies the settings of buckets. Newer settings from the cluster replace them later.
 fn copy_settings(from: &dyn Engine, to: &dyn Engine) -> Result<(), EngineError> {
     let settings = match meta::read_settings(from) {
-        // They come back from other members.
+        // Lost settings come back from other members.
         Err(error) if error.is_damage() => Default::default(),
         settings => settings?,
     };
@@ -92,8 +92,8 @@ fn copy_settings(from: &dyn Engine, to: &dyn Engine) -> Result<(), EngineError> 
     to.commit(batch)
 }
 
-/// Gives a salvaged store the layout log of the new cluster, if the old store is a copy that continues in one
-/// ([`starling_core::restoration`]). Returns whether it does.
+/// If the old store is a copy that continues in a new cluster ([`starling_core::restoration`]), gives the salvaged
+/// store the layout log of that cluster. Returns whether it did.
 ///
 /// # Errors
 /// The new store cannot be written, or the log cannot be read.
@@ -122,7 +122,8 @@ fn decode_unless_damaged(bytes: &[u8]) -> Result<Option<Record>, EngineError> {
     }
 }
 
-/// Without a layout the record gets no leaf: its next write adds one.
+/// Copies one record with its index entries. Without a layout the record gets no leaf, and its next write adds the
+/// leaf.
 fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, record: Record, layout: Option<&Layout>) {
     let hint = HintEntry { has_moved: false, bytes: record.object.value_bytes() as u64 }.encode();
     for target in &record.hints_for {
@@ -136,14 +137,15 @@ fn copy_record(batch: &mut Batch, trees: &mut TreeChanges, key: &RecordKey, reco
     });
     let class = leaf.as_ref().map(|leaf| leaf.class);
     trees.replace(batch, key, None, leaf);
-    // No epoch is 0, so hints are retargeted, and what primaries have confirmed to the old directory does not count.
+    // Epoch 0 never exists, so it forces the hints to be retargeted. Confirmations that primaries gave to the old
+    // directory are dropped.
     let hinted_in = record.hinted_in.map(|_| Epoch(0));
     let confirmed_by = BTreeSet::new();
     let record = Record { own_counter: None, class, marked_by: None, hinted_in, confirmed_by, ..record };
     batch.put(Space::Objects, key.as_bytes(), record::encode(&record));
 }
 
-/// The first entries from a key on that can be read; none if there are no readable ones.
+/// The next readable entries, starting at the key `from`; none if no readable entry is left.
 ///
 /// # Errors
 /// Any error that is not damage: the records are intact, and must not be left out.
@@ -151,7 +153,7 @@ fn readable_page(engine: &dyn Engine, from: &[u8], gaps: &mut u64) -> Result<Opt
     if let Some(page) = read_unless_damaged(engine, from, PAGE_RECORDS)? {
         return Ok(Some(page));
     }
-    // The entries before the damaged place, one at a time.
+    // Read the entries before the damaged place one at a time.
     if let Some(page) = read_unless_damaged(engine, from, 1)? {
         return Ok(Some(page));
     }

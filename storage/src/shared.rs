@@ -33,8 +33,8 @@ use crate::writer::EndedHistories;
 pub(crate) struct PeerRuns {
     /// The last known run of each directory.
     pub last: BTreeMap<DirectoryId, Run>,
-    /// Directories that were copied, and used both as the original and as the copy. Nobody can tell which of the two a
-    /// later run belongs to.
+    /// Directories that were copied, and whose original and copy have both been started. It is impossible to tell which
+    /// of the two a later run belongs to.
     pub forked: BTreeSet<DirectoryId>,
     /// Directories whose last run is only in memory, because the disk was full.
     pub unrecorded: BTreeSet<DirectoryId>,
@@ -45,30 +45,32 @@ pub(crate) struct Shared {
     pub identity: Identity,
     pub limits: StoreLimits,
     pub run: OwnRun,
-    /// The disk had no room for the start of a new run. The store serves reads, and nothing changes until it is opened
-    /// again: a run that nobody can tell from the one before must mint no dots (R3).
+    /// True if the disk had no room to record the start of a new run. The store then serves only reads until it is
+    /// opened again, because a run that cannot be told from the previous run must mint no dots (R3).
     pub is_read_only: bool,
     pub trusted: Mutex<TrustedCounters>,
     pub ended_histories: EndedHistories,
     pub health: watch::Sender<Health>,
-    /// Held during each change that depends on what [`Space::Meta`](crate::Space::Meta) has: of the layout log, votes,
-    /// GC promises, the rebuild, the copied layout, settings, the last addresses and the owner of the directory.
+    /// Held during each change that depends on the contents of [`Space::Meta`](crate::Space::Meta). These are changes
+    /// of the layout log, votes, GC promises, the rebuild, the copied layout, settings, the last addresses and the
+    /// owner of the directory.
     pub meta_change: Mutex<()>,
     pub ring: ArcSwapOption<Ring>,
     /// The epoch of the batch that each writer is working on.
     pub batches: Vec<watch::Sender<Option<Epoch>>>,
-    /// The newest epoch that is known to have no batch of an earlier one under way.
+    /// The newest epoch for which all batches of earlier epochs are known to have ended.
     pub adopted: AtomicU64,
     /// The newest layout for which this node has copied all its data.
     pub copied: Mutex<Option<LayoutVersion>>,
-    /// What this directory still lacks if it has replaced a lost one (R8).
+    /// What this directory still lacks, if it has replaced a lost directory (R8).
     pub rebuild: Mutex<Rebuild>,
     pub gc: ArcSwap<GcState>,
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,
     pub settings: ArcSwap<CurrentSettings>,
     pub peer_runs: Mutex<PeerRuns>,
-    /// Held from the verdict on a run until it is durable. Handshakes do not wait for `meta_change`.
+    /// Held while a peer's run is judged and made durable. It is a separate lock, so that handshakes do not wait for
+    /// `meta_change`.
     pub judging_run: Mutex<()>,
     /// Where the members were last reached.
     pub addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
@@ -90,7 +92,8 @@ impl Shared {
         loop {
             let ring = self.ring()?;
             self.batches[shard].send_replace(Some(ring.epoch()));
-            // The ring may have changed before the batch was announced, so that nobody has waited for it.
+            // Check again: if the ring changed just before the batch was announced, the ring change has not waited for
+            // this batch.
             if self.ring().is_some_and(|now| now.epoch() == ring.epoch()) {
                 return Some(ring);
             }
@@ -110,7 +113,7 @@ impl Shared {
         }
     }
 
-    /// How many hints were accepted for each target, without the moved ones.
+    /// How many hints were accepted for each target. Moved hints do not count.
     pub fn accepted_hints(&self) -> BTreeMap<NodeId, u64> {
         lock(&self.hints).0.iter().map(|(target, backlog)| (*target, backlog.count - backlog.moved)).collect()
     }
@@ -142,8 +145,8 @@ impl Shared {
         self.commit_alone(batch)
     }
 
-    /// Stores the runs that peers have begun while the disk was full. This comes before any other commit, so a node that holds
-    /// a write or a vote from some run also recognizes copies from before that run (R3).
+    /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. So a node
+    /// that holds a write or a vote from some run can also recognize copies from before that run (R3).
     fn record_runs(&self) -> Result<(), StoreError> {
         if lock(&self.peer_runs).unrecorded.is_empty() {
             return Ok(());
@@ -195,7 +198,7 @@ impl Shared {
     }
 
     pub fn retire(&self, reason: &str) {
-        // Every peer reports an old copy, and repeats it.
+        // Every peer reports an old copy, again and again. Only the first report counts.
         if matches!(*self.health.borrow(), Health::Retired { .. }) {
             return;
         }

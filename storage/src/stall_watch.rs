@@ -1,4 +1,4 @@
-//! Notices that commits do not end, whether the engine holds them back or the disk hangs.
+//! Detects commits that do not end, whether the engine holds them back or the disk hangs.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ pub(crate) const STALL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct StallWatch {
     waiting: usize,
-    /// Since when commits have waited, and none has got through.
+    /// Since when commits have been waiting without any commit getting through.
     since: Option<Instant>,
     /// When the engine last gave up on a commit.
     given_up: Option<Instant>,

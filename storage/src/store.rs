@@ -10,7 +10,7 @@
 //! | `close.rs` | stops the writers, and prepares the next start |
 //! | `requests.rs` | sends changes of records to the writers |
 //! | `reads.rs`, `hints.rs` | reads records, listings and hints |
-//! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers how far a change of the ring is |
+//! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers the progress of a ring change |
 //! | `peer_runs.rs` | recognizes old copies of directories |
 //! | `addresses.rs` | remembers where the members were last reached |
 //! | `rebuild.rs` | remembers what a replaced disk still lacks |
@@ -71,21 +71,21 @@ pub use verify::{Flaw, Verified};
 /// A store at a limit refuses new requests. It never drops what it has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreLimits {
-    /// For writes of clients (R14), unless the bucket has settings of its own.
+    /// Limits for writes of clients (R14), unless the bucket has settings of its own.
     pub object: ObjectLimits,
-    /// Hints for one target. At the limit, a copy that already is a hint can still be updated, and copies in place of
-    /// other primaries still add hints for this one. A writer does not see the present batch of the other, so the limit
-    /// can be exceeded by one batch.
+    /// The maximum number of hints for one target. The limit is soft in three ways. A copy that is already a hint can
+    /// still be updated. A copy that is accepted in place of another primary still adds a hint for this target. And a
+    /// writer does not see the current batch of another writer, so the limit can be exceeded by one batch.
     pub hints_per_target: u64,
-    /// Jobs that wait for one writer; more are refused as overload.
+    /// The maximum number of jobs that wait for one writer. Further jobs are refused as overload.
     pub queue: usize,
     /// Free bytes on the disk below which new values are refused. [`DiskSpace::reserve`] can be higher.
     pub disk_reserve: u64,
-    /// Number of writers, at least 1. With two, one can apply a batch while the other syncs. One makes larger batches, which
-    /// is faster if the writers have no processor for themselves.
+    /// The number of writers, at least 1. With two writers, one can apply a batch while the other syncs. A single
+    /// writer makes larger batches, which is faster if the writers do not have CPUs of their own.
     pub writers: usize,
-    /// Whether the stored records count towards the size of a batch, too. Many small changes of large records then need
-    /// little memory, but a writer reads its records one after another.
+    /// Whether the stored records also count towards the size of a batch. Many small changes of large records then need
+    /// little memory, but a writer has to read its records one after another.
     pub weighs_records: bool,
 }
 
@@ -113,7 +113,7 @@ pub enum Health {
     OutOfSpace {
         reason: String,
     },
-    /// This directory is a copy, or an old state, of one that was used elsewhere (R3). It never serves again.
+    /// This directory is a copy or an old state of a directory that was used elsewhere (R3). It never serves again.
     Retired {
         reason: String,
     },
@@ -121,14 +121,14 @@ pub enum Health {
 
 pub struct Store {
     shared: Arc<Shared>,
-    /// One for each writer. Empty once the store is closing.
+    /// One queue for each writer. Empty once the store is closing.
     queues: Mutex<Vec<mpsc::Sender<Job>>>,
     /// Closed once all writers have ended.
     running: watch::Sender<()>,
     damage: watch::Receiver<Option<String>>,
-    /// Those of the writers; none if the store is driven.
+    /// The threads of the writers. Empty if the caller drives the writers.
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Ends before the directory is unlocked.
+    /// Declared before `directory`, so that the reclaimer ends before the directory is unlocked.
     #[cfg(feature = "rocksdb")]
     _reclaimer: Option<crate::rocks::Reclaimer>,
     /// Keeps the directory locked.
@@ -145,8 +145,9 @@ impl Store {
         Run { directory: self.shared.identity.directory, counter, nonce }
     }
 
-    /// Lets one task of this runtime hand out the answers of each batch. The thread of a writer would wake the runtime for each
-    /// answer, and the callers would send their next messages one by one. Only the first call counts.
+    /// Makes one task of this runtime hand out all answers of a batch. Otherwise the writer's thread would wake the
+    /// runtime once for each answer, and the callers would send their next messages one by one. Only the first call has
+    /// an effect.
     pub fn answer_on(&self, runtime: Handle) {
         self.shared.runtime.get_or_init(|| runtime);
     }
@@ -172,7 +173,7 @@ impl Store {
         &self.shared.metrics
     }
 
-    /// It may wait for a lock of the engine.
+    /// The statistics of the engine. The call may wait for a lock of the engine.
     pub fn engine_stats(&self) -> EngineStats {
         self.shared.engine.stats()
     }
@@ -191,7 +192,7 @@ impl Store {
         self.shared.disk_space()
     }
 
-    /// Whether new values are refused, because less is free than the reserve or the store only reads.
+    /// Whether new values are refused, because the free space is below the reserve or the store is read-only.
     pub fn disk_is_full(&self) -> bool {
         self.disk_room() != DiskRoom::Enough
     }
@@ -201,13 +202,14 @@ impl Store {
         self.shared.room_in(self.disk_space())
     }
 
-    /// How long commits have been waiting while none has got through; zero if none waits. It reads only memory.
+    /// How long commits have been waiting without any commit getting through; zero if no commit waits. Does not touch
+    /// the disk.
     pub fn stalled_for(&self) -> Duration {
         lock(&self.shared.stalls).stalled_for(Instant::now())
     }
 
-    /// Lets the next start use the name that the cluster has given to this node, besides the present one. Blocks on the
-    /// disk.
+    /// Lets the next start use either the current name or the new name that the cluster has given to this node. Blocks
+    /// on the disk.
     ///
     /// # Errors
     /// [`DirectoryError::Io`]. The node can still be started under its present name.
@@ -215,12 +217,13 @@ impl Store {
         self.directory.as_ref().map_or(Ok(()), |directory| directory.allow_name(name))
     }
 
-    /// Whether the next start may use another name than the present one.
+    /// Whether the next start may use a different name.
     pub fn allows_new_name(&self) -> bool {
         self.directory.as_ref().is_some_and(DataDirectory::allows_new_name)
     }
 
-    /// Whether the disk was too full for any change when the store was opened. Only opening it again ends this.
+    /// Whether the disk was too full for any change when the store was opened. The store stays read-only until it is
+    /// opened again.
     pub fn is_read_only(&self) -> bool {
         self.shared.is_read_only
     }

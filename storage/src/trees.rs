@@ -1,11 +1,11 @@
 //! Hash trees on disk ([`starling_core::tree`]).
 //!
-//! Each record has a *leaf* in [`Space::Trees`]. It changes in the same batch as the record, so the trees are exact after
-//! any crash. A copy that this node keeps for others has a leaf too, so that the tree is complete if the node becomes a
-//! primary of it.
+//! Each record has a *leaf* in [`Space::Trees`]. The leaf changes in the same batch as the record, so the trees are
+//! exact after any crash. A copy that this node keeps for others has a leaf too, so that the tree is complete if the
+//! node becomes a primary of the key.
 //!
-//! The *sums* of one level ([`CACHED_LEVEL`]) are in memory, and are saved at a clean stop (`trees/sum_cache.rs`). The levels
-//! above are computed from these sums, the levels below from the leaves.
+//! The *sums* of one level ([`CACHED_LEVEL`]) are in memory, and are saved at a clean stop (`trees/sum_cache.rs`). The
+//! levels above are computed from these sums, and the levels below are computed from the leaves.
 //!
 //! ```text
 //!       key                                                                    value
@@ -33,7 +33,7 @@ use crate::error::StoreError;
 use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 
-/// The level whose sums are cached: 256 branches of a partition.
+/// The level whose sums are cached. It has 256 branches in each partition.
 const CACHED_LEVEL: u8 = 2;
 const FORMAT: u8 = 1;
 const SUM: u8 = 0;
@@ -101,7 +101,7 @@ impl TreeChanges {
         }
         if let Some(before) = before {
             self.sums.push((SumKey::of(record.partition(), &before), Sum::default().minus(before.sum())));
-            // The new leaf of the key has the same place.
+            // A new leaf has the same key and overwrites the old leaf.
             if after.is_none() {
                 batch.delete(Space::Trees, leaf_key(record, before.position));
             }
@@ -127,8 +127,8 @@ impl TreeChanges {
     }
 }
 
-/// The hash trees of a node, over the keys of buckets that have at least some replication class. Each call blocks on
-/// the disk and sees every change that was answered before.
+/// The hash trees of a node, restricted to buckets with at least a given replication class. Each call blocks on the
+/// disk, and sees every change that was acknowledged before the call.
 pub struct PartitionTree<'a> {
     engine: &'a dyn Engine,
     sums: &'a SumCache,
@@ -201,12 +201,12 @@ impl Tree for PartitionTree<'_> {
     }
 }
 
-/// Whether a key of [`Space::Trees`] is that of a sum.
+/// Whether a key of [`Space::Trees`] belongs to a sum.
 pub(crate) fn is_sum(key: &[u8]) -> bool {
     key.first() == Some(&SUM)
 }
 
-/// Whether a key of [`Space::Trees`] is that of a leaf.
+/// Whether a key of [`Space::Trees`] belongs to a leaf.
 #[cfg(feature = "rocksdb")]
 pub(crate) fn is_leaf(key: &[u8]) -> bool {
     key.first() == Some(&LEAF)

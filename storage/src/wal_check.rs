@@ -1,28 +1,29 @@
-//! A check of RocksDB's write-ahead logs before RocksDB replays them.
+//! Checks RocksDB's WAL files before RocksDB replays them.
 //!
-//! After a crash the last log may end in a torn commit, which was never synced. Anything else that is missing was
-//! acknowledged, and the store must not open as if nothing had happened (R3). RocksDB 11.8 has no recovery mode for
-//! that. The closest one accepts a torn tail, but with these gaps:
+//! After a crash the last WAL file may end in a torn commit, which was never synced. Anything else that is missing was
+//! acknowledged, and the store must not open as if nothing had happened (R3). RocksDB 11.8 has no recovery mode that
+//! does exactly this. The closest mode accepts a torn tail, but has these problems:
 //!
 //! - A damaged length in the last block looks like a torn tail, and a zeroed header looks like unused space. RocksDB
-//!   silently drops the commits behind them. It does so in every log, and then replays the next one.
-//! - A torn commit whose header is intact counts as damage. A power cut can leave one, because a file system writes
-//!   blocks in any order.
-//! - One flipped bit in the type of a record makes it loop for ever.
-//! - It does not notice that a whole log is missing.
+//!   silently drops the commits behind them. It does so in every WAL file, and then replays the next file.
+//! - A torn commit whose header is intact counts as damage. A power cut can leave such a commit, because a file system
+//!   writes blocks in any order.
+//! - One flipped bit in the type of a record makes RocksDB loop forever.
+//! - RocksDB does not notice that a whole WAL file is missing.
 //!
 //! A commit is one logical record, and it is synced before the next one is written. So only the last commit can be
-//! torn, and a commit behind a damaged place proves damage. That commit can be in a later log: RocksDB begins a new log
-//! when a write buffer is full, and at each start. After a start, the first commit has the sequence number of the torn
-//! one. Any other number proves that the damaged commit was acknowledged.
+//! torn, and a commit behind a damaged place proves damage. That commit can be in a later file, because RocksDB begins
+//! a new WAL file when a memtable is full, and at each start. After a start, the first commit reuses the sequence
+//! number of the torn commit. Any other number proves that the damaged commit was acknowledged.
 //!
 //! If no commit follows, the tail is cut off, and RocksDB finds only whole commits. If the last commit was damaged and
-//! not torn, the synced mark shows it afterwards (`rocks/synced_mark.rs`), as for a log that is too short.
+//! not torn, the synced mark reveals the loss afterwards (`rocks/synced_mark.rs`), just as it reveals a WAL that is too
+//! short.
 //!
-//! The format is that of RocksDB's `db/log_format.h`. A log has blocks of 32 KiB with physical records. Each has a
-//! header (masked CRC-32C of the type and the payload, length, type) and a payload. The end of a block that is too
-//! short for a header is filled with zeros. A commit is one `FULL` record, or a `FIRST`, any number of `MIDDLE` and a
-//! `LAST` record. It begins with its sequence number and the number of its changes.
+//! The format is that of RocksDB's `db/log_format.h`. A WAL file has blocks of 32 KiB with physical records. Each
+//! record has a header (masked CRC-32C of the type and the payload, length, type) and a payload. The end of a block
+//! that is too short for a header is filled with zeros. A commit is one `FULL` record, or a `FIRST`, any number of
+//! `MIDDLE` and a `LAST` record. It begins with its sequence number and the number of its changes.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, IoSliceMut, Read, Seek as _, SeekFrom};
@@ -42,9 +43,10 @@ const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
 /// A commit begins with its sequence number (u64) and the number of its changes (u32), both little-endian.
 const COMMIT_HEAD: usize = 12;
-/// The smallest page of any system.
+/// The smallest page size of any system.
 pub(crate) const PAGE: usize = 4096;
-/// There is a limit, because the cache of a file in memory (tmpfs) can never be dropped.
+/// The number of attempts to drop a file from the page cache. It is limited, because a file on tmpfs can never be
+/// dropped.
 const DROP_ATTEMPTS: usize = 20;
 const DROP_PAUSE: Duration = Duration::from_millis(10);
 
@@ -60,7 +62,7 @@ pub(crate) enum WalDamage {
     Io(#[from] io::Error),
 }
 
-/// Checks the logs of the store in `path`, if there is a store, and cuts off a torn commit or padding at their end.
+/// Checks the WAL files of the store in `path`, if there is a store. Cuts off a torn commit or padding at their end.
 ///
 /// # Errors
 /// [`WalDamage`] if more than the last commit is missing.
@@ -84,7 +86,7 @@ pub(crate) fn check(path: &Path) -> Result<(), WalDamage> {
     Ok(())
 }
 
-/// Syncs the logs, and makes the next reader see what the disk has.
+/// Syncs the WAL files and drops them from the page cache, so that the next reader sees what is on the disk.
 ///
 /// The last commit may have failed in its sync. Linux then keeps the pages that it could not write, marks them as clean,
 /// and reports success for the next sync. Without the page cache, such a commit is torn, and [`check`] cuts it off.
@@ -100,8 +102,8 @@ pub(crate) fn sync(path: &Path) -> Result<(), WalDamage> {
     Ok(())
 }
 
-/// Returns whether nothing of the file was left in the page cache. Checking again proves nothing, because each check makes
-/// Linux read ahead.
+/// Returns whether the file is completely out of the page cache. The caller cannot check this again, because each check
+/// makes Linux read ahead.
 fn drop_from_cache(log: &File) -> io::Result<bool> {
     // Linux keeps pages that something still uses, such as the journal of the file system.
     for _ in 0..DROP_ATTEMPTS {
@@ -121,7 +123,8 @@ fn is_cached(file: &File) -> io::Result<bool> {
     Ok(pages.any(is_read))
 }
 
-/// Takes the lock that RocksDB uses, until the file is dropped; none if another process has it.
+/// Takes the lock that RocksDB uses, and holds it until the returned file is dropped. Returns none if another process
+/// has the lock.
 fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = File::options().write(true).create(true).truncate(false).open(path.join("LOCK"))?;
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -136,7 +139,7 @@ struct Log {
     contents: Contents,
 }
 
-/// The logs that end in a torn commit or in padding.
+/// The WAL files that end in a torn commit or in padding.
 fn torn_logs(path: &Path) -> Result<Vec<Log>, WalDamage> {
     let mut logs = Vec::new();
     for file in log_files(path)? {
@@ -146,7 +149,7 @@ fn torn_logs(path: &Path) -> Result<Vec<Log>, WalDamage> {
         }
         logs.push(Log { file, contents });
     }
-    // RocksDB creates a log when it opens a store, and keeps it when it closes.
+    // RocksDB creates a WAL file when it opens a store, and keeps the file when it closes the store.
     if logs.is_empty() {
         return Err(WalDamage::Missing);
     }
@@ -158,7 +161,7 @@ fn torn_logs(path: &Path) -> Result<Vec<Log>, WalDamage> {
     Ok(logs)
 }
 
-/// All logs, in the order in which they were written.
+/// All WAL files, in the order in which they were written.
 pub(crate) fn log_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(path)? {
@@ -172,8 +175,8 @@ pub(crate) fn log_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(logs.into_iter().map(|(_, file)| file).collect())
 }
 
-/// A damaged log, the position in it, and the later log that has a commit; none if the later commits continue where
-/// the damaged log ends.
+/// Looks for damage that a commit in a later file proves. Returns the damaged file, the position in it, and the later
+/// file. Returns none if the later commits continue where the damaged file ends.
 fn find_damage_between<'a>(logs: impl Iterator<Item = &'a Contents>) -> Option<(usize, u64, usize)> {
     let (mut torn, mut expected) = (None, None);
     for (index, log) in logs.enumerate() {
@@ -188,14 +191,15 @@ fn find_damage_between<'a>(logs: impl Iterator<Item = &'a Contents>) -> Option<(
     None
 }
 
-/// What a log has.
+/// What the check has found in one WAL file.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Contents {
-    /// From the sequence number of the first change to that after the last one; none without a whole commit.
+    /// The range of sequence numbers of the file's changes; none if the file has no whole commit.
     sequences: Option<Range<u64>>,
     /// Where the last whole commit ends.
     end: u64,
-    /// The first damaged byte behind it or, without one, where an unfinished commit begins.
+    /// The position of the first damaged byte after `end`. Without damage, the position at which an unfinished commit
+    /// begins.
     torn: Option<u64>,
     /// The first commit behind `torn`. It proves that more than the last commit is damaged.
     commit_after: Option<u64>,
@@ -242,10 +246,10 @@ impl Contents {
                 *unfinished = Some(Unfinished { begin: position, head: Vec::with_capacity(COMMIT_HEAD) });
             }
             MIDDLE | LAST => {}
-            // RocksDB's notes about the log itself, which it writes only if asked to.
+            // Other types are RocksDB's notes about the WAL itself, which it writes only if asked to.
             _ => return,
         }
-        // After damage, the rest of the same commit.
+        // After damage, this record is the rest of the damaged commit.
         if self.torn.is_some() {
             return;
         }
@@ -277,7 +281,7 @@ struct Unfinished {
 }
 
 impl Unfinished {
-    /// The sequence numbers of its changes; none if the commit is too short to have any.
+    /// The sequence numbers of the commit's changes; none if the commit is too short to have any.
     fn sequences(&self) -> Option<Range<u64>> {
         let (sequence, rest) = self.head.split_first_chunk()?;
         let start = u64::from_le_bytes(*sequence);
@@ -383,7 +387,7 @@ mod tests {
         assert_eq!(find(&log), None);
     }
 
-    /// The first record of a commit gets the rest of its block, which can be less than the head of the commit.
+    /// The first record of a commit fills the rest of its block, which can be too short for the head of the commit.
     #[test]
     fn the_sequence_numbers_of_a_commit_are_found_in_any_number_of_records() {
         let filler = record(FULL, &[&head(5, 3)[..], &[0; BLOCK - 2 * HEADER - COMMIT_HEAD - 2]].concat());

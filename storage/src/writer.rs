@@ -1,6 +1,6 @@
 //! The writer: the only code that changes the records of its shard, with group commit.
 //!
-//! It repeats three steps:
+//! A writer repeats three steps:
 //!
 //! 1. [`Writer::next`] waits for a job, and takes the jobs that are queued behind it.
 //! 2. [`Writer::prepare`] loads the records, applies the jobs to them one after another (R4), and makes one engine
@@ -10,10 +10,10 @@
 //! So records need no locks, and a busy node needs one sync for many writes.
 //!
 //! A job is dropped if its caller has stopped waiting, and refused if its deadline has passed or if it was requested in
-//! another epoch than the present one. When a new epoch begins, a batch of the old one may still be under way:
+//! a different epoch. When a new epoch begins, a batch of the old epoch may still be under way:
 //! [`Store::adopted`](crate::Store::adopted) waits for its end.
 //!
-//! After a failed sync nobody knows what the disk has of the batch, and the store stops (R13).
+//! After a failed sync it is unknown how much of the batch is on the disk, so the store stops (R13).
 //!
 //! A store normally gives each writer a thread. A simulation has no threads: it calls the three steps itself and
 //! decides how long a sync takes ([`Store::open_driven`](crate::Store::open_driven)).
@@ -52,7 +52,7 @@ pub struct Writer {
     shared: Arc<Shared>,
     shard: usize,
     queue: mpsc::Receiver<Job>,
-    /// The store waits until all writers have dropped theirs.
+    /// Dropping this tells the store that the writer has ended.
     _running: watch::Receiver<()>,
 }
 
@@ -95,7 +95,7 @@ impl Prepared {
         Prepared { work, outcomes, sent: Vec::new() }
     }
 
-    /// An empty batch, after all its jobs were refused.
+    /// Refuses all these jobs, and returns an empty batch.
     fn refused(jobs: Vec<Job>, refusal: Refusal) -> Prepared {
         jobs.into_iter().for_each(|job| job.refuse(refusal));
         Prepared { work: Work::Commit(Changes::default()), outcomes: Vec::new(), sent: Vec::new() }
@@ -120,7 +120,8 @@ impl Writer {
         }
     }
 
-    /// Waits for a job and takes those that are queued behind it; none when the queue is closed and empty.
+    /// Waits for a job, and also takes the jobs that are queued behind it. Returns none when the queue is closed and
+    /// empty.
     pub async fn next(&mut self) -> Option<Jobs> {
         let first = self.queue.recv().await?;
         Some(self.fill_batch(first))
@@ -146,8 +147,8 @@ impl Writer {
         job.bytes() + if self.shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
     }
 
-    /// Applies the jobs to the records. A batch must be committed before the next one is prepared, which is based on
-    /// it.
+    /// Applies the jobs to the records. Each batch must be committed before the next batch is prepared, because the
+    /// next batch reads its result.
     pub fn prepare(&self, Jobs(jobs): Jobs) -> Prepared {
         let now = Instant::now();
         let jobs = jobs.into_iter().filter(|job| !job.is_abandoned()).collect();
@@ -230,7 +231,7 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// A writer that panics stops the whole store. Otherwise its keys would be refused for ever, on a node that
+    /// A writer that panics stops the whole store. Otherwise the writer's keys would be refused forever, on a node that
     /// looks healthy.
     fn drop(&mut self) {
         if thread::panicking() {

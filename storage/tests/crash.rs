@@ -1,7 +1,7 @@
 //! Real processes that are killed at any moment: every acknowledged write is there afterwards.
 //!
-//! A test starts this program again as a second process in some role. The roles are the ignored tests below; without
-//! the test that needs them they do nothing.
+//! A test starts this program again as a second process in some role. The roles are the ignored tests below. They do
+//! nothing unless another test has started them.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 #![cfg(feature = "rocksdb")]
 
@@ -91,7 +91,7 @@ fn say(what: &str) {
     std::io::stdout().lock().write_all(format!("role: {what}\n").as_bytes()).unwrap();
 }
 
-/// None if the role was not started by a test, but with all ignored tests.
+/// The directory of this role. None if the role was not started by another test, but by a run of all ignored tests.
 fn role_directory() -> Option<PathBuf> {
     std::env::var_os(DIRECTORY).map(PathBuf::from)
 }

@@ -1,4 +1,4 @@
-//! The promises of every engine, and the special abilities of the in-memory one.
+//! The promises of every engine, and the special abilities of the in-memory engine.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 mod support;
@@ -27,7 +27,7 @@ on_every_machine![
     any_sequence_of_batches_matches_a_map,
 ];
 
-/// None deletes.
+/// A change of one key. A value of `None` deletes the key.
 type Change<'a> = (Space, &'a [u8], Option<&'a [u8]>);
 
 fn batch<const N: usize>(changes: [Change; N]) -> Batch {
@@ -222,7 +222,7 @@ type Model = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
 
 fn any_sequence_of_batches_matches_a_map(machine: &dyn Machine) {
     let case = (prop::collection::vec(any_step(), 1..25), any_key(), prop::option::of(any_key()), 0usize..6);
-    // All cases use the same machine, so each begins with the data of the one before.
+    // All cases use the same machine, so each case begins with the data of the previous case.
     let model = std::cell::RefCell::new(Model::new());
     let tried = proptest::test_runner::TestRunner::new(cases(24)).run(&case, |(steps, from, until, limit)| {
         let mut model = model.borrow_mut();

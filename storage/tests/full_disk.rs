@@ -40,12 +40,12 @@ fn write(store: &Store, name: &str, write: Mutation) -> Result<(), StoreError> {
 
 const FULL: Result<(), StoreError> = Err(StoreError::Refused(Refusal::DiskFull));
 
-/// Compactions and write buffers still need space after the last accepted write.
+/// Compactions and flushes still need space after the last accepted write.
 #[test]
 fn clients_can_fill_a_disk_up_to_the_reserve_without_stopping_the_store() {
     let Some(disk) = SmallDisk::mount(224 * MIB) else { return };
     let store = open(disk.path());
-    // A table compresses each value apart from the others, so they may be equal.
+    // An SST file compresses each value separately, so the values may all be equal.
     let incompressible: Vec<u8> = (0..8 << 10).flat_map(|_| rand::random::<u64>().to_le_bytes()).collect();
     let mut written = Vec::new();
     for n in 0..8_000 {
@@ -62,7 +62,7 @@ fn clients_can_fill_a_disk_up_to_the_reserve_without_stopping_the_store() {
     }
 }
 
-/// A reserve of eight write buffers is smaller than the compactions of level 0.
+/// A reserve of eight memtables is smaller than the compactions of level 0.
 #[test]
 fn a_store_with_a_small_reserve_keeps_room_for_compactions_and_deletes() {
     let Some(disk) = SmallDisk::mount(96 * MIB) else { return };
@@ -181,7 +181,7 @@ fn writes_end_while_something_else_fills_the_disk() {
     assert_eq!(stored(&open(disk.path()), &key("b", "alice")), Some(set(["apples"])));
 }
 
-/// The last process was killed, so its writes are in the log only, and a start would normally write them to tables.
+/// The last process was killed, so its writes are only in the WAL. A start would normally write them to SST files.
 #[test]
 fn a_store_on_a_full_disk_opens_for_reads_and_keeps_its_last_run() {
     let Some(disk) = SmallDisk::mount(64 * MIB) else { return };

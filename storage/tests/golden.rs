@@ -1,6 +1,6 @@
-//! The bytes on disk. If one of these tests fails, this version cannot read existing stores any more. Do not change the
-//! test: add a new format, and keep reading the old one. Each line is one field, so that a difference shows where it
-//! is.
+//! The bytes on disk. If one of these tests fails, this version may not read existing stores any more. Add a new format
+//! instead of changing an existing format, and keep reading the old format (`store/record_formats.rs`). Each line is
+//! one field, so that a failure shows which field differs.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
 mod support;
@@ -412,7 +412,7 @@ fn a_newer_meta_value_keeps_an_older_build_from_starting() {
     }
 }
 
-/// The golden keys depend on it.
+/// The golden keys depend on this layout.
 #[test]
 fn the_layout_of_the_tests_is_fixed() {
     assert_eq!(layout().checksum().to_string(), "133fe87777e14f1e");

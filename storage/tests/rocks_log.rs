@@ -1,5 +1,5 @@
-//! Which logs of RocksDB are accepted at a start (R3). A torn tail is: a crash during an unsynced write leaves one.
-//! Anything else that is missing or damaged was acknowledged, so the store is refused.
+//! Which WAL files are accepted at a start (R3). A torn tail is accepted, because a crash during an unsynced write
+//! leaves one. Anything else that is missing or damaged was acknowledged, so the store is refused.
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 #![cfg(feature = "rocksdb")]
 
@@ -14,17 +14,17 @@ use std::time::Duration;
 use starling_storage::{Batch, Engine, EngineError, OpenMode, RocksEngine, RocksOptions, Space};
 use support::machine::SMALL;
 
-/// Bytes of a record's header in the log: checksum (4), length (2), type (1).
+/// Bytes of a record's header in the WAL: checksum (4), length (2), type (1).
 const HEADER: usize = 7;
-/// The log consists of blocks of this size. A physical record is always within one.
+/// The WAL consists of blocks of this size. A physical record never spans two blocks.
 const BLOCK: usize = 32 * 1024;
 
-/// The files that a killed process leaves, with the log apart from the others.
+/// The files that a killed process leaves. The WAL is kept apart from the other files.
 struct Image {
     files: Vec<(String, Vec<u8>)>,
     log_number: u64,
     log: Vec<u8>,
-    /// The position of each commit in the log, from its header on.
+    /// The position in the WAL at which the header of each commit begins.
     starts: Vec<usize>,
     values: Vec<Vec<u8>>,
 }
@@ -75,12 +75,12 @@ enum Start {
 }
 
 impl Image {
-    /// Writes the files to a new directory, with this log or without one.
+    /// Writes the files to a new directory, with this WAL or without any.
     fn lay_out(&self, log: Option<&[u8]>) -> tempfile::TempDir {
         self.lay_out_logs(log.as_slice())
     }
 
-    /// Writes the files to a new directory, with these logs one after another.
+    /// Writes the files to a new directory, with these consecutive WAL files.
     fn lay_out_logs(&self, logs: &[&[u8]]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         for (name, bytes) in &self.files {
@@ -92,7 +92,7 @@ impl Image {
         dir
     }
 
-    /// Opens a store from the files with this log, or without one.
+    /// Opens a store from the files, with this WAL or without any.
     fn start_with(&self, log: Option<&[u8]>) -> Start {
         self.start_with_logs(log.as_slice())
     }
@@ -187,7 +187,8 @@ fn a_log_with_a_hole_is_refused_wherever_the_hole_begins() {
     }
 }
 
-/// RocksDB begins a new log when a write buffer is full. A damaged end of the log before looks like a torn one.
+/// RocksDB begins a new WAL file when a memtable is full. Damage at the end of the previous file looks like a torn
+/// tail.
 #[test]
 fn damage_at_the_end_of_a_log_is_refused_if_commits_follow_in_a_later_log() {
     let image = small_image();
@@ -204,7 +205,7 @@ fn damage_at_the_end_of_a_log_is_refused_if_commits_follow_in_a_later_log() {
     }
 }
 
-/// After a crash, the next start can leave the log with the torn commit behind, if it is interrupted as well.
+/// If the start after a crash is interrupted too, it can leave the WAL file with the torn commit behind.
 #[test]
 fn a_torn_commit_is_accepted_if_the_later_log_continues_in_its_place() {
     let image = small_image();
@@ -228,7 +229,7 @@ fn a_torn_last_record_is_accepted_wherever_it_was_torn() {
     }
 }
 
-/// The log itself does not show that it was longer.
+/// The WAL itself does not show that it was longer.
 #[test]
 fn synced_commits_that_are_missing_at_the_end_of_a_log_are_reported() {
     let image = small_image();
@@ -294,7 +295,7 @@ fn no_flipped_bit_in_the_last_record_prevents_a_start() {
     }
 }
 
-/// Damage of the last commit looks like a torn one. The synced mark tells them apart.
+/// A damaged last commit looks like a torn commit. The synced mark tells them apart.
 #[test]
 fn a_damaged_last_commit_is_reported_as_lost_if_it_was_synced() {
     let (image, before) = (small_image(), image((0..5u8).map(|n| vec![b'a' + n; 20]).collect()));
@@ -382,7 +383,7 @@ fn a_store_can_be_opened_only_once_at_a_time() {
     );
 }
 
-/// So many small commits that the log is padded with zeros.
+/// So many small commits that the WAL is padded with zeros.
 fn padded_image() -> (Image, usize) {
     let image = image((1..=150).map(|n| vec![n; 4000]).collect());
     let end = image.log.iter().rposition(|byte| *byte != 0).unwrap() + 1;

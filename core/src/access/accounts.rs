@@ -9,14 +9,14 @@ use super::{Access, Grant, Permission, TokenId};
 use crate::name::{RoleName, UserName};
 use crate::wall::WallTime;
 
-/// `P` is [`Permission`], or its frozen view [`Grant`].
+/// The users, roles and tokens of a cluster. `P` is [`Permission`], or its frozen view [`Grant`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accounts<P: Ord = Grant> {
-    /// Root, then the others by name.
+    /// Root first, then the other users by name.
     pub users: Vec<UserAccount>,
-    /// The built-in ones, then the others by name.
+    /// The built-in roles first, then the other roles by name.
     pub roles: Vec<RoleAccount<P>>,
-    /// Those that are not revoked. Some may have expired.
+    /// The tokens that are not revoked. Some of them may have expired.
     pub tokens: Vec<TokenAccount>,
 }
 

@@ -1,4 +1,4 @@
-//! Checks a change, and makes it.
+//! Checks a change of users, roles or tokens, and applies it.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +55,7 @@ impl Access {
         Ok(())
     }
 
-    /// To revoke a role that the user lacks is a change too: it beats a concurrent grant.
+    /// Revoking a role that the user lacks still counts as a change, because it has to win over a concurrent grant.
     fn revoke_roles(&mut self, name: &UserName, roles: &BTreeSet<RoleName>, id: ChangeId) -> Outcome {
         self.resolve(roles)?;
         self.set_roles(name, &(&self.roles_of(name) - roles), id)
@@ -98,13 +98,13 @@ impl Access {
         Ok(())
     }
 
-    /// A user that can be changed.
+    /// Returns the user for a change. Fails for root and for unknown users.
     fn user(&mut self, name: &UserName) -> Result<&mut User, InvalidChange> {
         require(!name.is_root(), InvalidChange::Root)?;
         self.users.get_mut(name).ok_or_else(|| InvalidChange::UnknownUser(name.clone()))
     }
 
-    /// The present incarnations of these roles.
+    /// Looks up the current incarnation of each role.
     fn resolve(&self, roles: &BTreeSet<RoleName>) -> Result<HeldRoles, InvalidChange> {
         require(roles.len() <= MAX_ROLES_OF_USER, InvalidChange::TooManyRolesOfUser)?;
         let resolve = |role: &RoleName| match self.incarnation_of_role(role) {

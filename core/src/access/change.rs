@@ -1,7 +1,7 @@
 //! The changes that an administrator can ask for, and why one is rejected.
 //!
-//! The limits apply to changes, never to merges. Two sides of a network partition can each reach one, and exceed it
-//! together.
+//! The limits apply to changes, never to merges. Both sides of a network partition can reach a limit, and their merged
+//! state then exceeds it.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use super::{Permission, TokenId, TokenRecord};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
 
-/// Users besides root.
+/// The maximum number of users, not counting root.
 pub const MAX_USERS: usize = 1000;
-/// Roles besides the built-in ones.
+/// The maximum number of roles, not counting the built-in roles.
 pub const MAX_ROLES: usize = 256;
-/// Names of present and removed users; the same for roles.
+/// The maximum number of user names, including those of removed users. The same limit applies to role names.
 pub const MAX_REMEMBERED: usize = 10_000;
 pub const MAX_ROLES_OF_USER: usize = 32;
 pub const MAX_GRANTS_OF_ROLE: usize = 64;
-/// A revoked token counts until it is forgotten.
+/// The maximum number of tokens. A revoked token counts until it is forgotten.
 pub const MAX_TOKENS: usize = 10_000;
 pub const MAX_TOKEN_LABEL_BYTES: usize = 128;
 
@@ -28,9 +28,9 @@ pub enum AccessChange {
         roles: BTreeSet<RoleName>,
         password_hash: Option<Secret>,
     },
-    /// Also ends the user's tokens.
+    /// Removes the user and all tokens of the user.
     RemoveUser(UserName),
-    /// None removes the password.
+    /// Sets the password. A hash of `None` removes the password.
     SetPassword {
         user: UserName,
         password_hash: Option<Secret>,
@@ -48,7 +48,7 @@ pub enum AccessChange {
         role: RoleName,
         grants: BTreeSet<Permission>,
     },
-    /// Also takes the role from its users.
+    /// Removes the role, and takes it from all users that have it.
     RemoveRole(RoleName),
     AddToken {
         id: TokenId,

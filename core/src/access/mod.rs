@@ -1,16 +1,19 @@
 //! Who may do what: users, their roles, and their tokens.
 //!
-//! Every node has a copy of [`Access`]. Any node changes its copy alone ([`Access::apply`]), and nodes merge each other's
-//! copies ([`Access::merge`]). The merge is commutative, associative and idempotent, so all copies become equal.
+//! Every node has a copy of [`Access`]. Any node can change its copy without asking other nodes ([`Access::apply`]),
+//! and nodes merge each other's copies ([`Access::merge`]). The merge is commutative, associative and idempotent, so
+//! all copies become equal.
 //!
 //! 1. A change supersedes what its node had seen. No clock takes part in this.
-//! 2. Concurrent changes are all kept, and the narrower one counts: a user has the roles, and a role the rights, that
-//!    all of them give. Of two different passwords neither works. The next change settles the conflict.
+//! 2. Concurrent changes are all kept, and their intersection applies: a user has only the roles that every change
+//!    gives, and a role has only the permissions that every change gives. If two different passwords are set
+//!    concurrently, neither works. The next change settles the conflict.
 //! 3. A removal beats every concurrent change. A name that is added again starts a new [`Incarnation`], so a new user
 //!    does not get the old one's tokens, and a new role does not get the old one's users. A removal applies only to
 //!    the incarnation that its node has seen.
 //!
-//! `register.rs` has the first two rules, `roster.rs` the third. [`Rights`] answers whether a request is allowed.
+//! `register.rs` implements the first two rules, and `roster.rs` implements the third. [`Rights`] answers whether a
+//! request is allowed.
 
 mod accounts;
 mod apply;
@@ -55,7 +58,7 @@ pub struct Access {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct User {
     roles: Register<HeldRoles>,
-    /// Its hash.
+    /// The hash of the password.
     password: Register<Option<Secret>>,
 }
 
@@ -95,7 +98,7 @@ impl Access {
         concurrent().flat_map(HeldRoles::keys).filter(is_held).cloned().collect()
     }
 
-    /// The rights of a user with these roles. Unknown roles grant nothing.
+    /// The permissions of a user with these roles. Unknown roles grant nothing.
     pub fn rights_of_roles<'a>(&self, roles: impl IntoIterator<Item = &'a RoleName>) -> Rights {
         Rights::of_user(roles.into_iter().flat_map(|role| self.grants_of(role)))
     }
@@ -105,7 +108,7 @@ impl Access {
         self.incarnation_of_role(role).is_some()
     }
 
-    /// Tells a user from an earlier one of the same name. None if there is no such user.
+    /// The incarnation distinguishes a user from an earlier user of the same name. None if there is no such user.
     pub fn incarnation_of(&self, user: &UserName) -> Option<Incarnation> {
         if user.is_root() { Some(Incarnation::BUILT_IN) } else { self.users.incarnation(user) }
     }
@@ -115,7 +118,7 @@ impl Access {
         self.users.was_removed(user)
     }
 
-    /// None if the user has no password, or several concurrent ones.
+    /// None if the user has no password, or if different passwords were set concurrently.
     pub fn password_hash(&self, user: &UserName) -> Option<&Secret> {
         let mut concurrent = self.users.get(user)?.password.values();
         let first = concurrent.next()?;

@@ -1,4 +1,4 @@
-//! What a role can grant, and how that is written.
+//! The permissions that a role can grant, and their text form.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::BucketName;
 
-/// One right. It is stored and sent as its text, such as `read:carts`, `write:shop-*` or `metrics`.
+/// One permission. It is stored and sent as text, such as `read:carts`, `write:shop-*` or `metrics`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub enum Permission {
     Read(BucketPattern),
-    /// Puts and deletes. It does not include [`Permission::Read`].
+    /// Allows puts and deletes. Does not include [`Permission::Read`].
     Write(BucketPattern),
-    /// Lists the keys.
+    /// Allows listing the keys.
     List(BucketPattern),
-    /// Changes the settings.
+    /// Allows changing the settings.
     Settings(BucketPattern),
-    /// The state of the cluster, its metrics and its reports.
+    /// Allows reading the state of the cluster, its metrics and its reports.
     Metrics,
-    /// Changes of the ring, drains and repairs. It includes [`Permission::Metrics`].
+    /// Allows ring changes, drains and repairs. Includes [`Permission::Metrics`].
     Operate,
-    /// Users, roles, tokens and keys. It includes every other grant.
+    /// Allows managing users, roles, tokens and keys. Includes every other permission.
     Admin,
 }
 
-/// The buckets to which a grant applies.
+/// The buckets to which a permission applies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketPattern {
-    /// Contains no `*`. Empty only as a prefix.
+    /// Never contains `*`. It is empty only in the pattern that matches all buckets.
     text: String,
     is_prefix: bool,
 }
@@ -44,7 +44,7 @@ pub struct BucketPattern {
 pub struct InvalidGrant(pub(crate) String);
 
 impl Permission {
-    /// Whether this grant allows everything that the other one does.
+    /// Whether this permission allows everything that `other` allows.
     pub fn includes(&self, other: &Permission) -> bool {
         match (self, other) {
             (Permission::Admin, _) | (Permission::Operate, Permission::Metrics) => true,
@@ -57,7 +57,8 @@ impl Permission {
     }
 }
 
-/// The grants that allow exactly what both sets allow. Of two grants that overlap, one includes the other.
+/// The permissions that allow exactly what both sets allow. This relies on the fact that whenever two permissions
+/// overlap, one includes the other.
 pub(super) fn intersection(one: &BTreeSet<Permission>, other: &BTreeSet<Permission>) -> BTreeSet<Permission> {
     let is_within =
         |grants: &BTreeSet<Permission>, grant: &Permission| grants.iter().any(|wider| wider.includes(grant));
@@ -76,7 +77,7 @@ impl BucketPattern {
         if self.is_prefix { other.text.starts_with(&self.text) } else { self == other }
     }
 
-    /// A `*` before the end is rejected: it would look like a wildcard, and match only itself.
+    /// A `*` anywhere but at the end is rejected, because it would look like a wildcard and not act as one.
     fn parse(pattern: &str) -> Option<BucketPattern> {
         let (text, is_prefix) = pattern.strip_suffix('*').map_or((pattern, false), |prefix| (prefix, true));
         let is_valid = pattern == "*" || (!text.contains('*') && text.parse::<BucketName>().is_ok());

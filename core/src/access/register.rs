@@ -6,15 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ChangeId;
 
-/// A register remembers its writes to this depth. A write that lies further behind the latest one counts as replaced,
-/// even if it was concurrent.
+/// A register remembers this many generations of writes. An older write counts as replaced, even if it was concurrent.
 pub const MAX_HISTORY: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Register<T: Ord> {
     /// The writes that no other write has seen.
     current: BTreeSet<(Stamp, T)>,
-    /// Keeps a merge with an old copy from bringing these writes back.
+    /// The writes that were replaced. They are remembered so that a merge with an old copy does not bring them back.
     replaced: BTreeSet<Stamp>,
 }
 

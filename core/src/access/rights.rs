@@ -1,4 +1,4 @@
-//! What a request needs, and whether a caller's grants allow it.
+//! What a request needs, and whether a caller's permissions allow it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 use super::permission::{BucketPattern, Permission};
 use crate::name::{BucketName, RoleName};
 
-/// The right that a request needs. It is displayed as the end of the sentence "alice may not …".
+/// The permission that a request needs. It is displayed as the end of the sentence "alice may not …".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Need {
-    /// Any user will do, also one without roles.
+    /// Any authenticated user is allowed, even a user without roles.
     Login,
     Read(BucketName),
     Write(BucketName),
@@ -35,7 +35,8 @@ impl fmt::Display for Need {
     }
 }
 
-/// Everything that a caller may do. The default is for a caller who is not a user, and allows not even [`Need::Login`].
+/// Everything that a caller may do. The default value is for a caller who is not a user, and does not even allow
+/// [`Need::Login`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
     is_user: bool,
@@ -47,7 +48,7 @@ impl Rights {
         Rights::of_user([Permission::Admin])
     }
 
-    /// The rights of a user with these grants.
+    /// The rights of a user with these permissions.
     pub fn of_user(grants: impl IntoIterator<Item = Permission>) -> Rights {
         Rights { is_user: true, grants: grants.into_iter().collect() }
     }
@@ -56,7 +57,8 @@ impl Rights {
         self.is_user && (*need == Need::Login || self.grants.iter().any(|grant| meets(grant, need)))
     }
 
-    /// Whether the caller may know that the bucket exists, and its settings. Metrics name all buckets.
+    /// Whether the caller may see that the bucket exists, and may see its settings. A caller who can read metrics sees
+    /// all buckets, because metrics contain their names.
     pub fn sees(&self, bucket: &BucketName) -> bool {
         self.grants.iter().any(|grant| match grant {
             Permission::Read(buckets)

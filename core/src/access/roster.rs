@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Counts how often a name was added. What refers to one incarnation does not apply to the next.
+/// Counts how often a name was added. A token or a role assignment refers to one incarnation, and does not apply to the
+/// next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(u64);
 
 impl Incarnation {
-    /// Of root and the built-in roles, which are never added.
+    /// The incarnation of root and of the built-in roles, which are never added.
     pub(super) const BUILT_IN: Incarnation = Incarnation(0);
 }
 
@@ -25,7 +26,7 @@ pub(super) struct Roster<N: Ord, T>(BTreeMap<N, Entry<T>>);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry<T> {
     incarnation: Incarnation,
-    /// None once it is removed. The entry stays for ever, or a merge could bring it back.
+    /// None after a removal. The entry is kept forever, because a merge could otherwise bring the removed state back.
     state: Option<T>,
 }
 

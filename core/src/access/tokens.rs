@@ -1,8 +1,8 @@
 //! Access tokens. A token never changes; it is only revoked, and forgotten some time after it has expired.
 //!
 //! If a node just deleted an expired token, the next merge would bring it back. So the deletion is replicated too, as a
-//! *sweep*: a number and a time. It removes the tokens that were created before it and expire by that time. A sweep by a
-//! clock that is far ahead therefore does no harm to later tokens.
+//! *sweep*: a number and a time. A sweep removes only the tokens that were created before the sweep and that expire by
+//! its time. So a node whose clock is far ahead cannot remove tokens that are created later.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,14 +15,15 @@ use crate::ids::TokenId;
 use crate::name::UserName;
 use crate::wall::WallTime;
 
-/// An expired token is kept for this long, so that its owner is told that it has expired. The next change removes it.
+/// An expired token is kept for this long, so that its owner gets the error "expired". After that, the next change
+/// removes the token.
 pub const KEEP_EXPIRED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What the nodes know of a token. `Debug` leaves the hash out.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenRecord {
     pub user: UserName,
-    /// Of the token's secret.
+    /// The hash of the token's secret.
     pub hash: [u8; 32],
     pub expires: WallTime,
     /// A note for people.
@@ -40,33 +41,34 @@ impl fmt::Debug for TokenRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Tokens {
     issued: BTreeMap<TokenId, Issued>,
-    /// Without those that a later sweep covers. That leaves one, unless a clock was ahead.
+    /// The time of each sweep, by its number. A sweep is dropped when a later sweep covers it, so there is only one
+    /// unless a clock was ahead.
     sweeps: BTreeMap<u64, WallTime>,
 }
 
-/// The greater of two copies wins a merge, so a revocation does.
+/// In a merge the greater of two copies wins. `is_revoked` is the first field, so a revocation always wins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Issued {
     is_revoked: bool,
-    /// Of its user.
+    /// The incarnation of the token's user.
     incarnation: Incarnation,
-    /// The last sweep before it was created.
+    /// The number of the last sweep before the token was created.
     after_sweep: u64,
     record: TokenRecord,
 }
 
 impl Tokens {
-    /// None if it was revoked.
+    /// None if the token is unknown or revoked.
     pub(super) fn get(&self, id: TokenId) -> Option<&TokenRecord> {
         self.issued.get(&id).filter(|token| !token.is_revoked).map(|token| &token.record)
     }
 
-    /// Also the revoked ones.
+    /// The ids of all tokens, including revoked tokens.
     pub(super) fn ids(&self) -> impl Iterator<Item = TokenId> {
         self.issued.keys().copied()
     }
 
-    /// The number of tokens that a sweep at this time leaves.
+    /// The number of tokens that would remain after a sweep at this time.
     pub(super) fn kept_at(&self, now: WallTime) -> usize {
         self.issued.values().filter(|token| !token.is_stale(now)).count()
     }

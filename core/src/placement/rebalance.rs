@@ -4,10 +4,10 @@
 //!    that more replicas can stay.
 //! 2. Each replica stays if its node is still a member and the zones allow it.
 //! 3. Each vacancy, and each replica above a node's quota, goes directly to a node below its quota.
-//! 4. Where zones prevent this, a chain of moves helps: a node takes the replica and gives another one away, and so on,
-//!    until a node below its quota takes one. A breadth-first search finds the shortest chain. Only chains move more
+//! 4. Where zones prevent this, a chain of moves helps: a node takes the replica and passes another replica on, until
+//!    the chain reaches a node below its quota. A breadth-first search finds the shortest chain. Only chains move more
 //!    replicas than necessary.
-//! 5. If there is no chain, everything is placed from scratch. No input is known that leads to this.
+//! 5. If there is no chain, everything is placed from scratch. No known input leads to this.
 
 use std::collections::VecDeque;
 
@@ -35,7 +35,7 @@ pub(crate) fn rebalance(
 }
 
 struct Assignment {
-    /// By member.
+    /// The zone of each member.
     zone_of: Vec<u16>,
     quota: Vec<u64>,
     /// The partitions that each member holds.
@@ -80,8 +80,8 @@ impl Assignment {
         assignment
     }
 
-    /// Adds a partition and keeps as many of its old primaries as allowed. `holds` counts the replicas of each member,
-    /// as far as known.
+    /// Adds a partition and keeps as many of its old primaries as allowed. `holds` counts the replicas that each member
+    /// has kept so far.
     fn keep_allowed(&mut self, primaries: &[u16], holds: &mut [u64]) {
         let partition = u16::try_from(self.slots.len()).expect("at most 32768 partitions");
         let mut slots: Vec<Option<u16>> = primaries.iter().copied().map(Some).collect();
@@ -160,7 +160,8 @@ impl Assignment {
         self.slots[usize::from(partition)].iter().position(|slot| *slot == Some(member))
     }
 
-    /// A random member below its quota that may take this replica, with a probability in proportion to what it lacks.
+    /// A random member that is below its quota and may take this replica. The probability is proportional to the number
+    /// of replicas that the member lacks.
     fn random_taker(&mut self, partition: u16, slot: usize) -> Option<u16> {
         let takers: Vec<u16> =
             self.members().filter(|member| self.lacks(*member) > 0 && self.fits(partition, slot, *member)).collect();
@@ -274,8 +275,9 @@ impl Assignment {
         for _ in 0..self.quota.len() {
             let Some((partition, slot)) = reached[usize::from(taker)] else { return };
             let giver = self.slots[usize::from(partition)][slot];
-            // If a move prevented the next one, the search would have found a shorter chain. A mistake in this argument may
-            // cost balance, but not put two replicas on one node.
+            // One move cannot prevent the next, because the search would then have found a shorter chain. The check is
+            // a safeguard: if that argument is wrong, the result may be unbalanced, but no node gets two replicas of a
+            // partition.
             if !self.fits(partition, slot, taker) {
                 return;
             }

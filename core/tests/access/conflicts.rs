@@ -1,4 +1,4 @@
-//! Changes that meet in a merge.
+//! How concurrent changes are merged.
 
 use starling_core::access::AccessChange::{RemoveRole, RemoveUser, RevokeToken};
 use starling_core::access::{Access, MAX_HISTORY, TokenId};

@@ -29,7 +29,7 @@ const GRANTS: &[&str] = &[
 #[derive(Debug, Clone)]
 enum Step {
     Change(AccessChange),
-    /// Its id is the number of the step, because ids do not repeat.
+    /// The token's id is the number of the step, so that no id repeats.
     AddToken {
         user: &'static str,
         expires: WallTime,

@@ -1,4 +1,4 @@
-//! What grants allow, and what a caller gets to see.
+//! What permissions allow, and what a caller gets to see.
 
 use starling_core::access::{Access, Need, Permission, Rights};
 use starling_core::codec;

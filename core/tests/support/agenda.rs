@@ -20,14 +20,15 @@ pub trait Observed<E> {
     /// When the machine wants to be woken.
     fn next_wake(&self, now: Duration) -> Option<Duration>;
 
-    /// Checks this answer. The last event was at `stepped_at`.
+    /// Checks the wake time that the machine has asked for. The last event was at `stepped_at`.
     fn check_wake(&self, stepped_at: Duration, wake: Option<Duration>) -> Result<(), String>;
 
     /// Handles an event, and adds the answers to the requests of the machine.
     fn step(&mut self, now: Duration, event: E, agenda: &mut Agenda<E>) -> Result<(), String>;
 }
 
-/// The delays of ticks in milliseconds, used in turn. The machine is also asked that much later when to wake it.
+/// How late each tick comes, in milliseconds. The delays are used in turn. The question when to wake the machine is
+/// delayed by the same time.
 pub fn lateness() -> impl Strategy<Value = Vec<u64>> {
     prop::collection::vec(prop_oneof![3 => Just(0u64), 1 => 1u64..40], 1..4)
 }

@@ -47,7 +47,7 @@ pub enum Step {
         what: What,
         wall: u64,
     },
-    /// A replica sends a write during its sync, and crashes before the end of it.
+    /// A replica sends a write during its sync, and crashes before the sync ends.
     SendAndCrash {
         at: usize,
         context: Option<usize>,
@@ -84,7 +84,7 @@ pub enum Step {
     Snapshot {
         at: usize,
     },
-    /// The replica restarts on the latest such copy.
+    /// The replica restarts on its latest snapshot.
     RollBack {
         at: usize,
     },
@@ -170,7 +170,7 @@ pub struct CausalityModel {
     writes: Vec<ModelWrite>,
     contexts: Vec<Context>,
     messages: Vec<(Object, Known)>,
-    /// The messages whose writes their senders have lost. They arrive at the end, if not before.
+    /// The messages with writes that their senders have lost. They are delivered at the end of the run at the latest.
     unsynced: Vec<usize>,
     requests: Vec<Request>,
     /// The latest run of each directory, as its peers remember it.
@@ -348,7 +348,8 @@ impl CausalityModel {
         Ok(())
     }
 
-    /// The writes that a new one supersedes: those its client had seen, and with last-write-wins also those its coordinator holds.
+    /// The writes that a new write supersedes: all that its client had seen, and with last-write-wins also all that its
+    /// coordinator holds.
     fn superseded_by(&self, at: usize, seen_by_writer: Known) -> Known {
         match self.kind {
             ValueKind::Siblings => seen_by_writer,
@@ -500,7 +501,7 @@ impl CausalityModel {
         Directory { run, trusted: TrustedCounters::OfThisRun, record: Record::default(), known: Known::new() }
     }
 
-    /// A number that was not used before, in place of a random one.
+    /// A number that was not used before. It stands in for a random number.
     fn draw(&mut self) -> u64 {
         self.drawn += 1;
         self.drawn
@@ -536,7 +537,8 @@ impl CausalityModel {
         Ok(())
     }
 
-    /// A read of a last-write-wins bucket returns at most one value, and none that the client of a live write had seen.
+    /// A read of a last-write-wins bucket returns at most one value, and never a value that the client of a live write
+    /// had seen.
     fn check_winner(&self, at: usize) -> Result<(), Violation> {
         let object = self.object(at);
         let shown = object.present(ValueKind::LastWriteWins, NOW);
@@ -605,7 +607,8 @@ impl CausalityModel {
         Ok(())
     }
 
-    /// An own counter has the same counter as the clock. A sabotaged own counter has to be noticed by its consequences instead.
+    /// A replica's own counter matches its entry in the clock. The check is skipped for a sabotaged counter, which has
+    /// to be noticed by its consequences.
     fn check_own_counter(&self, at: usize) -> Result<(), Violation> {
         let disk = &self.replicas[at].disk;
         let Record { object, own_counter: Some(own_counter), .. } = &disk.record else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Nodes with one wrong clock among them: what does each of them say of a value with a time to live?
+//! A model of nodes of which one has a wrong clock. It checks what each node says about a value with a TTL.
 
 use std::time::Duration;
 

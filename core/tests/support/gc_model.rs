@@ -1,8 +1,8 @@
 //! A model of tombstone GC: one key is written, deleted, expires, and is removed for good. The network loses, repeats and
 //! reorders messages. Nodes crash, lose disks and leave the cluster, and one wall clock at a time may be wrong.
 //!
-//! A node can send a copy long after it has read it: that is a [`DelayedCopy`]. The first three nodes are the primaries, the
-//! first of them leads the rounds, and the last node may leave.
+//! A node can send a copy long after it has read it: that is a [`DelayedCopy`]. The first three nodes are the
+//! primaries. The first node leads the rounds, and the last node may leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,7 +57,7 @@ enum Step {
     SetClockWrong(Index),
     /// A node reads its copy, to send it later.
     ReadCopy(Index),
-    /// The copy of another node is merged into one that will be sent.
+    /// The copy of another node is merged into a delayed copy.
     AddCopy(Index, Index),
     /// A copy that was read earlier is sent.
     SendCopy(Index, Index),
@@ -87,7 +87,7 @@ enum Step {
 #[derive(Debug, Clone, Copy)]
 enum What {
     Put,
-    /// With a time to live in milliseconds.
+    /// A put with a TTL in milliseconds.
     PutFor(u8),
     Delete,
 }
@@ -128,7 +128,7 @@ struct Node {
     fences: GcFences,
     /// The last round that this node has ended: its epoch and number.
     ended: (Epoch, u64),
-    /// The primaries with which a rebuild has still to compare.
+    /// The primaries that a rebuild still has to be compared with.
     to_compare_with: BTreeSet<NodeId>,
     /// Only in memory.
     leader: Option<GcLeader>,
@@ -165,7 +165,7 @@ struct Run {
     empty_in: Option<Epoch>,
     /// The clocks of all objects that were deleted for good on any node.
     reaped: Clock,
-    /// A live value that was deleted like this.
+    /// A live value that tombstone GC has wrongly deleted.
     reaped_live: Option<Dot>,
     /// The contexts of all writes.
     superseded: Clock,
@@ -249,7 +249,8 @@ impl Run {
             }
             Step::Write { at, what, has_read } => self.write(of(at), *what, *has_read),
             Step::PassTime(millis) => self.now.0 += u64::from(*millis),
-            // With another wrong clock each time, all nodes could agree to delete a live value in a single round.
+            // If a different clock could be wrong at each step, all nodes could agree to delete a live value in a
+            // single round.
             Step::SetClockWrong(_) if self.nodes[&LEADER].promise.is_some() => {}
             Step::SetClockWrong(which) => self.wrong_clock = Some(of(which)),
             Step::ReadCopy(by) => self.read_copy(of(by)),
@@ -425,7 +426,7 @@ impl Run {
         self.node(id).leader = None;
     }
 
-    /// One at a time: two lost disks can lose a write with two copies.
+    /// Only one disk is lost at a time, because two lost disks can lose a write with two copies.
     fn lose_disk(&mut self, id: NodeId) {
         let has_all_data = |node: &Node| !node.disk_lost && node.to_compare_with.is_empty();
         if self.nodes.values().all(has_all_data) && self.is_member(id, self.epoch) {
@@ -609,7 +610,8 @@ impl Run {
         Ok(())
     }
 
-    /// Without further failures, all primaries have the live values, and nothing is left of deleted and expired ones.
+    /// Runs on without failures. In the end all primaries have the live values, and nothing is left of deleted and
+    /// expired values.
     fn end_without_failures(&mut self) -> Result<(), String> {
         self.deliver_all()?;
         self.now = self.now.after(MARGIN * 10);

@@ -20,7 +20,7 @@ use super::{NOW, ensure, includes, layouts, ms};
 struct Node {
     holds: Holding,
     standing: ReplicaState,
-    /// The delay of the answer, and the failure if it is one. None is silence.
+    /// The delay of the answer, and the failure if the answer is a failure. None means that the node stays silent.
     answer: Option<(u64, Option<Failure>)>,
     /// The delay of a repair, and whether it succeeds.
     repair: (u64, bool),
@@ -41,7 +41,7 @@ pub struct Scenario {
     primaries: usize,
     /// Primaries first.
     nodes: Vec<Node>,
-    /// Pairs of a primary and a fallback; the latter modulo the number of fallbacks.
+    /// Pairs of a primary and a fallback. The index of the fallback is taken modulo the number of fallbacks.
     hinted: Vec<(usize, usize)>,
     quorum: Quorum,
     wait_for_repair: bool,
@@ -491,7 +491,7 @@ impl<'a> Checker<'a> {
         !self.scenario.wait_for_repair || self.scenario.other_layout.iter().all(is_met)
     }
 
-    /// The nodes that count, or still may. At most two fallbacks for each primary are asked.
+    /// The nodes that count or may still count. At most two fallbacks for each primary are asked.
     fn possible(&self, now: Duration) -> Tally {
         self.count(|node| {
             let open = match self.asked.contains_key(&node) {

@@ -1,4 +1,4 @@
-//! Code that the core's test programs share. There are two of them, and each uses only a part.
+//! Code that the core's test programs share. Each program uses only a part of it.
 #![allow(dead_code)]
 
 pub mod agenda;
@@ -69,7 +69,7 @@ fn level(text: &str) -> Level {
     text.parse().expect("the test names a level")
 }
 
-/// One layout or two. Two layouts share some or no primaries, and together have all of them.
+/// Generates one or two layouts. Two layouts may share primaries, and each primary is in at least one layout.
 pub fn layouts(primaries: usize) -> impl Strategy<Value = Vec<LayoutQuorum>> {
     let two = (1..=primaries).prop_flat_map(move |old| {
         let new = 0..=old.min(primaries - 1);

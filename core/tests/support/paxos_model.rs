@@ -99,7 +99,7 @@ enum Message {
         ballot: Ballot,
         value: Plan,
     },
-    /// For a proposer that has not restarted since it asked.
+    /// An answer. It counts only if the proposer has not restarted since it asked.
     Answer {
         to: usize,
         incarnation: u64,
@@ -365,7 +365,7 @@ impl Run {
         self.votes.values().flatten().filter_map(refused).any(|overtaken| overtaken.promised.is_forced())
     }
 
-    /// Runs the first proposer until it ends. Returns the value that it is bound to, if it is.
+    /// Runs the first proposer until it ends. If the proposer is bound to another value, returns that value.
     fn run_to_the_end(&mut self) -> Result<Option<Plan>, String> {
         for _ in 0..1000 {
             if self.proposers[0].1.is_done() {

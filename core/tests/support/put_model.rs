@@ -33,11 +33,11 @@ pub struct Scenario {
     /// For each node, primaries first: its behaviour, whether it seems dead, and when it counts as slow.
     nodes: Vec<(Behaviour, bool, u64)>,
     coordinator: usize,
-    /// Together they contain all primaries.
+    /// The layouts, which together contain all primaries.
     layouts: Vec<LayoutQuorum>,
     deadline: u64,
     give_up_after: u64,
-    /// When the store allows the write to be sent. This can be after its answer.
+    /// When the store allows the write to be sent. This can be after the store has answered.
     minted_after: Option<u64>,
     lateness: Vec<u64>,
     /// Unexpected events: repeated, from the wrong node, or invented.
@@ -400,7 +400,7 @@ impl<'a> Checker<'a> {
         self.scenario.layouts.iter().all(|layout| layout.is_met(nodes.iter().copied()))
     }
 
-    /// The nodes that have stored the write, or still may.
+    /// The nodes that have stored the write or may still store it.
     fn possible(&self, now: Duration) -> BTreeSet<NodeId> {
         self.nodes_that(|node| {
             let given_up = self.asked.contains_key(&node) && !self.is_awaited(node, now);

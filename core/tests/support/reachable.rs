@@ -1,5 +1,5 @@
 //! Objects that can occur: all states of a key's replicas during a random history of writes, merges and deletions of
-//! copies. The laws of merging hold for these, and not for every object that can be constructed.
+//! copies. The laws of merging hold for these objects, but not for every object that can be constructed.
 
 use std::time::Duration;
 
@@ -83,7 +83,8 @@ pub fn minter(at: usize) -> DotGenerator {
     DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun }
 }
 
-/// The value of a request, always the same. Some are tombstones, and some expire at [`NOW`] or after it.
+/// The value of a request, which is the same for every attempt. Some values are tombstones, and some expire at [`NOW`]
+/// or later.
 fn value_of(request: u64) -> Value {
     let bytes = vec![b'v'; request as usize].into();
     match (request.is_multiple_of(7), request % 6) {

@@ -160,7 +160,7 @@ impl Node {
         }
     }
 
-    /// Whether it has no lost disk and no rebuild in progress.
+    /// Whether the node has neither lost its disk nor a rebuild in progress.
     fn has_all_data(&self) -> bool {
         !self.disk_lost && self.rebuild.partitions().next().is_none()
     }
@@ -197,7 +197,7 @@ impl Run {
                 node.requests.clear();
                 node.progress.clear();
             }
-            // One at a time: two lost disks can lose a write with two copies.
+            // Only one disk is lost at a time, because two lost disks can lose a write with two copies.
             Step::LoseDisk(which) => {
                 let node = of(which);
                 if self.ring.is_member(node)

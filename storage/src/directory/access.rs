@@ -1,4 +1,4 @@
-//! Who may use a data directory: its owner only. It holds everybody's values.
+//! File permissions of a data directory. Only its owner may access it, because it holds the values of all users.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;
@@ -11,12 +11,13 @@ use rustix::process::{getegid, geteuid};
 
 use super::DirectoryError;
 
-/// The rights of the group and of everybody else.
+/// The permission bits of the group and of others.
 const OF_OTHERS: u32 = 0o077;
 const ROOT: u32 = 0;
 
-/// Finds a file that belongs to somebody else and that this process may not use. This usually happens after a node was
-/// started as root once. A file of somebody else that can be used is fine: Kubernetes gives a volume to a group.
+/// Finds a file that belongs to another user and that this process may not use. This usually happens after a node was
+/// once started as root. Another user's file is fine if this process can use it, because Kubernetes grants access to a
+/// volume through a group.
 ///
 /// # Errors
 /// [`DirectoryError::NotOurs`] with the first such file.
@@ -30,13 +31,14 @@ pub(super) fn check(path: &Path) -> Result<(), DirectoryError> {
     Err(DirectoryError::NotOurs { path: path.to_owned(), file, owner, user, group: getegid().as_raw() })
 }
 
-/// Names the owner of a directory that cannot be read. Any other refusal stays as it is.
+/// If the directory cannot be read, returns an error that names its owner. Any other error is returned unchanged.
 pub(super) fn explain(path: &Path, refusal: DirectoryError) -> DirectoryError {
     let is_unreadable = matches!(refusal, DirectoryError::Io { .. });
     check(path).err().filter(|_| is_unreadable).unwrap_or(refusal)
 }
 
-/// Tables are only read, and deleted with the rights of their directory. Locks are opened for writing.
+/// The access that the node needs to a file. SST files are only read, and deleting them needs only access to their
+/// directory. Lock files are opened for writing.
 fn needed(file: &Path, metadata: &Metadata) -> Access {
     let is_lock = file.file_name().is_some_and(|name| name.eq_ignore_ascii_case(super::LOCK));
     match (metadata.is_dir(), is_lock) {
@@ -46,7 +48,7 @@ fn needed(file: &Path, metadata: &Metadata) -> Access {
     }
 }
 
-/// Takes the rights of others away where that is possible.
+/// Removes the permissions of the group and of others where that is possible.
 pub(super) fn tighten(path: &Path) {
     let user = geteuid().as_raw();
     let files = files(path);
@@ -62,8 +64,8 @@ pub(super) fn tighten(path: &Path) {
     }
 }
 
-/// The directory itself, and everything in it that can be listed. Links are left out, because they may lead anywhere.
-/// So is `lost+found`, which has to stay with root.
+/// The directory itself, and everything in it that can be listed. Symbolic links are left out, because they may lead
+/// anywhere. `lost+found` is left out too, because it has to belong to root.
 fn files(path: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut files: Vec<(PathBuf, Metadata)> = fs::metadata(path).map(|of| (path.to_owned(), of)).into_iter().collect();
     let mut listed = 0;

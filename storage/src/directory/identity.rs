@@ -13,7 +13,7 @@ use super::DirectoryError;
 /// The format of the whole directory. Format 1 was never released.
 pub(super) const FORMAT: u32 = 2;
 
-/// Whose a data directory is.
+/// The owner of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub name: NodeName,
@@ -46,7 +46,7 @@ pub(super) struct IdentityFile {
     pub identity: Identity,
     #[serde(default, skip_serializing_if = "Inheritance::is_nothing")]
     pub inherits: Inheritance,
-    /// The name that the cluster has given to the node since. The first start under it makes it the node's name.
+    /// A new name that the cluster has given to the node. It becomes the node's name at the first start that uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_to: Option<NodeName>,
 }

@@ -17,15 +17,16 @@ use crate::engine::{Batch, Space, key_prefix};
 const NAME: &str = "STARLING-GARBAGE";
 const ENTRY_BYTES: usize = 11;
 
-/// A range is compacted only if at least this part of what the compaction rewrites is garbage.
+/// A range is compacted only if its garbage is at least the rewritten bytes divided by this number.
 const SHARE_DIVISOR: u64 = 10;
-/// The garbage of the range also has to be at least this part of a write buffer.
+/// The garbage of the range also has to be at least the memtable size divided by this number.
 const MIN_DIVISOR: u64 = 2;
-/// The two thresholds on a full disk.
+/// On a full disk, this divisor and the next replace the two divisors above.
 const FULL_SHARE_DIVISOR: u64 = 100;
 const FULL_MIN_DIVISOR: u64 = 256;
-/// On a full disk, the range with the largest share of garbage is compacted once the garbage of the whole store is this
-/// part of a write buffer. Otherwise scattered deletes could use up their room before any range reaches the thresholds.
+/// On a full disk, the range with the largest share of garbage is compacted once the garbage of the whole store reaches
+/// the memtable size divided by this number. Otherwise scattered deletes could use up the room for deletes before any
+/// range reaches the thresholds.
 const FULL_TOTAL_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,8 @@ pub(super) struct Garbage {
     unsaved: u64,
 }
 
-/// The keys with one prefix. `start` and `end` are their place in the SST files of their space, in bytes from any origin.
+/// The keys with one prefix. `start` and `end` are their byte offsets in the SST files of their space, from an
+/// arbitrary origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
     pub prefix: u16,
@@ -57,7 +59,7 @@ pub(super) struct Span {
 }
 
 impl Garbage {
-    /// No garbage if the file is missing.
+    /// Loads the counts. A missing file means no garbage.
     pub fn load(store: &Path) -> Garbage {
         let bytes = std::fs::read(store.join(NAME)).unwrap_or_default();
         let entry = |&[space, high, low, ref count @ ..]: &[u8; ENTRY_BYTES]| {
@@ -84,7 +86,7 @@ impl Garbage {
         }
     }
 
-    /// Adds what a committed batch has left behind.
+    /// Adds the garbage that a committed batch has left behind.
     pub fn add(&mut self, batch: &Batch) {
         let deletes = batch.changes().iter().filter(|change| change.value.is_none());
         let keys = deletes.map(|change| (change.space, key_prefix(&change.key), change.key.len() as u64));
@@ -95,7 +97,7 @@ impl Garbage {
         }
     }
 
-    /// Forgets what a compaction of the span has removed: the garbage that was there `before` it.
+    /// Subtracts what a compaction of the span has removed. `before` holds the counts from before the compaction.
     pub fn remove(&mut self, span: &Span, before: &Garbage) {
         for (place, removed) in before.counts.range((span.space, span.first)..=(span.space, span.last)) {
             let left = self.counts.remove(place).unwrap_or(0).saturating_sub(*removed);
@@ -110,8 +112,8 @@ impl Garbage {
     }
 }
 
-/// Joins ascending extents into spans of up to `unit` bytes. RocksDB rewrites whole files, so a compaction of less costs as
-/// much as one of `unit`.
+/// Joins ascending extents into spans of up to `unit` bytes. RocksDB rewrites whole files, so compacting less than
+/// `unit` bytes costs as much as compacting `unit` bytes.
 pub(super) fn spans(space: Space, extents: &[Extent], unit: u64) -> Vec<Span> {
     let (mut spans, mut rest) = (Vec::new(), extents);
     while let Some(first) = rest.first() {
@@ -195,7 +197,7 @@ mod tests {
         assert!(garbage.counts.is_empty());
     }
 
-    /// A format on disk: if this fails, correct the code, not the test.
+    /// The file is part of the on-disk format. If this test fails, fix the code and not the test.
     #[test]
     fn the_file_of_counts_is_frozen_and_a_torn_entry_is_ignored() {
         const FIXTURE: &[u8] = b"\x01\x01\x02\0\0\0\0\0\0\x03\x04\x03\0\x05\0\0\0\0\0\0\0\x06";

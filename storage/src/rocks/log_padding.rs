@@ -1,11 +1,12 @@
-//! Zeros at the end of the log, so that a sync writes no metadata.
+//! Pads the WAL with zeros, so that a sync does not have to write file system metadata.
 //!
 //! The sync of a file that has grown also writes its new length and its new blocks to the journal of the file system. A
-//! commit that overwrites zeros needs neither. RocksDB can reuse old logs for this, but not in our recovery mode, and
-//! their old records would hide a torn tail.
+//! commit that overwrites zeros needs neither. RocksDB can reuse old WAL files for this, but not in our recovery mode,
+//! and their old records would hide a torn tail.
 //!
-//! The zeros are appended through another descriptor, while RocksDB writes at its own offset. An append cannot overwrite a
-//! commit, whenever it happens and to whichever log. After a crash, `wal_check.rs` cuts the zeros off like a torn tail.
+//! The zeros are appended through another descriptor, while RocksDB writes at its own offset. An append can never
+//! overwrite a commit, even if it comes late or goes to an older WAL file. After a crash, `wal_check.rs` cuts the zeros
+//! off like a torn tail.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -13,16 +14,16 @@ use std::path::{Path, PathBuf};
 
 use crate::wal_check::{PAGE, log_files};
 
-/// Zeros that are appended at once. The next sync has to write them.
+/// The number of zeros that are appended at once. The next sync has to write them.
 const STEP: usize = 256 << 10;
-/// Padding writes each byte of the log twice. That pays only if this many commits share a step.
+/// Padding writes each byte of the WAL twice. That pays off only if at least this many commits share a step.
 const MIN_COMMITS: usize = 16;
 
 pub(super) struct LogPadding {
     store: PathBuf,
-    /// The log that got the last step, and its length after that.
+    /// The WAL file that was padded last, and its length after the padding.
     padded: Option<(File, u64)>,
-    /// Since the last step.
+    /// The bytes committed since the last step.
     bytes: usize,
     commits: usize,
 }
@@ -32,7 +33,7 @@ impl LogPadding {
         LogPadding { store: store.to_owned(), padded: None, bytes: 0, commits: 0 }
     }
 
-    /// Appends further zeros if this commit has used up the last ones.
+    /// Appends more zeros if this commit has used up the previous zeros.
     pub fn note_commit(&mut self, bytes: usize) {
         (self.bytes, self.commits) = (self.bytes + bytes, self.commits + 1);
         if self.bytes < STEP {
@@ -48,7 +49,8 @@ impl LogPadding {
 
     fn pad(&self, last: Option<(File, u64)>) -> io::Result<(File, u64)> {
         let mut log = match last {
-            // With their headers, the commits have outgrown the zeros, unless RocksDB has begun another log.
+            // Including their headers, the commits have outgrown the zeros. If the file has not grown, RocksDB has
+            // begun another WAL file.
             Some((log, length)) if log.metadata()?.len() > length => log,
             Some(_) | None => {
                 File::options().append(true).open(log_files(&self.store)?.pop().ok_or(io::ErrorKind::NotFound)?)?

@@ -1,7 +1,7 @@
-//! Whether a search in RocksDB's memory is worth a try.
+//! Decides whether a search in RocksDB's memory is worth trying.
 //!
-//! A search that ends at a block on the disk has done most of the work of a read, and a blocking thread repeats it. With
-//! far more data than cache, nearly all searches end like this.
+//! A search fails when it needs a block from the disk. By then it has done most of the work of a read, and a blocking
+//! thread has to repeat that work. With far more data than cache, nearly all searches fail.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const STREAK: u32 = 8;
 const SKIPPED: u32 = 64;
 
-/// The misses in a row, plus the searches that were skipped after them. A lost update only shifts the pause.
+/// The number of misses in a row, plus the searches that were skipped after them. If threads race and an update is
+/// lost, the pause only begins or ends a little later.
 #[derive(Default)]
 pub(super) struct MissStreak(AtomicU32);
 

@@ -11,13 +11,14 @@ use crate::engine::Space;
 /// Sizes in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// All memory for reads: half for whole records, half for the blocks of RocksDB's tables.
+    /// All memory for reads: half for whole records, and half for the blocks of SST files.
     pub block_cache: usize,
-    /// One of the two write buffers for records. Tables have the same size.
+    /// The size of each of the two memtables for records. SST files have the same size.
     pub write_buffer: usize,
-    /// Free space on the disk below which an existing store writes nothing.
+    /// An existing store writes nothing while less disk space than this is free.
     pub min_free: u64,
-    /// Fewer SST files wait in level 0, and records are scanned by one thread at a time. This is slower.
+    /// Saves memory at the cost of speed: fewer SST files may wait in level 0, and only one thread at a time scans
+    /// records.
     pub saves_memory: bool,
 }
 
@@ -26,8 +27,8 @@ impl RocksOptions {
         self.block_cache / 2
     }
 
-    /// Compactions of new tables take all of them at once, with a block of each in memory. Commits wait while there are
-    /// more.
+    /// The maximum number of SST files in level 0. Commits wait while there are more. A compaction of level 0 reads all
+    /// its files at once, and holds one block of each file in memory.
     pub(super) fn max_new_tables(self) -> i32 {
         if self.saves_memory { 4 } else { 12 }
     }
@@ -39,18 +40,21 @@ impl Default for RocksOptions {
     }
 }
 
-/// A compaction may read about as much as this many write buffers, unless it starts at level 0.
+/// A compaction may read about this many times the memtable size, unless it starts at level 0.
 pub(super) const MAX_COMPACTION_BUFFERS: usize = 8;
-/// The first level below the write buffers has as many tables as one compaction merges into it.
+/// The size of the base level, in memtables. It equals the number of SST files that one compaction merges into that
+/// level.
 const FIRST_LEVEL_BUFFERS: usize = 4;
 
-/// The logs may have the size of this many write buffers. A start may have to replay them, `wal_check.rs` reads them
-/// record by record, and they take space on the disk. RocksDB writes larger ones to tables.
+/// The maximum size of all WAL files, in memtables. Above this size RocksDB flushes. The limit matters because a start
+/// has to check and replay the WAL, and because the WAL takes disk space.
 const MAX_LOG_BUFFERS: usize = 8;
 
-/// The block cache has 16 shards. With RocksDB's 64, a small cache has no room for the block of a large value.
+/// The block cache has 16 shards. With RocksDB's default of 64, a shard of a small cache has no room for the block of a
+/// large value.
 const CACHE_SHARD_BITS: i32 = 4;
-/// Spaces with small entries get this part of a write buffer. It still holds more entries than that of the records.
+/// Spaces with small entries get the memtable size divided by this number. Their memtables still hold more entries than
+/// the memtable for records.
 const INDEX_BUFFER_DIVISOR: usize = 4;
 
 pub(super) fn database(expect: OpenMode, sizes: RocksOptions) -> Options {
@@ -74,8 +78,8 @@ pub(super) fn families(sizes: RocksOptions) -> Vec<ColumnFamilyDescriptor> {
     cache.set_num_shard_bits(CACHE_SHARD_BITS);
     let cache = Cache::new_lru_cache_opts(&cache);
     let spaces = Space::ALL.map(|space| ColumnFamilyDescriptor::new(space.name(), family(space, &cache, sizes)));
-    // Nothing is stored in the default family. But RocksDB allocates its first WAL file by the largest write buffer of any
-    // family, and wants as much free space before it recovers from a full disk.
+    // Nothing is stored in the default column family, but its memtable size matters. RocksDB sizes its first WAL file
+    // by the largest memtable of any family, and needs that much free space before it recovers from a full disk.
     let mut unused = Options::default();
     unused.set_write_buffer_size(sizes.write_buffer);
     spaces.into_iter().chain([ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, unused)]).collect()
@@ -87,7 +91,7 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
     table.set_bloom_filter(10.0, false);
     table.set_format_version(5);
     table.set_cache_index_and_filter_blocks(true);
-    // With more data than memory, a read would otherwise load the whole index and the whole filter of a table.
+    // With more data than memory, a read would otherwise load the whole index and the whole filter of an SST file.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_pin_top_level_index_and_filter(true);
@@ -99,19 +103,20 @@ fn family(space: Space, cache: &Cache, sizes: RocksOptions) -> Options {
         Space::Meta | Space::Hints | Space::Trees => sizes.write_buffer / INDEX_BUFFER_DIVISOR,
     });
     if space == Space::Objects {
-        // Most records that are read or written are not in the write buffer. The filter takes 2% of it.
+        // Most records that are read or written are not in the memtable, so a Bloom filter pays off. It takes 2% of the
+        // memtable.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.02);
     }
     options.set_target_file_size_base(sizes.write_buffer as u64);
     options.set_max_compaction_bytes(sizes.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS) as u64);
     options.set_max_bytes_for_level_base(sizes.write_buffer.saturating_mul(FIRST_LEVEL_BUFFERS) as u64);
-    // RocksDB only stops writes. `write_stall.rs` slows them down.
+    // RocksDB's own slowdown is turned off, because `write_stall.rs` slows writes down. RocksDB only stops them.
     options.set_soft_pending_compaction_bytes_limit(0);
     options.set_level_zero_file_num_compaction_trigger(if sizes.saves_memory { 2 } else { 4 });
     options.set_level_zero_slowdown_writes_trigger(sizes.max_new_tables());
     options.set_level_zero_stop_writes_trigger(sizes.max_new_tables());
-    // Tables of the first release use zstd, so that codec has to stay linked.
+    // Existing stores may have SST files that use zstd, so that codec has to stay linked.
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_level_compaction_dynamic_level_bytes(true);
     options

@@ -1,9 +1,9 @@
-//! The records of a batch are read in parallel while they come from the disk.
+//! Reads the records of a batch in parallel when they have to come from the disk.
 //!
-//! RocksDB reads one block after another. With more data than memory, a writer would wait for the disk once for each write,
-//! although a disk serves many reads at once. Starting a thread costs more than a read from the kernel's page cache, so the
-//! number of threads follows how often the last reads have waited. Their duration would not do: it also grows on a busy
-//! processor, where further threads only add work.
+//! RocksDB reads one block after another. With more data than memory, a writer would wait for the disk once for each
+//! write, although a disk serves many reads at once. Starting a thread costs more than a read from the kernel's page
+//! cache, so the number of threads follows how often the last reads have waited. The duration of reads would be the
+//! wrong signal, because it also grows on a busy CPU, where more threads only add work.
 
 use std::mem::MaybeUninit;
 use std::panic::resume_unwind;
@@ -12,7 +12,7 @@ use std::thread;
 
 use crate::shared::lock;
 
-/// For one batch, including the thread of the writer.
+/// The maximum number of threads for one batch, including the writer's own thread.
 const MAX_THREADS: usize = 16;
 /// A thread is worth starting for this many waits.
 const WAITS_PER_THREAD: f64 = 3.0;
@@ -62,7 +62,8 @@ impl ParallelReads {
 /// The voluntary context switches of this thread (getrusage(2)); 0 if the system does not tell.
 fn waits_of_this_thread() -> libc::c_long {
     let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the pointer is valid for one `rusage`. That has only integers, so it is initialised also if the call fails.
+    // SAFETY: the pointer is valid for one `rusage`. That struct has only integers, so it is initialised even if the
+    // call fails.
     unsafe {
         libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr());
         usage.assume_init().ru_nvcsw

@@ -1,7 +1,7 @@
 //! A thread that gives the space of deleted data back to the disk.
 //!
-//! RocksDB flushes and compacts only when new writes push it to. An idle or full node has none, so deleted values would stay
-//! in its WAL and SST files for good. `garbage.rs` decides what is compacted.
+//! RocksDB flushes and compacts only when new writes push it to. An idle or full node gets no writes, so deleted values
+//! would stay in its WAL and SST files for good. `garbage.rs` decides what is compacted.
 
 use std::io;
 use std::sync::Arc;
@@ -21,25 +21,27 @@ use crate::disk_space::DiskSpace;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
 
-/// Between two passes on a full disk.
+/// The time between two passes on a full disk.
 const TICK: Duration = Duration::from_millis(500);
-/// Between two passes on any other disk, so that one compaction covers many deletes.
+/// The time between two passes on a disk that is not full. It is longer, so that one compaction covers many deletes.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// After a compaction has found no room, RocksDB cancels others until it looks at the disk again, which it does every 5 s.
+/// After a compaction has found no room, RocksDB cancels all compactions until it checks the disk again. It does that
+/// every 5 s.
 const RECOVERY: Duration = Duration::from_secs(6);
-/// On a full disk, memtables are flushed after commits of this part of a write buffer. That frees their WAL files.
+/// On a full disk, memtables are flushed whenever the commits add up to the memtable size divided by this number. The
+/// flush frees their WAL files.
 const FLUSH_DIVISOR: u64 = 4;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
-/// Dropping this ends the thread, and all flushes and compactions of the engine.
+/// Dropping the reclaimer ends its thread, and cancels all flushes and compactions of the engine.
 pub(crate) struct Reclaimer {
     engine: Arc<RocksEngine>,
     running: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Reclaimer {
-    /// None for an engine that only reads.
+    /// Returns none for a read-only engine.
     pub fn start(engine: Arc<RocksEngine>, disk_reserve: u64) -> io::Result<Option<Reclaimer>> {
         if engine.is_read_only {
             return Ok(None);
@@ -66,7 +68,7 @@ impl Drop for Reclaimer {
 struct Worker {
     engine: Arc<RocksEngine>,
     disk_reserve: u64,
-    /// Never gets a message. It is disconnected to end the thread.
+    /// Never gets a message. Dropping the sender ends the thread.
     stopped: mpsc::Receiver<()>,
     /// The engine's committed bytes at the last flush.
     flushed: u64,
@@ -116,8 +118,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Flushes every space, because a WAL file stays while any of them needs it. False if there is no room for that: a flush
-    /// that fails would stop the store.
+    /// Flushes every space, because a WAL file stays as long as any space needs it. Returns false without flushing if
+    /// the disk has no room, because a failed flush would stop the store.
     fn flush(&mut self) -> Result<bool, rocksdb::Error> {
         let engine = &self.engine;
         if engine.free_bytes().is_some_and(|free| free < engine.min_free + engine.memtable_bytes()) {
@@ -143,7 +145,7 @@ impl Worker {
         if bounds.is_empty() {
             return Vec::new();
         }
-        // The keys of each prefix alternate with those between two prefixes.
+        // The ranges alternate: the keys of one prefix, then the keys between that prefix and the next.
         let ranges: Vec<Range> = bounds.windows(2).map(|pair| Range::new(&pair[0], &pair[1])).collect();
         let sizes = engine.db.get_approximate_sizes_cf(family, &ranges);
         let mut next = 0;
@@ -161,7 +163,7 @@ impl Worker {
         spans.into_iter().map(|span| Span { cost: (span.cost as f64 * ratio) as u64, ..span }).collect()
     }
 
-    /// RocksDB does this in steps of the size of its own compactions, and runs those in between.
+    /// RocksDB splits this compaction into steps of its usual size, and runs its own compactions between the steps.
     fn compact(&self, span: &Span) {
         tracing::debug!(?span, "compacting a range with deleted data");
         let mut options = CompactOptions::default();
@@ -175,8 +177,8 @@ impl Worker {
     }
 }
 
-/// A bound above the keys with this prefix. After the last prefix, a record key continues with text, and a hint key with the
-/// rest of a random id.
+/// An upper bound for the keys with this prefix. For the last prefix it is a run of 0xff bytes, which no key reaches: a
+/// record key continues with text, and a hint key continues with the rest of a random id.
 fn key_after(prefix: u16) -> Vec<u8> {
     prefix.checked_add(1).map_or_else(|| vec![u8::MAX; 9], |next| next.to_be_bytes().to_vec())
 }

@@ -1,9 +1,9 @@
 //! Records in a hash table, in front of RocksDB.
 //!
-//! Each write reads its record first. Even from memory, RocksDB finds it only by a search in its write buffers and
-//! in several tables. Its own row cache has entries for each table, so a flush makes it cold.
+//! Each write reads its record first. Even if the record is in memory, RocksDB has to search its memtables and several
+//! SST files. RocksDB's own row cache is keyed by SST file, so each flush makes that cache cold.
 //!
-//! The cache never shows another value than RocksDB would (R4):
+//! The cache never returns a different value than RocksDB would (R4):
 //!
 //! 1. A commit clears its entries before it begins, and sets them after its sync. Reads go to RocksDB in between.
 //! 2. A value that was read from RocksDB is kept only if no commit of its stripe has overlapped the read.
@@ -20,9 +20,9 @@ use quick_cache::unsync::Cache;
 use crate::engine::{Batch, Change, Space};
 use crate::shared::lock;
 
-/// Parts with a lock of their own.
+/// The number of parts of the cache. Each part has its own lock.
 const STRIPES: usize = 32;
-/// For longer values, the search costs little beside the copy.
+/// Longer values are not cached, because copying them costs far more than the search.
 const MAX_VALUE_BYTES: usize = 64 << 10;
 /// What an entry takes beside its key and its value, in bytes.
 const OVERHEAD: usize = 160;
@@ -32,7 +32,8 @@ pub(super) struct RecordCache {
 }
 
 struct Stripe {
-    /// An entry without a value keeps its rank among the frequently used ones while a commit changes it.
+    /// While a commit changes an entry, the entry stays in the cache without a value. So it keeps its rank among the
+    /// frequently used entries.
     entries: Cache<Box<[u8]>, Option<Bytes>, Size>,
     changes_begun: u64,
     changes_ended: u64,
@@ -96,7 +97,7 @@ impl RecordCache {
         committed
     }
 
-    /// Lookups since the start that have found a value, and that have not.
+    /// The number of cache hits and of cache misses since the start.
     pub fn hits_and_misses(&self) -> (u64, u64) {
         let stripes = self.stripes.iter().map(lock);
         stripes.fold((0, 0), |(hits, misses), stripe| (hits + stripe.hits, misses + stripe.misses))
@@ -110,7 +111,7 @@ impl RecordCache {
         }
     }
 
-    /// None if such an entry is never cached.
+    /// The locked stripe of an entry; none if entries of this kind are never cached.
     fn stripe(&self, space: Space, key: &[u8]) -> Option<MutexGuard<'_, Stripe>> {
         (space == Space::Objects).then(|| lock(&self.stripes[crc32c::crc32c(key) as usize % STRIPES]))
     }

@@ -1,5 +1,5 @@
-//! Bounds the memory of scans of records. A scan holds its page, and one block of each SST file that it merges. A block has
-//! at least one record, which can have megabytes.
+//! Bounds the memory of scans of records. A scan holds its page, and one block of each SST file that it merges. A block
+//! holds at least one record, and a record can be megabytes long.
 
 use std::sync::Mutex;
 
@@ -10,7 +10,7 @@ use crate::shared::lock;
 pub(super) struct ScanLimit {
     /// A page ends once its values have this size.
     page_bytes: usize,
-    /// Only if scans run one at a time.
+    /// The lock that makes scans run one at a time; none if they may run concurrently.
     turn: Option<Mutex<()>>,
 }
 

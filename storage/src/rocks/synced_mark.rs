@@ -1,9 +1,9 @@
-//! The file `STARLING-SYNCED` in a store: how many changes were synced, at least. If a log is cut off exactly after a
-//! commit, it looks like a complete one, and only this number shows that commits are missing.
+//! The file `STARLING-SYNCED` holds a lower bound on the number of changes that a store has synced. A WAL that was cut
+//! off exactly after a commit looks complete, and only this number reveals that commits are missing.
 //!
-//! It has the sequence number of RocksDB (u64, big-endian) and its CRC-32C. The file itself is not synced, because that
-//! would cost as much as the sync of a commit. After a power cut the number can be too small, but never too large. A
-//! killed process loses nothing of it.
+//! The file contains RocksDB's sequence number (u64, big-endian) and the CRC-32C of that number. The file itself is not
+//! synced, because that would cost as much as the sync of a commit. After a power cut the number can be too small, but
+//! never too large. If only the process is killed, the number is exact.
 
 use std::fs::File;
 use std::io;
@@ -20,8 +20,8 @@ const BYTES: usize = 12;
 
 pub(super) struct SyncedMark {
     file: File,
-    /// The highest number written since the store was opened. Commits can finish in another order than they began. An
-    /// earlier run can have left a higher number, if its last changes are lost; it is replaced by the first commit.
+    /// The highest number written since the store was opened. It is needed because commits can finish out of order. If
+    /// an earlier run lost its last changes, the file can hold a higher number, which the first commit then replaces.
     highest: Mutex<u64>,
 }
 
@@ -40,7 +40,8 @@ impl SyncedMark {
         (encode(number) == bytes).then_some(number)
     }
 
-    /// Keeps a higher number of another thread. If this fails, the number stays too small, which is safe.
+    /// Writes the number, unless another thread has written a higher number. If the write fails, the stored number
+    /// stays too small, which is safe.
     pub fn write(&self, changes: u64) {
         let mut highest = lock(&self.highest);
         if changes > *highest && self.file.write_all_at(&encode(changes), 0).is_ok() {

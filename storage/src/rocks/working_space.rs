@@ -1,9 +1,9 @@
 //! How much free space RocksDB needs to go on.
 //!
-//! A compaction writes all its output before it deletes its input. `max_compaction_bytes` does not bound the one that
-//! starts at level 0: keys are spread evenly, so it takes all of level 0 and all of the base level, and under load the base
-//! level grows to many times its target. If that compaction finds no room, level 0 fills up and writes stop for good. So the
-//! size of the next compaction is measured, and that much is kept free.
+//! A compaction writes all its output before it deletes its input. `max_compaction_bytes` does not bound a compaction
+//! that starts at level 0. Keys are spread evenly, so such a compaction takes all of level 0 and all of the base level.
+//! Under load the base level grows to many times its target. If that compaction finds no room, level 0 fills up and
+//! writes stop for good. So the size of the next compaction is measured, and that much is kept free.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
@@ -20,10 +20,12 @@ use super::options::MAX_COMPACTION_BUFFERS;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
 
-/// A measurement is used for this long, or until this part of a write buffer has been committed, taken or freed.
+/// A measurement is reused for this long. It is repeated earlier if the committed bytes or the free space have changed
+/// by the memtable size divided by the divisor below.
 const MAX_AGE: Duration = Duration::from_millis(100);
 const FRESH_BYTES_DIVISOR: u64 = 4;
-/// A compaction exceeds RocksDB's limit by up to one table, and allocates its last output in advance.
+/// Extra room, in memtables. A compaction exceeds RocksDB's limit by up to one SST file, and allocates its last output
+/// file in advance.
 const EXTRA_BUFFERS: u64 = 2;
 /// A finished file takes at most this many bytes more than its length.
 const MAX_ROUNDING: u64 = 128 << 10;
@@ -55,7 +57,7 @@ impl RocksEngine {
         Space::ALL.into_iter().map(|space| self.property(space, CUR_SIZE_ALL_MEM_TABLES)).sum()
     }
 
-    /// One compaction runs at a time, so the largest of any space counts.
+    /// Only one compaction runs at a time, so the room is that of the largest compaction in any space.
     fn measure_room(&self, free: u64) -> u64 {
         let largest = Space::ALL.into_iter().map(|space| self.largest_compaction(space)).max().unwrap_or(0);
         // Reading the directory is slow for a large store, and matters only when space is short.
@@ -74,9 +76,11 @@ impl RocksEngine {
         input + self.property(space, CUR_SIZE_ALL_MEM_TABLES)
     }
 
-    /// What the running compaction and flush have taken so far. It is missing from the free space already.
+    /// The bytes that the running compaction and flush have written so far. The free space already reflects these
+    /// bytes.
     fn unfinished_output(&self) -> u64 {
-        // The last output is allocated ahead of its length. Rounding to whole blocks is left out, as in RocksDB's sizes.
+        // The last output file has more space allocated than its length. Rounding to whole blocks is ignored, as it is
+        // in RocksDB's own sizes.
         let taken = |file: Metadata| file.len().max((file.blocks() * 512).saturating_sub(MAX_ROUNDING));
         let is_table = |name: &Path| name.extension().is_some_and(|extension| extension == "sst");
         let on_disk: u64 = self.files(is_table).map(taken).sum();
@@ -84,8 +88,9 @@ impl RocksEngine {
     }
 }
 
-/// The size of a level by the property `levelstats`, which has a row of level, files and rounded MiB for each. No other
-/// property has this size, and a list of all files is too slow for the path of a write.
+/// The size of a level, parsed from the property `levelstats`. That property has one row for each level, with the
+/// number of files and the size in whole MiB. No other property has this size, and listing all files is too slow for
+/// the write path.
 fn level_bytes(levels: &str, level: u64) -> u64 {
     let size = |row: &str| {
         let mut numbers = row.split_whitespace().map(|number| number.parse::<u64>().ok());

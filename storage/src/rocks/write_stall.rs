@@ -1,8 +1,8 @@
 //! Waiting for flushes and compactions.
 //!
 //! RocksDB stops writes while its background work is far behind. It would wait without a limit, and on a full disk that
-//! work never ends. So commits tell it not to wait, and wait here. RocksDB cannot slow such commits down before it stops
-//! them, so that happens here too.
+//! work never ends. So commits tell RocksDB not to wait, and wait in this module instead. RocksDB can only stop such
+//! commits and cannot slow them down, so this module also slows them down.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 
 use crate::engine::EngineError;
 
-/// After this time a commit is refused. Requests have ended long before.
+/// A commit that has waited this long is refused. The requests in it have timed out long before.
 const MAX_STALL: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(1);
-/// With this many tables that wait for their first compaction, a writer commits at most [`SLOW_RATE`] bytes a second.
+/// With this many SST files in level 0, a writer commits at most [`SLOW_RATE`] bytes per second.
 const MANY_NEW_TABLES: u64 = 8;
 const SLOW_RATE: f64 = (16 << 20) as f64;
-/// The tables are counted once for this many bytes.
+/// The SST files are counted again after this many committed bytes.
 const CHECK_BYTES: usize = 64 << 10;
 
 pub(super) struct WriteStall {
     pub limit: Duration,
-    /// Bytes that were committed since the tables were counted.
+    /// Bytes that were committed since the SST files were last counted.
     unchecked: AtomicUsize,
 }
 

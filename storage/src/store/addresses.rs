@@ -1,4 +1,5 @@
-//! Where the members were last reached. A node that restarts while names do not resolve finds them there.
+//! The addresses at which the members were last reached. A node uses them if it restarts while DNS names do not
+//! resolve.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

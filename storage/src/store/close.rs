@@ -8,8 +8,8 @@ use crate::error::StoreError;
 use crate::meta::{self, OwnRun};
 use crate::shared::lock;
 
-/// Soon after a crash, saving the sums means reading all leaves. A stop gives up after this time, and the next run computes
-/// them.
+/// The time limit for saving the sums. Soon after a crash, saving them means reading all leaves. A stop gives up after
+/// this time, and the next run computes the sums.
 const SAVE_LIMIT: Duration = Duration::from_secs(3);
 const SUMS_PER_BATCH: usize = 1 << 16;
 
@@ -24,15 +24,15 @@ enum Unclean {
 }
 
 impl Store {
-    /// Refuses new changes, and waits until all writers have ended. A driven store needs this before [`Store::close`],
-    /// while its writers are still driven.
+    /// Refuses new changes, and waits until all writers have ended. If the caller drives the writers, it has to call
+    /// this before [`Store::close`], and keep driving them meanwhile.
     pub async fn drain(&self) {
         lock(&self.queues).clear();
         self.running.closed().await;
     }
 
-    /// Refuses new changes, applies those that are queued, and marks the stop as clean if no dot was lost. Blocks until
-    /// then. The stop of a driven store is clean only after [`Store::drain`].
+    /// Refuses new changes, applies the queued changes, and marks the stop as clean if no dot was lost. Blocks until
+    /// this is done. If the caller drives the writers, the stop is clean only after [`Store::drain`].
     pub fn close(&self) {
         self.stop_threads();
         if !self.running.is_closed() || self.check_health().is_err() || self.is_read_only() {
@@ -80,8 +80,8 @@ impl Store {
 }
 
 impl Drop for Store {
-    /// Waits for the writers, so that none outlives the lock of the directory. The stop is not a clean one. Nobody
-    /// waits for the queued jobs any more, so this takes only as long as the present batch.
+    /// Waits for the writers, so that no writer outlives the lock of the directory. This stop does not count as clean.
+    /// The queued jobs have no callers any more, so the wait takes only as long as the current batch.
     fn drop(&mut self) {
         self.stop_threads();
     }

@@ -1,4 +1,4 @@
-//! The layout log on this node: the entries that it has adopted, and its votes on the next one.
+//! The layout log on this node: the entries that the node has adopted, and its votes on the next entry.
 //!
 //! Each change is synced before the call returns, because other nodes rely on the answer.
 
@@ -46,7 +46,7 @@ pub enum NoVote {
     /// The vote is not about the next entry of this node's log.
     #[error("this node is in epoch {0}")]
     OtherEpoch(Epoch),
-    /// The node is no acceptor, belongs to another cluster, or uses another directory than the registered one.
+    /// The node is not an acceptor, belongs to another cluster, or does not run on its registered directory.
     #[error("this node has no vote")]
     NoAcceptor,
     #[error(transparent)]
@@ -112,8 +112,9 @@ impl Store {
     /// Adopts the next entry of the log. Adopting an entry again changes nothing. A batch of the epoch before may still
     /// be under way: see [`Store::adopted`].
     ///
-    /// `of` is a member that has adopted the entry, with its directory, if the entry was learnt from one. If this node
-    /// has agreed to continue without lost members, that member can prove that the agreement came to nothing.
+    /// If the entry was learnt from a member that has adopted it, `of` is that member with its directory. This matters
+    /// if this node has agreed to a forced removal: an adoption by a member that the removal needs proves that the
+    /// removal has failed.
     ///
     /// # Errors
     /// [`AdoptError`] if the entry contradicts the log or that agreement, or if the store does not serve.
@@ -147,8 +148,8 @@ impl Store {
         self.shared.ring.store(Some(Arc::new(ring)));
     }
 
-    /// The present epoch, once no batch of an earlier one is under way. From then on nothing that was requested in an
-    /// earlier epoch reaches this disk any more.
+    /// Waits until no batch of an earlier epoch is under way, and returns the current epoch. From then on, no request
+    /// of an earlier epoch reaches this disk.
     pub async fn adopted(&self) -> Option<Epoch> {
         let epoch = self.ring()?.epoch();
         self.shared.wait_for_batches_before(epoch).await;

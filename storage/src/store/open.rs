@@ -1,4 +1,4 @@
-//! Opening a store: whose it is, and whether it may serve.
+//! Opening a store: checks its owner, and decides whether it may serve.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -91,8 +91,8 @@ impl Store {
         Store::open(engine, identity, limits, None)
     }
 
-    /// Opens an engine that has an owner. Each successful call begins a new run, unless the disk is full: then the store
-    /// is for reads only, and has the run of the last start. Peers take that for the same start.
+    /// Opens an engine that has an owner. Each successful call begins a new run, unless the disk is full. The store is
+    /// then read-only and keeps the run of the last start, so peers do not see a new start.
     pub(super) fn open(
         engine: Arc<dyn Engine>,
         identity: Identity,
@@ -189,7 +189,7 @@ fn check_owner(engine: &dyn Engine, identity: &Identity) -> Result<(), OpenError
     if found == expected { Ok(()) } else { Err(OpenError::MixedUp { found, expected }) }
 }
 
-/// Why this directory must not serve, if it must not.
+/// The reason why this directory must not serve; none if it may serve.
 fn why_retired(engine: &dyn Engine, identity: &Identity, ring: Option<&Ring>) -> Result<Option<String>, OpenError> {
     let lost = match (engine.lost(), ring) {
         (None, _) => None,

@@ -30,7 +30,7 @@ impl Store {
         Store::open_directory_through(path, name, options, limits, |engine| engine)
     }
 
-    /// Like [`Store::open_directory`], but the store uses the engine that `through` makes of the RocksDB engine.
+    /// Like [`Store::open_directory`], but `through` wraps the RocksDB engine before the store uses it.
     ///
     /// # Errors
     /// As for [`Store::open_directory`].
@@ -61,8 +61,8 @@ fn build(new: &NewStore, options: RocksOptions) -> Result<(), OpenError> {
         None => create()?,
         Some(old) => match salvage_into(create()?, old, new.identity, options) {
             Ok(engine) => engine,
-            // The other nodes have the data. What is left beside a damaged log can be older than tombstones that they have
-            // forgotten, and must not come back (R11).
+            // Start empty, because the other nodes have the data. If the WAL is damaged, the remaining records can be
+            // older than tombstones that the other nodes have already deleted. Such records must not come back (R11).
             Err(error) if error.is_damage() => {
                 tracing::error!(%error, "nothing can be taken over from the old store; the new one is empty");
                 let failed = |source| DirectoryError::Io { path: new.path.clone(), source };

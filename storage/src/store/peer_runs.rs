@@ -12,8 +12,9 @@ use crate::meta;
 use crate::shared::lock;
 
 impl Store {
-    /// Judges the run with which a peer introduces itself. A newer one is durable when this returns, because the
-    /// verdict is a vote. A failed or retired store may have forgotten runs, so it does not judge (R13).
+    /// Judges the run with which a peer introduces itself. A newer run is durable when this returns, because the peer
+    /// relies on the verdict like on a vote. A failed or retired store may have forgotten runs, so it does not judge
+    /// (R13).
     ///
     /// # Errors
     /// [`StoreError::Unknown`] if the run could not be stored, [`StoreError::Refused`] if the store does not serve. After
@@ -65,9 +66,9 @@ impl Store {
         lock(&self.shared.peer_runs).last.get(&directory).copied()
     }
 
-    /// From now on this node continues the counters of its earlier runs, back to the last unclean stop. The caller makes
-    /// sure that a majority of peers has recorded the present run, and that none of them remembers an equal or higher
-    /// one.
+    /// From now on this node continues the counters of its earlier runs, back to the last unclean stop. The caller
+    /// makes sure that a majority of peers has recorded the current run, and that no peer in that majority remembered
+    /// an equal or higher run before.
     pub fn trust_counters(&self) {
         *lock(&self.shared.trusted) = TrustedCounters::Since(self.shared.run.clean_since);
     }

@@ -1,5 +1,5 @@
-//! Reading records: one by one, as listings, and as pages that are copied to other nodes. All of it blocks on the disk,
-//! except [`Store::get_in_memory`].
+//! Reading records: one by one, as listings, and as pages that are copied to other nodes. All these calls block on the
+//! disk, except [`Store::get_in_memory`].
 
 use bytes::Bytes;
 use starling_core::name::{BucketName, ObjectKey};
@@ -15,10 +15,10 @@ use crate::keys::{self, RecordKey};
 use crate::record;
 use crate::trees::PartitionTree;
 
-/// Records after which a page ends, even if none of them is wanted.
+/// A page ends after this many records, even if none of them is wanted.
 const PAGE_RECORDS: usize = 4096;
 
-/// Longer records are decoded at once, because their values would fill the memory.
+/// A longer record is decoded immediately, because keeping its encoded values would take too much memory.
 const MAX_ENCODED: usize = 1024;
 
 /// A key of a bucket, with the outline of its object.
@@ -28,7 +28,7 @@ pub struct ListedKey {
     outline: Outline,
 }
 
-/// Most listings read more records than they need, so short ones are decoded on demand.
+/// Most listings read more records than they need, so short records are decoded only on demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Outline {
     /// The whole record.
@@ -40,7 +40,8 @@ impl ListedKey {
     /// The object without its values.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`]. Without this key, a listing would claim that it does not exist.
+    /// [`StoreError::Damaged`] if the record cannot be read. Skipping the key would make the listing claim that the key
+    /// does not exist.
     pub fn outline(self) -> Result<Object, StoreError> {
         match self.outline {
             Outline::Encoded(record) => record::read_outline(&record),
@@ -53,7 +54,7 @@ impl ListedKey {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
     pub objects: Vec<(ObjectKey, Object)>,
-    /// The key after which the next page begins; none if this is the last one.
+    /// The key after which the next page begins; none if this is the last page.
     pub next: Option<ObjectKey>,
 }
 
@@ -69,7 +70,7 @@ impl Store {
         found.map(|bytes| Ok(record::read(&bytes)?.object)).transpose()
     }
 
-    /// Like [`Store::get`], but never reads the disk. None if that may be necessary.
+    /// Like [`Store::get`], but never reads the disk. Returns none if the answer is not in memory.
     ///
     /// # Errors
     /// As for [`Store::get`].
@@ -92,8 +93,8 @@ impl Store {
         Ok(PartitionTree::new(&*self.shared.engine, &self.shared.sums, least))
     }
 
-    /// Up to `limit` keys of a bucket in a partition that start with `prefix` and come after `after`, ascending, with
-    /// deleted ones.
+    /// Up to `limit` keys of a bucket in a partition that start with `prefix` and come after `after`, ascending.
+    /// Deleted keys are included.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.
@@ -121,7 +122,8 @@ impl Store {
         listed.collect()
     }
 
-    /// Up to `limit` buckets that have records in a partition, with deleted ones. Costs one seek for each bucket.
+    /// Up to `limit` buckets that have records in a partition, even if these are only tombstones. Costs one seek for
+    /// each bucket.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.
@@ -139,11 +141,11 @@ impl Store {
         Ok(buckets)
     }
 
-    /// The next records of a partition after `after`: those that `is_wanted` selects, up to about `bytes` in all.
+    /// The next records of a partition after `after` that `is_wanted` selects, up to a total of about `bytes`.
     ///
     /// # Errors
-    /// [`StoreError`] if the store does not serve, or a record is damaged: a page without it would claim that the key
-    /// does not exist.
+    /// [`StoreError`] if the store does not serve, or a record is damaged. Skipping that record would make the page
+    /// claim that the key does not exist.
     pub fn page(
         &self,
         partition: Partition,

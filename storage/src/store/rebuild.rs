@@ -16,8 +16,8 @@ use crate::meta;
 use crate::shared::lock;
 
 impl Store {
-    /// Makes this directory the new one of the member `node`. It must belong to no cluster yet, and has to be opened
-    /// again under that id. Blocks on the disk.
+    /// Makes this directory the new directory of the member `node`. The directory must not belong to a cluster yet, and
+    /// has to be opened again afterwards. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the directory belongs to a cluster, or if the change could not be made durable.
@@ -31,8 +31,8 @@ impl Store {
         self.write_meta(|batch| meta::write_identity(batch, format, &Identity { node, ..self.identity().clone() }))
     }
 
-    /// The id of the directory that will replace this one. The first call draws it, and later calls return the same.
-    /// Blocks on the disk.
+    /// The id of the directory that will replace this directory. The first call draws the id, and later calls return
+    /// the same id. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if it could not be made durable.
@@ -53,8 +53,8 @@ impl Store {
         Ok(meta::read_successor(&*self.shared.engine)?)
     }
 
-    /// Notes which partitions the directory that replaces this one must not take over, in place of those noted before.
-    /// Blocks on the disk.
+    /// Notes the partitions that this directory's successor must not take over. Replaces the partitions that were noted
+    /// before. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
@@ -62,9 +62,9 @@ impl Store {
         self.write_meta(|batch| meta::write_left_out(batch, partitions))
     }
 
-    /// Notes the layout log with which this directory's successor begins, if the log registers it. This is how copies of
-    /// all members continue as a new cluster ([`starling_core::restoration`]). The successor gets all partitions, because
-    /// nobody else may have their data. Blocks on the disk.
+    /// Notes the layout log with which this directory's successor begins, provided that the log registers the
+    /// successor. This is how copies of all members continue as a new cluster ([`starling_core::restoration`]). The
+    /// successor gets all partitions, because no other node may have their data. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
@@ -93,7 +93,7 @@ impl Store {
         lock(&self.shared.rebuild).partitions().count()
     }
 
-    /// The partitions that are being rebuilt, each with the primaries with which it has still to be compared.
+    /// The partitions that are being rebuilt, each with the primaries that it still has to be compared with.
     pub fn left_to_compare(&self) -> BTreeMap<Partition, BTreeSet<NodeId>> {
         let Some(ring) = self.ring() else { return BTreeMap::new() };
         lock(&self.shared.rebuild).left(&ring, self.identity().node)
@@ -108,8 +108,8 @@ impl Store {
         self.change_rebuild(|rebuild| rebuild.note(partition, peer))
     }
 
-    /// Ends the rebuild of partitions that need no further comparison by the present ring, for example because the last
-    /// missing peer was declared dead. Blocks on the disk.
+    /// Ends the rebuild of partitions that need no further comparison under the current ring, for example because the
+    /// last missing peer was declared dead. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.

@@ -1,7 +1,7 @@
 //! Changes of records: each is sent to the writer of its shard, and answered when it is durable.
 //!
-//! All of them share two rules. If the caller drops the future before the writer takes the job, nothing is done. After
-//! [`StoreError::Unknown`] the change may have survived; after any other error nothing has changed.
+//! Two rules apply to all changes. If the caller drops the future before the writer takes the job, nothing is done.
+//! After [`StoreError::Unknown`] the change may have survived; after any other error nothing has changed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -23,7 +23,8 @@ use crate::shared::lock;
 use crate::writer::{Change, Job};
 
 impl Store {
-    /// Applies a client's write to this node's copy, unless the writer reaches it only after the deadline.
+    /// Applies a client's write to this node's copy. The write is refused if the writer reaches it only after the
+    /// deadline.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the write may have survived.
@@ -37,10 +38,11 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: None, reply }).await
     }
 
-    /// Like [`Store::coordinate`]. If the result may be sent to other replicas before the sync, `early` gets it at that time.
+    /// Like [`Store::coordinate`]. If the result may be sent to other replicas before the sync, `early` receives the
+    /// result before the sync.
     ///
     /// # Errors
-    /// As for [`Store::coordinate`], also after `early` has got the result.
+    /// As for [`Store::coordinate`]. The call can still fail after `early` has received the result.
     pub async fn coordinate_early(
         &self,
         epoch: Epoch,
@@ -52,8 +54,8 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: Some(early), reply }).await
     }
 
-    /// Merges an object that another replica has sent, or that was read elsewhere. `over` is the number of rounds of
-    /// tombstone GC that the sender knew to be over in the partition before it read the object.
+    /// Merges an object that another replica has sent, or that was read elsewhere. `over` is the GC fence of the
+    /// partition that the sender knew before it read the object.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the object may have survived.
@@ -70,8 +72,8 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Merge { gc_fence, object, role, reply }).await
     }
 
-    /// Notes that the primary `by` has stored everything up to `clock`. If that covers the copy here, its hint is
-    /// removed, and after the last confirmation the copy itself (R9, R10).
+    /// Notes that the primary `by` has stored everything up to `clock`. If `clock` covers this node's copy, the hint
+    /// for that primary is removed. The last confirmation also removes the copy (R9, R10).
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the hint may be gone.
@@ -93,7 +95,7 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Copy { object, reply }).await
     }
 
-    /// Points the hints of a copy at the primaries of the present ring. True if the copy has hints then.
+    /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the hints may have changed.

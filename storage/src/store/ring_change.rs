@@ -1,5 +1,5 @@
-//! How far this node is with a change of the ring, so that it continues there after a restart: the changes that were
-//! staged, the pages that were copied, and the epochs and layouts that are done.
+//! This node's progress in a ring change: the staged changes, the copied pages, and the finished epochs and layouts. It
+//! is stored so that the node can continue after a restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,10 +19,10 @@ use crate::error::StoreError;
 use crate::meta;
 use crate::shared::lock;
 
-/// How far a pull is: the copy of one partition from one old primary.
+/// The progress of a pull, which copies one partition from one old primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Pulled {
-    /// Everything up to this key.
+    /// Everything up to this key is copied.
     UpTo(ObjectKey),
     All,
 }
@@ -74,7 +74,7 @@ impl Store {
         Ok(())
     }
 
-    /// How far the pulls for a layout are, without those that have not begun. Blocks on the disk.
+    /// The progress of the pulls for a layout. Pulls that have not begun are left out. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
@@ -82,7 +82,7 @@ impl Store {
         Ok(meta::read_pulls(&*self.shared.engine, version)?)
     }
 
-    /// Notes how far a pull is. The objects up to there have to be durable already. Blocks on the disk.
+    /// Notes the progress of a pull. The objects up to that point have to be durable already. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
@@ -91,8 +91,8 @@ impl Store {
         self.write_meta(|batch| meta::write_pull(batch, version, pull, pulled))
     }
 
-    /// The replication class that the leaves of a bucket's keys have, for buckets with a class of their own. Blocks on
-    /// the disk.
+    /// The replication class under which the leaves of each bucket are stored. Only buckets with a class of their own
+    /// are listed. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
@@ -100,7 +100,7 @@ impl Store {
         Ok(meta::read_replication_classes(&*self.shared.engine)?)
     }
 
-    /// Notes these classes, once all leaves have them. Blocks on the disk.
+    /// Notes these classes. Call it only after all leaves have been moved to them. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.

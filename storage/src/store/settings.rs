@@ -21,7 +21,7 @@ pub enum SetError {
     Store(#[from] StoreError),
 }
 
-/// The settings that apply, with their checksum, which gossip needs all the time.
+/// The current settings. Their checksum is cached, because gossip needs it all the time.
 pub(crate) struct CurrentSettings {
     pub settings: Arc<Settings>,
     pub checksum: SettingsChecksum,

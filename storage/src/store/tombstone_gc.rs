@@ -3,12 +3,14 @@
 //! A round begins in this order:
 //!
 //! 1. [`Store::promise_gc`] makes the promise durable and shows it to the writers.
-//! 2. [`Store::agree_to_gc`] looks at each key. The writers do that, so no change can come in between.
+//! 2. [`Store::agree_to_gc`] looks at each key. This runs on the writers, so no other change of the record can
+//!    interleave.
 //! 3. [`Store::mark_for_gc`] marks what all members have agreed to delete.
 //!
 //! It ends in this order:
 //!
-//! 1. [`Store::note_round_over`] makes durable that the round is over. From then on the writers refuse what was read before.
+//! 1. [`Store::note_round_over`] records durably that the round is over. From then on the writers refuse objects that
+//!    were read before the round ended.
 //! 2. [`Store::delete_marked`] deletes what the round has marked.
 //! 3. [`Store::end_gc_promise`] ends the promise.
 
@@ -34,11 +36,11 @@ use crate::meta;
 use crate::shared::lock;
 use crate::writer::Change;
 
-/// Each has a partition of its own.
+/// The maximum number of promises at a time. There is at most one for each partition.
 const MAX_PROMISES: usize = 256;
 
-/// What the writers have to know about rounds. It is replaced as a whole: a writer that no longer sees a promise must
-/// see that the round is over.
+/// What the writers have to know about rounds. The state is replaced atomically, because a writer that no longer sees a
+/// promise must also see that the round is over.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GcState {
     promises: BTreeMap<Partition, Arc<GcPromise>>,
@@ -64,12 +66,12 @@ impl GcState {
         })
     }
 
-    /// The tombstone that this node has to act upon as if it held it, if it holds nothing of the key.
+    /// The guard of a key: the tombstone that this node has to act as if it held, if it has no record of the key.
     pub fn guard(&self, epoch: Epoch, partition: Partition, key: &ObjectKey) -> Option<&Object> {
         self.promises.get(&partition)?.guard(epoch, key)
     }
 
-    /// The number of the last round of this epoch whose promise has ended; 0 without one.
+    /// The number of the last round of this epoch whose promise has ended; 0 if there is no such round.
     fn last_ended(&self, epoch: Epoch, partition: Partition) -> u64 {
         self.ended.get(&partition).filter(|id| id.epoch == epoch).map_or(0, |id| id.number)
     }
@@ -80,12 +82,12 @@ impl GcState {
 }
 
 impl Store {
-    /// The rounds of a partition that this node knows to be over. Ask before you read an object that will be sent.
+    /// This node's GC fence for a partition. Call it before reading an object that will be sent.
     pub fn rounds_over(&self, epoch: Epoch, partition: Partition) -> GcFence {
         self.shared.gc.load().fences.over(epoch, partition)
     }
 
-    /// The rounds that are over, of all partitions.
+    /// The GC fences of all partitions.
     pub fn fences(&self) -> Arc<GcFences> {
         Arc::clone(&self.shared.gc.load().fences)
     }
@@ -95,8 +97,8 @@ impl Store {
         self.shared.rounds_over.subscribe()
     }
 
-    /// Learns from another node which rounds are over. Objects that were read before are refused from now on. True if
-    /// this is news.
+    /// Learns from another node which rounds are over. From now on, objects that were read before these rounds ended
+    /// are refused. Returns true if a fence was raised.
     pub fn learn_rounds_over(&self, epoch: Epoch, over: &BTreeMap<Partition, GcFence>) -> bool {
         let present = self.shared.gc.load();
         if over.iter().all(|(partition, over)| *over <= present.fences.over(epoch, *partition)) {
@@ -121,22 +123,23 @@ impl Store {
         RoundId::next(epoch, partition, gc.fences.over(epoch, partition), gc.last_ended(epoch, partition))
     }
 
-    /// All promises. Those of earlier epochs no longer bind this node, but what their rounds have marked is still
-    /// marked.
+    /// All promises. A promise of an earlier epoch no longer binds this node, but the records that its round has marked
+    /// are still marked.
     pub fn gc_promises(&self) -> Vec<Arc<GcPromise>> {
         self.shared.gc.load().promises.values().cloned().collect()
     }
 
-    /// Whether a round that this node leads will delete what it holds of this key ([`GcPromise::will_delete`]).
+    /// Whether a round that this node leads will delete the object that this node holds for the key
+    /// ([`GcPromise::will_delete`]).
     pub fn will_delete(&self, epoch: Epoch, key: &ObjectKey, held: &Object) -> bool {
         let (gc, layout) = (self.shared.gc.load(), self.layout());
         let promise = layout.and_then(|layout| gc.promises.get(&layout.partition_of(key)));
         promise.is_some_and(|promise| promise.will_delete(epoch, key, held))
     }
 
-    /// The promise to an earlier round of the same partition and epoch. A leader ends a round before it begins the
-    /// next, so this node has missed the end: its directory is an old copy. The caller has to unmark what the earlier
-    /// round has marked.
+    /// A promise to an earlier round of the same partition and epoch, if this node still has one. A leader ends a round
+    /// before it begins the next. So this node has missed the end of that round, which means that its directory is an
+    /// old copy. The caller has to unmark what the earlier round has marked.
     pub fn missed_gc_promise(&self, by: RoundId) -> Option<Arc<GcPromise>> {
         let gc = self.shared.gc.load();
         let promise = gc.promises.get(&by.partition)?;
@@ -151,7 +154,7 @@ impl Store {
     pub fn partitions_collected_since(&self, epoch: Epoch) -> Result<BTreeSet<Partition>, StoreError> {
         let over = meta::read_rounds_over(&*self.shared.engine)?.into_iter().filter(|(of, ..)| *of >= epoch);
         let over = over.map(|(_, partition, _)| partition);
-        // This node may not have heard of their end.
+        // Rounds with an open promise count too, because they may have ended without this node hearing of it.
         let promised = self.gc_promises().into_iter().map(|promise| promise.round.id).filter(|id| id.epoch >= epoch);
         Ok(over.chain(promised.map(|id| id.partition)).collect())
     }
@@ -172,7 +175,7 @@ impl Store {
         }
         let gc = self.shared.gc.load_full();
         if let Some(promise) = gc.promise_to(id) {
-            // A leader on an old copy of its directory uses numbers twice.
+            // Compare the whole round, because a leader on an old copy of its directory reuses round numbers.
             let is_same_round = promise.round == *round;
             return if is_same_round { Ok(()) } else { Err(StoreError::Refused(Refusal::Reaped)) };
         }
@@ -187,7 +190,7 @@ impl Store {
         self.put_promise(GcPromise::by(round.clone()))
     }
 
-    /// Decides which keys a round deletes, for the node that leads it. The first decision counts. Blocks on the disk.
+    /// Records the leader's decision on which keys a round deletes. Only the first decision counts. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the decision could not be made durable; [`Refusal::Reaped`] without a promise to the round.
@@ -202,8 +205,8 @@ impl Store {
         self.put_promise(GcPromise { ending: Some(keys.clone()), round: promise.round.clone() })
     }
 
-    /// Notes that a round is over. Objects that were read before are refused from now on, also after a restart. Blocks
-    /// on the disk.
+    /// Notes that a round is over. From now on, even after a restart, objects that were read before the round ended are
+    /// refused. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable, or if this node is in another epoch.
@@ -222,8 +225,8 @@ impl Store {
         Ok(())
     }
 
-    /// Ends the promise to a round for good. Without a promise it rules one out, because a round can be called off
-    /// before this node has heard of it. Blocks on the disk.
+    /// Ends the promise to a round for good. If there is no promise yet, this prevents a later promise, because a round
+    /// can be cancelled before this node has heard of it. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.
@@ -269,7 +272,7 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Collect { step, reply }).await
     }
 
-    /// Marks a tombstone, or an object that has expired, for deletion. False if the record has changed.
+    /// Marks a tombstone or an expired object for deletion. Returns false if the record has changed.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the record may be marked, which does no harm.
@@ -284,7 +287,7 @@ impl Store {
         self.submit(id.epoch, key, |reply| Change::Collect { step, reply }).await
     }
 
-    /// Deletes a record that the round has marked. False if it was written since.
+    /// Deletes a record that the round has marked. Returns false if the record was written since.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the record may be gone.
@@ -292,7 +295,8 @@ impl Store {
         self.submit(id.epoch, key, |reply| Change::Collect { step: GcStep::Delete { id }, reply }).await
     }
 
-    /// Removes the mark of a round, which may be one of an earlier epoch. False if the record does not have it.
+    /// Removes the mark of a round, which may belong to an earlier epoch. Returns false if the record does not have
+    /// that mark.
     ///
     /// # Errors
     /// [`StoreError`]; after [`StoreError::Unknown`] the mark may be gone.
@@ -315,8 +319,8 @@ impl Store {
         Ok(gc_index::tombstones(&*self.shared.engine, partition, after, limit)?)
     }
 
-    /// Up to `limit` objects of a partition whose last value has expired by the time `by`, sorted by that time, from
-    /// the one after `after`. Blocks on the disk.
+    /// Up to `limit` objects of a partition that come after `after` and whose last value has expired by the time `by`,
+    /// sorted by expiry time. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.
@@ -344,7 +348,8 @@ impl Store {
         Ok(())
     }
 
-    /// Keeps what [`Store::learn_rounds_over`] changes meanwhile, which takes no lock.
+    /// Changes the state with a compare-and-swap. [`Store::learn_rounds_over`] takes no lock, and its concurrent
+    /// changes must not be lost.
     fn change_gc(&self, change: impl Fn(&mut GcState)) {
         self.shared.gc.rcu(|present| {
             let mut next = GcState::clone(present);

@@ -1,8 +1,8 @@
 //! Checking the disk: every record can be read, and the hash trees and the index for tombstone GC match the records.
 //!
-//! Writers continue meanwhile. A record and its index entries change in one batch, and no clock comes back. So if an
-//! entry is the same before and after the record was read, both belong to the same moment, and a difference is a real
-//! one.
+//! Writers continue meanwhile. A record and its index entries change in one batch, and a record never returns to an
+//! earlier clock. So if an entry is the same before and after the record was read, the entry and the record belong to
+//! the same moment, and a mismatch between them is real.
 
 use std::sync::Arc;
 
@@ -20,16 +20,16 @@ use crate::keys::{self, RecordKey};
 use crate::record;
 use crate::trees::{self, Leaf};
 
-/// Comparisons of an entry that changes each time.
+/// How often the comparison of an entry is repeated while that entry keeps changing.
 const MAX_ATTEMPTS: usize = 100;
-/// Flaws that are reported of one partition.
+/// The maximum number of flaws that are reported for one partition.
 const MAX_FLAWS: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Flaw {
     /// A record cannot be read.
     Unreadable { key: ObjectKey, reason: String },
-    /// A record has no leaf in the hash tree, or no entry in the index for tombstone GC, or a wrong one.
+    /// The record's leaf in the hash tree, or its entry in the index for tombstone GC, is missing or wrong.
     WrongLeaf(ObjectKey),
     /// A leaf, or an entry in the index for tombstone GC, has no record.
     LeafWithoutRecord(ObjectKey),
@@ -43,7 +43,7 @@ pub enum Flaw {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Verified {
     pub records: u64,
-    /// Of all records.
+    /// The total size of all records.
     pub bytes: u64,
     pub flaws: Vec<Flaw>,
 }
@@ -142,7 +142,7 @@ impl Check<'_> {
         Ok(has_gc_entry && self.leaf(key)? == leaf)
     }
 
-    /// Only asks whether there is a record: [`Check::record`] compares it with its leaf.
+    /// Only checks that the leaf has a record. [`Check::record`] compares the two.
     fn leaf_without_record(&self, key: ObjectKey) -> Result<Option<Flaw>, StoreError> {
         let at = RecordKey::new(self.partition, &key);
         let is_right = self.compare(
@@ -174,7 +174,7 @@ impl Check<'_> {
         Ok(trees::read_leaf(self.engine, self.partition, position, key)?)
     }
 
-    /// Repeats `is_right` until `read` returns the same before and after it.
+    /// Repeats `is_right` until `read` returns the same result before and after the call.
     fn compare<T: PartialEq>(
         &self,
         read: impl Fn() -> Result<T, StoreError>,

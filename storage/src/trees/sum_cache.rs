@@ -1,11 +1,12 @@
 //! The sums of the hash trees in memory: 256 for each partition and replication class, in about 10 KiB.
 //!
-//! On disk a sum would cost each write as much as its leaf, and each comparison a scan.
+//! Keeping the sums on disk would add a second index write to each put, and a scan to each comparison.
 //!
 //! 1. A clean stop saves the sums, and the next start loads them.
-//! 2. After a crash they are unknown. The first read of a branch adds up its leaves.
+//! 2. After a crash the sums are unknown. The first read of a branch adds up its leaves.
 //! 3. A commit adds its changes to the sums that are known.
-//! 4. A scan that overlaps a commit of the branch may or may not include it. Its result is used once, and not cached.
+//! 4. A scan that overlaps a commit of the branch may or may not include that commit. The result of such a scan is used
+//!    once, and is not cached.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,7 +34,7 @@ pub(crate) struct SumCache {
 
 struct PartitionSums {
     branches: [BranchState; BRANCHES],
-    /// Zero for unknown branches.
+    /// The sums of each replication class. Unknown branches have the sum zero.
     classes: Vec<(ReplicationClass, Box<[Sum; BRANCHES]>)>,
 }
 
@@ -86,7 +87,8 @@ impl SumCache {
         committed
     }
 
-    /// Finds and corrects the cached sums of a partition that are not those of their leaves. Skips branches that change meanwhile.
+    /// Finds and corrects the cached sums of a partition that do not match their leaves. Skips branches that change
+    /// meanwhile.
     ///
     /// # Errors
     /// The leaves cannot be read.
@@ -95,12 +97,12 @@ impl SumCache {
         Ok(wrong.into_iter().map(|number| branch(partition, number)).collect())
     }
 
-    /// Adds the sums of a partition to a batch, where the saved ones differ. No writer may run.
+    /// Adds to a batch those sums of a partition that differ from the saved sums. No writer may be running.
     ///
     /// # Errors
     /// The saved sums or the leaves cannot be read.
     pub fn save(&self, engine: &dyn Engine, partition: Partition, batch: &mut Batch) -> Result<(), EngineError> {
-        // They are not decoded, so that damaged ones are replaced too.
+        // The saved sums are compared without decoding, so that damaged sums are replaced too.
         let saved = KeyRange::with_prefix(entries_start(SUM, partition)).entries(engine, Space::Trees);
         let mut saved = saved.collect::<Result<BTreeMap<_, _>, _>>()?;
         for (key, sum) in self.get(engine, partition, ALL_BRANCHES)? {
@@ -185,7 +187,7 @@ impl PartitionSums {
         all.filter(|(_, sum)| *sum != Sum::default())
     }
 
-    /// The branch is known to be empty.
+    /// Notes that the branch is known to be empty.
     fn reset(&mut self, branch: u8) {
         self.state(branch).is_known = true;
         self.classes.iter_mut().for_each(|(_, sums)| sums[usize::from(branch)] = Sum::default());

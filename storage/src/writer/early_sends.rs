@@ -11,7 +11,7 @@ use starling_core::ids::Birth;
 use starling_core::replica::{Minted, Record};
 use tokio::sync::oneshot;
 
-/// With this many ended histories, writes are synced before they are sent, until the next start.
+/// Once this many histories have ended, every write is synced before it is sent. That lasts until the next start.
 const MAX_ENDED_HISTORIES: usize = 1 << 16;
 
 /// The writes of one batch that may be sent before the sync.
@@ -33,7 +33,8 @@ impl EarlySends {
     }
 }
 
-/// Histories that have lost a dot in this run. They are only in memory, so a stop is not clean while there are any.
+/// Histories that have lost a dot in this run. The set is only in memory, so a stop does not count as clean unless the
+/// set is empty.
 #[derive(Default)]
 pub(crate) struct EndedHistories(ArcSwap<BTreeSet<Birth>>);
 
@@ -52,7 +53,8 @@ impl EndedHistories {
         self.0.load().len() >= MAX_ENDED_HISTORIES
     }
 
-    /// Without its counter, the next write of a record begins a new history (R2).
+    /// Removes the record's own counter if its history has ended. The next write of the record then begins a new
+    /// history (R2).
     pub fn remove_counter(&self, record: &mut Record) {
         record.own_counter.take_if(|own| self.0.load().contains(&own.birth));
     }

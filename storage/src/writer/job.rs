@@ -78,7 +78,7 @@ impl Job {
         }
     }
 
-    /// Past its deadline the caller has given up, and must not find the write applied later.
+    /// Whether the deadline has passed. The caller has given up by then, so the write must not be applied any more.
     pub(super) fn is_late(&self, now: Instant) -> bool {
         matches!(&self.change, Change::Coordinate { deadline: Some(deadline), .. } if *deadline <= now)
     }
@@ -144,7 +144,7 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// The job has shown that another process uses a copy of this directory.
+    /// The error, if the job has revealed that another process uses a copy of this directory.
     pub(super) fn directory_copied(&self) -> Option<&WriteRefused> {
         let error = match self {
             Outcome::Minted(result, _) => result.as_ref().err(),

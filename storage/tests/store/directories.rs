@@ -1,4 +1,4 @@
-//! Stores in data directories: created once, never mixed up, and never replaced by an empty one.
+//! Stores in data directories are created once, never mixed up, and never replaced by an empty store.
 
 use std::fs;
 use std::path::Path;
@@ -64,7 +64,7 @@ fn a_directory_of_another_node_is_refused() {
     assert_eq!(open(dir.path()).unwrap().run().counter, 2);
 }
 
-/// Peers could not distinguish the empty store from the lost one, because both have the same directory id (R3).
+/// Peers could not distinguish the empty store from the lost store, because both have the same directory id (R3).
 #[test]
 fn a_lost_store_is_never_replaced_by_an_empty_one() {
     let dir = used();
@@ -115,7 +115,7 @@ fn a_retired_directory_stays_retired() {
 fn a_store_with_a_missing_file_is_refused_with_advice() {
     let is_missing = |of: fn(&str) -> bool| {
         let dir = used();
-        // This start moves the data from the log to a table.
+        // This start moves the data from the WAL to an SST file.
         drop(open(dir.path()).unwrap());
         let files = fs::read_dir(dir.path().join("db")).unwrap().map(|entry| entry.unwrap());
         files

@@ -136,7 +136,7 @@ fn a_last_write_wins_write_is_synced_first_if_its_timestamp_is_ahead_of_the_cloc
     assert_eq!(were_sent, [true, false, false, true]);
 }
 
-/// Such a start keeps the number of the run that has crashed.
+/// A start on a full disk keeps the number of the run that has crashed.
 #[test]
 fn a_lost_dot_does_not_retire_a_store_that_was_opened_on_a_full_disk() {
     let (machine, [key]) = (MemoryMachine::default(), our_keys());

@@ -244,7 +244,7 @@ fn a_retired_store_stays_retired_after_a_failed_sync(machine: &dyn Machine) {
     assert!(matches!(health(&store), Health::Retired { .. }), "{:?}", health(&store));
 }
 
-/// For example one that a newer version has written.
+/// A record can be unreadable because a newer version has written it, for example.
 fn an_unreadable_record_does_not_affect_others(machine: &dyn Machine) {
     let [good, newer] = foreign_keys();
     let engine = machine.engine();

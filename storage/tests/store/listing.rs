@@ -21,7 +21,7 @@ fn write(store: &Store, key: &ObjectKey, n: u64) {
     block_on(store.coordinate(EPOCH, key.clone(), put(n, "some value"), None)).unwrap();
 }
 
-/// Those of the names whose keys share a partition with the first one.
+/// The names whose keys are in the same partition as the key of the first name.
 fn sharing_a_partition(names: impl Iterator<Item = Vec<u8>>, bucket: &str) -> (Partition, Vec<Vec<u8>>) {
     let layout = layout();
     let mut names = names.peekable();

@@ -1,4 +1,4 @@
-//! Rebuilding a lost disk: which directory replaces which, and which partitions have still to be compared.
+//! Rebuilding a lost disk: which directory replaces which, and which partitions still have to be compared.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Runs of a directory (R3): which marks can be continued, and how old copies are recognized.
+//! Runs of a directory (R3): which counters can be continued, and how old copies are recognized.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -80,7 +80,7 @@ fn after_a_clean_stop_trusted_marks_are_continued(machine: &dyn Machine) {
     let store = start(machine, true);
     assert_eq!(mint(&store, &key, 3), (Birth(1), 3));
     stop(store);
-    // A run without a write of the key: its mark is two runs old afterwards.
+    // This run does not write the key, so the key's counter is two runs old afterwards.
     stop(start(machine, false));
     let store = start(machine, true);
     assert_eq!(mint(&store, &key, 4), (Birth(1), 4));

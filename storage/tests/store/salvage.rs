@@ -58,7 +58,7 @@ fn a_salvage_copies_readable_records_without_the_marks_of_the_old_directory() {
     assert_trees_agree(&*to, &layout());
 }
 
-/// One damaged block of a table can contain keys of several partitions.
+/// One damaged block of an SST file can contain keys of several partitions.
 #[test]
 fn a_salvage_continues_after_several_damaged_partitions() {
     let (old, new) = (MemoryDisk::default(), MemoryDisk::default());
@@ -100,7 +100,7 @@ fn a_flipped_byte_in_a_table_is_detected_and_damages_only_nearby_records() {
         block_on(store.coordinate(EPOCH, key.clone(), put(n, &incompressible(n)), None)).unwrap();
     }
     drop(store);
-    // This start moves the data from the log to a table.
+    // This start moves the data from the WAL to an SST file.
     drop(open());
     flip_a_byte_in_the_largest("sst", &dir.path().join("db"));
 
@@ -121,7 +121,7 @@ fn a_flipped_byte_in_a_table_is_detected_and_damages_only_nearby_records() {
     println!("{unreadable} of {} could not be read; {kept} were salvaged", keys.len());
 }
 
-/// A directory with one object, from which the next start is to build a new one.
+/// A directory with one object, which the next start will salvage.
 fn to_be_salvaged() -> (tempfile::TempDir, ObjectKey) {
     let (dir, key) = (tempfile::tempdir().unwrap(), key("b", "alice"));
     let store = open_directory(dir.path()).unwrap();
@@ -173,7 +173,7 @@ fn a_salvage_ends_at_an_error_that_can_pass() {
     assert_eq!(salvage(&*from, &*engine()).unwrap(), Salvaged { records: 1, invalid: 0, gaps: 0 });
 }
 
-/// Makes the table with the objects the largest one.
+/// A value that cannot be compressed, so that the SST file with the objects is the largest file.
 fn incompressible(seed: u64) -> String {
     let word = |n: u64| format!("{:016x}", (seed * 100 + n).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     (0..30).map(word).collect()
@@ -190,7 +190,7 @@ fn flip_a_byte_in_the_largest(extension: &str, db: &std::path::Path) {
     std::fs::write(&largest, bytes).unwrap();
 }
 
-/// The second salvage finds a store that has not learnt the layout log since the first one.
+/// The second salvage finds a store that has not learnt the layout log since the first salvage.
 #[test]
 fn records_salvaged_without_a_layout_get_their_leaf_with_the_next_write() {
     let engine = || Arc::new(MemoryEngine::open(MemoryDisk::default()));

@@ -178,7 +178,7 @@ fn each_entry_of_a_tree_names_its_partition() {
     }
 }
 
-/// The test makes each flaw without the store.
+/// The test creates each flaw directly in the engine.
 #[test]
 fn a_check_reports_each_kind_of_flaw() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::open(MemoryDisk::default()));

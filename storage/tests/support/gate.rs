@@ -1,5 +1,5 @@
-//! An engine between the store and the real one, at which a test can stop a writer, make a sync fail, or cause a panic.
-//! By stopping the writer a test decides which jobs share a batch, without sleeping.
+//! An engine wrapper at which a test can stop a writer, make a sync fail, or cause a panic. By stopping the writer, a
+//! test decides which jobs share a batch, without sleeping.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
@@ -65,7 +65,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Opens the gate only for those who are not waiting yet.
+    /// Lets later writers pass, while a writer that is already waiting stays stopped.
     pub fn let_others_pass(&self) {
         self.state().held = None;
     }
@@ -94,12 +94,12 @@ impl Gate {
         self.state().commits
     }
 
-    /// Makes the next commit fail, and all later ones, as [`Engine::commit`] demands.
+    /// Makes the next commit fail, and all later commits too, as [`Engine::commit`] demands.
     pub fn fail_the_next_sync(&self, fate: Fate) {
         self.state().next_fails = Some(fate);
     }
 
-    /// Makes the next scan of records fail for a reason that passes.
+    /// Makes the next scan of records fail with a temporary error.
     pub fn fail_the_next_listing(&self) {
         self.state().next_listing_fails = true;
     }

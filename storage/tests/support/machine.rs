@@ -1,4 +1,4 @@
-//! Machines: disks on which an engine can be opened repeatedly. With them one suite runs on both engines.
+//! Machines: disks on which an engine can be opened repeatedly. They let one test suite run on both engines.
 
 use std::sync::Arc;
 

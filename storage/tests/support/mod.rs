@@ -38,7 +38,7 @@ pub const OUR_DIRECTORY: DirectoryId = DirectoryId(101);
 pub const EPOCH: Epoch = Epoch(1);
 /// For partitions without any round of tombstone GC.
 pub const NONE_OVER: GcFence = GcFence(0);
-/// Few, so that many keys share a partition, and so a writer.
+/// There are few partitions, so that many keys share a partition and therefore a writer.
 const PARTITIONS: u32 = 8;
 
 /// `count` cases, the same in each run. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` override this for a longer search.

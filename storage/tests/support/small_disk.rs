@@ -1,13 +1,13 @@
-//! A small file system of a test's own, which can really be full.
+//! A small private file system that a test can really fill.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// It exists until this is dropped.
+/// The file system exists until this value is dropped.
 pub struct SmallDisk {
-    /// Lives in the mount namespace that has the file system, and ends with the test.
+    /// A process that keeps the file system's mount namespace alive, and ends with the test.
     holder: Child,
     path: PathBuf,
 }
@@ -60,7 +60,7 @@ impl SmallDisk {
         fs::remove_file(self.filler()).unwrap();
     }
 
-    /// Takes all inodes that are left, and hardly any space. Returns the files that have them.
+    /// Uses up all remaining inodes, and hardly any space. Returns the files that hold the inodes.
     pub fn take_inodes(&self) -> Vec<PathBuf> {
         let mut taken = Vec::new();
         loop {

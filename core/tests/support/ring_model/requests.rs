@@ -32,7 +32,8 @@ pub(super) enum What {
 pub(super) struct Acknowledged {
     /// The number of copies in its quorum.
     pub(super) copies: usize,
-    /// Whether a majority of the primaries of each layout has stored it. Strict reads have to return it then.
+    /// Whether a majority of the primaries of each layout has stored the write. Strict reads then have to return the
+    /// write.
     pub(super) is_strict: bool,
 }
 
@@ -109,7 +110,7 @@ impl Run {
         Ok(())
     }
 
-    /// Whether fewer of its copies are lost than its quorum had.
+    /// Whether the write has lost fewer copies than its quorum had.
     pub(super) fn survives(&self, write: Write) -> bool {
         self.lost_copies_of(write) < self.acknowledged[&write].copies
     }
