@@ -61,7 +61,7 @@ impl DotGenerator {
     /// The next dot, and the counter to store with it. `fresh` is a new random birth, used if a new history has to
     /// begin.
     pub fn mint(&self, own: Option<OwnCounter>, fresh: Birth) -> (Dot, OwnCounter) {
-        let fresh = if own.is_none() && fault::is_on(Fault::NoOwnMark) { Birth(0) } else { fresh };
+        let fresh = if own.is_none() && fault::is_on(Fault::NoOwnCounter) { Birth(0) } else { fresh };
         let next = match own.filter(|own| self.may_continue(own)) {
             Some(own) => OwnCounter { birth: own.birth, counter: own.counter + 1, run: self.run },
             None => OwnCounter { birth: fresh, counter: 1, run: self.run },
@@ -91,7 +91,7 @@ impl DotGenerator {
     }
 
     fn may_continue(&self, own: &OwnCounter) -> bool {
-        if fault::is_on(Fault::TrustMarksAfterCrash) {
+        if fault::is_on(Fault::TrustCountersAfterCrash) {
             return true;
         }
         match self.trusted {

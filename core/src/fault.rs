@@ -40,11 +40,11 @@ faults! {
     /// A read sees a batch before it is synced.
     ReadBeforeSync = "read-before-sync",
     /// R2: a replica without a counter of its own for a key continues the old history, and does not start a new one.
-    NoOwnMark = "no-own-mark",
+    NoOwnCounter = "no-own-counter",
     /// R3: a directory that was restored from an old copy continues as if nothing had happened.
     MintAfterRestore = "mint-after-restore",
     /// R3: a replica continues its own counters of an earlier run after a crash.
-    TrustMarksAfterCrash = "trust-marks-after-crash",
+    TrustCountersAfterCrash = "trust-counters-after-crash",
     /// R4: two writes of a batch are both applied to the record as it was before the batch.
     BatchFromOneBase = "batch-from-one-base",
     /// R9: any confirmation removes a hint, even if it confirms an older clock.
@@ -86,9 +86,9 @@ faults! {
     /// A fallback without a copy of the key counts towards `r`.
     CountFallbackNotFound = "count-fallback-notfound",
     /// R8: a replica that is rebuilding counts towards `r`.
-    CountRebuilding = "count-filling",
+    CountRebuilding = "count-rebuilding",
     /// R8: a rebuilding replica considers itself complete after a comparison with only one other primary.
-    RebuildFromOne = "fill-from-one",
+    RebuildFromOne = "rebuild-from-one",
     /// R15: an acceptor forgets its promises.
     ForgetfulAcceptor = "forgetful-acceptor",
     /// R16: reads use a new layout before its primaries have copied their data.
@@ -106,9 +106,9 @@ faults! {
     /// R10: confirmations by the primaries of an old ring still count in a new one.
     ConfirmByOldRing = "confirm-by-old-ring",
     /// R11: tombstones are deleted by age, and other members are not asked.
-    GcByAge = "reap-by-age",
+    GcByAge = "gc-by-age",
     /// R11: a primary agrees to the deletion of a tombstone that it does not have.
-    GcWhilePrimaryLacks = "reap-while-primary-lacks",
+    GcWhilePrimaryLacks = "gc-while-primary-lacks",
     /// R11: a member forgets that it has agreed to a round.
     ForgetBindingAnswer = "forget-binding-answer",
     /// R11: an object that was read before the end of a round is merged after it.

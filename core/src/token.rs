@@ -9,10 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::name::{BucketName, ObjectKey};
-
-/// The name of the default bucket type. The type is part of the hash, so more types can be added without moving a key.
-pub const DEFAULT_BUCKET_TYPE: &str = "default";
+use crate::name::{BucketName, BucketType, ObjectKey};
 
 /// A position on the ring of 64-bit hashes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -25,7 +22,7 @@ impl Token {
 
     pub(crate) fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
         let mut hash = Xxh3Default::new();
-        for part in [DEFAULT_BUCKET_TYPE.as_bytes(), bucket.as_str().as_bytes(), key] {
+        for part in [BucketType::Default.as_str().as_bytes(), bucket.as_str().as_bytes(), key] {
             let length = u32::try_from(part.len()).expect("names are limited to 1 KiB");
             hash.update(&length.to_le_bytes());
             hash.update(part);

@@ -66,7 +66,7 @@ fn not_found(node: u64) -> Event {
     Event::Reply { from: NodeId(node), standing: ReplicaState::Complete, object: None }
 }
 
-fn filling(node: u64, object: Option<Object>) -> Event {
+fn rebuilding(node: u64, object: Option<Object>) -> Event {
     Event::Reply { from: NodeId(node), standing: ReplicaState::Rebuilding, object }
 }
 
@@ -326,9 +326,9 @@ fn a_primary_that_lacks_writes_counts_at_the_deadline() {
 }
 
 #[test]
-fn a_filling_replica_is_merged_and_not_counted() {
+fn a_rebuilding_replica_is_merged_and_not_counted() {
     let mut read = Transcript::plain(read_plan(r("2")));
-    read.at(1, filling(1, Some(rival())), "");
+    read.at(1, rebuilding(1, Some(rival())), "");
     read.at(2, found(2, version(1)), "");
     read.at(
         3,
@@ -339,10 +339,10 @@ fn a_filling_replica_is_merged_and_not_counted() {
 }
 
 #[test]
-fn with_too_many_filling_replicas_fallbacks_are_asked_before_the_read_fails() {
+fn with_too_many_rebuilding_replicas_fallbacks_are_asked_before_the_read_fails() {
     let mut read = Transcript::plain(read_plan(r("2")));
-    read.at(1, filling(1, None), "");
-    read.at(2, filling(2, None), "ask n4");
+    read.at(1, rebuilding(1, None), "");
+    read.at(2, rebuilding(2, None), "ask n4");
     read.at(3, found(3, version(1)), "");
     read.at(4, not_found(4), "ask n5");
     read.at(5, not_found(5), "ask n6");
@@ -357,16 +357,16 @@ fn with_too_many_filling_replicas_fallbacks_are_asked_before_the_read_fails() {
 #[test]
 fn a_fallback_is_asked_when_all_primaries_have_replied_and_none_counts() {
     let mut read = Transcript::plain(read_plan(r("1")));
-    read.at(1, filling(1, None), "");
-    read.at(2, filling(2, None), "");
-    read.at(3, filling(3, None), "ask n4");
+    read.at(1, rebuilding(1, None), "");
+    read.at(2, rebuilding(2, None), "");
+    read.at(3, rebuilding(3, None), "ask n4");
 }
 
 #[test]
 fn a_replica_that_does_not_count_is_not_replaced_at_the_deadline() {
     let mut read = Transcript::plain(GetPlan { deadline: ms(SLOW / 2), ..read_plan(r("2")) });
-    read.at(1, filling(1, None), "");
-    read.at(SLOW / 2, filling(2, None), "no quorum for nothing by 0+0 (n1 not found, n2 not found, n3 pending)");
+    read.at(1, rebuilding(1, None), "");
+    read.at(SLOW / 2, rebuilding(2, None), "no quorum for nothing by 0+0 (n1 not found, n2 not found, n3 pending)");
 }
 
 #[test]

@@ -194,7 +194,7 @@ pub fn log_entry(key: &[u8], value: &[u8]) -> Result<Option<LogEntry>, InspectEr
 }
 
 /// The partition whose rebuild ends with a change of [`Space::Meta`]; none for other changes.
-pub fn filled(key: &[u8], value: Option<&[u8]>) -> Option<Partition> {
+pub fn finished_rebuild(key: &[u8], value: Option<&[u8]>) -> Option<Partition> {
     meta::partition_of_rebuild(key).filter(|_| value.is_none())
 }
 

@@ -11,8 +11,8 @@
 
 use bytes::Bytes;
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, ObjectKey};
-use starling_core::token::{DEFAULT_BUCKET_TYPE, Partition};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::token::Partition;
 
 use crate::key_range::KeyRange;
 
@@ -65,14 +65,15 @@ pub(crate) fn bucket_start(partition: Partition, bucket: &BucketName) -> Vec<u8>
 }
 
 fn encode(partition: Partition, bucket: &BucketName, key: &[u8]) -> Vec<u8> {
-    let (bucket_type, bucket, end) = (DEFAULT_BUCKET_TYPE.as_bytes(), bucket.as_str().as_bytes(), &[END_OF_NAME]);
+    let (bucket_type, bucket, end) =
+        (BucketType::Default.as_str().as_bytes(), bucket.as_str().as_bytes(), &[END_OF_NAME]);
     [&partition.0.to_be_bytes(), bucket_type, end, bucket, end, key].concat()
 }
 
 /// The prefix of all records of the default bucket type in a partition.
 pub(crate) fn bucket_type_start(partition: Partition) -> Vec<u8> {
     let mut bytes = partition.0.to_be_bytes().to_vec();
-    bytes.extend_from_slice(DEFAULT_BUCKET_TYPE.as_bytes());
+    bytes.extend_from_slice(BucketType::Default.as_str().as_bytes());
     bytes.push(END_OF_NAME);
     bytes
 }
@@ -96,7 +97,7 @@ pub(crate) fn partition_of(record_key: &[u8]) -> Option<Partition> {
 pub(crate) fn object_of(record_key: &[u8]) -> Option<ObjectKey> {
     let (_partition, rest) = record_key.split_first_chunk::<2>()?;
     let (bucket_type, rest) = split_name(rest)?;
-    if bucket_type != DEFAULT_BUCKET_TYPE.as_bytes() {
+    if bucket_type != BucketType::Default.as_str().as_bytes() {
         return None;
     }
     let (bucket, key) = split_name(rest)?;

@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_trusted_back_to_the_last_unclean_stop() {
+    fn counters_are_trusted_back_to_the_last_unclean_stop() {
         let first = OwnRun::next(None, 7);
         assert_eq!((first.counter, first.clean_since), (1, 1));
         let after_clean = OwnRun::next(Some(OwnRun { stopped_cleanly: true, ..first }), 8);

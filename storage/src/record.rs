@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use starling_core::codec::{self, DecodeError};
 use starling_core::dot_generator::OwnCounter;
 use starling_core::ids::NodeId;
@@ -59,12 +59,15 @@ impl From<InvalidObject> for UnreadableRecord {
 }
 
 pub(crate) fn encode(record: &Record) -> Bytes {
-    let Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options } = record;
+    encode_with(record, record.has_options().then_some(&record.options))
+}
+
+fn encode_with(record: &Record, options: Option<&impl Serialize>) -> Bytes {
+    let Record { object, own_counter, hints_for, confirmed_by, hinted_in, class, marked_by, options: _ } = record;
     let body = (class, marked_by, hinted_in, (object, own_counter, hints_for, confirmed_by));
-    if record.has_options() {
-        codec::encode(&(WITH_OPTIONS, body, options)).into()
-    } else {
-        codec::encode(&(WITHOUT_OPTIONS, body)).into()
+    match options {
+        Some(options) => codec::encode(&(WITH_OPTIONS, body, options)).into(),
+        None => codec::encode(&(WITHOUT_OPTIONS, body)).into(),
     }
 }
 
@@ -135,6 +138,19 @@ mod tests {
         let limits = ObjectLimits { siblings: 9, bytes: 99 };
         coordinate(&mut record.object, &mut record.own_counter, write, &minter, &limits).unwrap();
         record
+    }
+
+    #[test]
+    fn format_7_is_format_6_followed_by_the_options() {
+        starling_core::options! {
+            struct NewerOptions {
+                optional 100 => cause: u8,
+            }
+        }
+        let record = record_of(Value::live("apples".into()));
+        let bytes = encode_with(&record, Some(&NewerOptions { cause: 7 }));
+        assert_eq!(bytes, [&[7], &encode(&record)[1..], &[0x01, 0xc8, 0x01, 0x07]].concat());
+        assert_eq!(read(&bytes), Ok(record));
     }
 
     #[test]

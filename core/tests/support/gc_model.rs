@@ -75,7 +75,7 @@ enum Step {
     LoseDisk(Index),
     /// The layout log gets an entry: a new directory for a lost disk, the departure of the last node, or the note that this
     /// node is empty. If none of these is possible, only the epoch grows.
-    LogDecree {
+    Decree {
         leave: bool,
     },
     /// A node learns the whole layout log.
@@ -112,7 +112,7 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
         1 => Just(Step::CallOffRound),
         1 => which().prop_map(Step::Crash),
         1 => which().prop_map(Step::LoseDisk),
-        1 => any::<bool>().prop_map(|leave| Step::LogDecree { leave }),
+        1 => any::<bool>().prop_map(|leave| Step::Decree { leave }),
         4 => which().prop_map(Step::LearnDecree),
         3 => (which(), which()).prop_map(|(node, from)| Step::Rebuild(node, from)),
     ];
@@ -164,9 +164,9 @@ struct Run {
     left_in: Option<Epoch>,
     empty_in: Option<Epoch>,
     /// The clocks of all objects that were deleted for good on any node.
-    reaped: Clock,
+    collected: Clock,
     /// A live value that tombstone GC has wrongly deleted.
-    reaped_live: Option<Dot>,
+    collected_live: Option<Dot>,
     /// The contexts of all writes.
     superseded: Clock,
     /// All values that were written, and their expiry times.
@@ -188,8 +188,8 @@ impl Scenario {
             disks_lost: 0,
             left_in: None,
             empty_in: None,
-            reaped: Clock::default(),
-            reaped_live: None,
+            collected: Clock::default(),
+            collected_live: None,
             superseded: Clock::default(),
             put: BTreeMap::new(),
             now: WallTime(1_000_000),
@@ -281,7 +281,7 @@ impl Run {
             Step::CallOffRound => self.node(LEADER).leader.iter_mut().for_each(GcLeader::call_off),
             Step::Crash(which) => self.crash(of(which)),
             Step::LoseDisk(which) => self.lose_disk(of(which)),
-            Step::LogDecree { leave } => self.decree(*leave),
+            Step::Decree { leave } => self.decree(*leave),
             Step::LearnDecree(to) => self.learn_decree(of(to)),
             Step::Rebuild(node, from) => self.rebuild(of(node), of(from)),
         }
@@ -578,11 +578,11 @@ impl Run {
                 node.promise.take_if(|promise| promise.round.id == round.id);
                 node.ended = (round.id.epoch, round.id.number.max(ended));
                 let delete = GcStep::Delete { id: round.id };
-                let reaped = node.record.object.clone();
+                let collected = node.record.object.clone();
                 if keys.contains(&key) && self.apply(id, |replica, _batch| replica.collect(&delete)) {
-                    self.reaped.merge(reaped.clock());
-                    self.reaped_live =
-                        reaped.siblings().iter().find(|sibling| sibling.is_live(self.now)).map(|s| s.dot);
+                    self.collected.merge(collected.clock());
+                    self.collected_live =
+                        collected.siblings().iter().find(|sibling| sibling.is_live(self.now)).map(|s| s.dot);
                 }
                 true
             }
@@ -593,10 +593,10 @@ impl Run {
 
     /// No deleted value comes back, no live value is deleted, and every node holds each live value that its clock covers.
     fn check(&self) -> Result<(), String> {
-        ensure!(self.reaped_live.is_none(), "{:?} was live when it was deleted for good", self.reaped_live);
+        ensure!(self.collected_live.is_none(), "{:?} was live when it was deleted for good", self.collected_live);
         for (id, node) in &self.nodes {
             let siblings = node.record.object.siblings();
-            let returned = siblings.iter().find(|s| s.is_live(self.now) && self.reaped.covers(&s.dot));
+            let returned = siblings.iter().find(|s| s.is_live(self.now) && self.collected.covers(&s.dot));
             ensure!(returned.is_none(), "{} has come back on {id}", returned.map(|s| s.dot).expect("there is one"));
             let valueless = siblings.iter().find(|s| s.value.bytes().is_some_and(|bytes| bytes.is_empty()));
             ensure!(valueless.is_none(), "{id} holds {:?} without its value", valueless.map(|s| s.dot));

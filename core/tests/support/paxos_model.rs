@@ -12,20 +12,20 @@ use super::network::{NetworkStep, deliveries, losses};
 
 /// A proposed value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Plan {
+pub struct Proposed {
     /// Different for each proposal.
     pub number: u64,
     /// The excluded acceptors; none for a regular value.
     pub excluded: Option<BTreeSet<NodeId>>,
 }
 
-impl Plan {
-    pub fn regular(number: u64) -> Plan {
-        Plan { number, excluded: None }
+impl Proposed {
+    pub fn regular(number: u64) -> Proposed {
+        Proposed { number, excluded: None }
     }
 
-    pub fn forced(number: u64, excluded: impl IntoIterator<Item = u64>) -> Plan {
-        Plan { number, excluded: Some(excluded.into_iter().map(NodeId).collect()) }
+    pub fn forced(number: u64, excluded: impl IntoIterator<Item = u64>) -> Proposed {
+        Proposed { number, excluded: Some(excluded.into_iter().map(NodeId).collect()) }
     }
 
     /// The acceptors that are not excluded.
@@ -34,7 +34,7 @@ impl Plan {
     }
 }
 
-impl Exclusion for Plan {
+impl Exclusion for Proposed {
     fn excluded(&self) -> Option<&BTreeSet<NodeId>> {
         self.excluded.as_ref()
     }
@@ -97,27 +97,27 @@ enum Message {
         to: NodeId,
         from: usize,
         ballot: Ballot,
-        value: Plan,
+        value: Proposed,
     },
     /// An answer. It counts only if the proposer has not restarted since it asked.
     Answer {
         to: usize,
         incarnation: u64,
-        event: Event<Plan>,
+        event: Event<Proposed>,
     },
 }
 
 struct Run {
     acceptors: BTreeSet<NodeId>,
     /// None for an acceptor that has lost its vote.
-    votes: BTreeMap<NodeId, Option<Vote<Plan>>>,
+    votes: BTreeMap<NodeId, Option<Vote<Proposed>>>,
     /// The incarnation of each proposer, its state, and the acceptors that it asks.
-    proposers: Vec<(u64, Proposer<Plan>, BTreeSet<NodeId>)>,
+    proposers: Vec<(u64, Proposer<Proposed>, BTreeSet<NodeId>)>,
     in_flight: Vec<Message>,
     /// For each ballot, its value and all acceptors that ever accepted it.
-    ever_accepted: BTreeMap<Ballot, (Plan, BTreeSet<NodeId>)>,
+    ever_accepted: BTreeMap<Ballot, (Proposed, BTreeSet<NodeId>)>,
     /// The values that acceptors have adopted. These acceptors no longer vote.
-    adopted: BTreeMap<NodeId, Plan>,
+    adopted: BTreeMap<NodeId, Proposed>,
     incarnations: u64,
 }
 
@@ -149,7 +149,7 @@ impl Run {
     fn begin(&mut self, number: usize, excluded: Option<BTreeSet<NodeId>>) {
         self.incarnations += 1;
         let node = NodeId(number as u64 + 1);
-        let plan = Plan { number: self.incarnations, excluded };
+        let plan = Proposed { number: self.incarnations, excluded };
         let asked = plan.survivors(&self.acceptors);
         let (proposer, actions) = Proposer::start(node, self.incarnations, asked.clone(), plan);
         let entry = (self.incarnations, proposer, asked);
@@ -161,7 +161,7 @@ impl Run {
         self.send(number, actions).expect("a new proposer has chosen nothing yet");
     }
 
-    fn send(&mut self, from: usize, actions: Vec<Action<Plan>>) -> Result<(), String> {
+    fn send(&mut self, from: usize, actions: Vec<Action<Proposed>>) -> Result<(), String> {
         for action in actions {
             let acceptors = self.proposers[from].2.iter().copied();
             match action {
@@ -178,7 +178,7 @@ impl Run {
                 }
                 Action::BackOff => {}
                 Action::Chosen(value) => {
-                    let chosen: Vec<Plan> = self.chosen().into_iter().map(|(_, plan)| plan).collect();
+                    let chosen: Vec<Proposed> = self.chosen().into_iter().map(|(_, plan)| plan).collect();
                     ensure!(
                         chosen.contains(&value),
                         "{value:?} is reported as chosen, but the chosen values are {chosen:?}"
@@ -238,7 +238,7 @@ impl Run {
     }
 
     /// An acceptor learns that a value was chosen. `of` is the acceptor that has adopted it, if known.
-    fn adopt(&mut self, by: NodeId, plan: Plan, of: Option<NodeId>) {
+    fn adopt(&mut self, by: NodeId, plan: Proposed, of: Option<NodeId>) {
         let Some(Some(vote)) = self.votes.get(&by) else { return };
         if plan.survivors(&self.acceptors).contains(&by) && vote.may_adopt(&plan, of) {
             self.adopted.entry(by).or_insert(plan);
@@ -246,11 +246,11 @@ impl Run {
     }
 
     /// The vote of an acceptor, unless it has lost it or has adopted a value.
-    fn vote(&mut self, of: NodeId) -> Option<&mut Vote<Plan>> {
+    fn vote(&mut self, of: NodeId) -> Option<&mut Vote<Proposed>> {
         if self.adopted.contains_key(&of) { None } else { self.votes.get_mut(&of)?.as_mut() }
     }
 
-    fn send_event(&mut self, number: usize, event: Event<Plan>) -> Result<(), String> {
+    fn send_event(&mut self, number: usize, event: Event<Proposed>) -> Result<(), String> {
         let actions = self.proposers[number].1.step(event);
         self.send(number, actions)
     }
@@ -295,9 +295,9 @@ impl Run {
     }
 
     /// All values that enough acceptors have accepted in one ballot.
-    fn chosen(&self) -> Vec<(Ballot, Plan)> {
+    fn chosen(&self) -> Vec<(Ballot, Proposed)> {
         let majority = self.acceptors.len() / 2 + 1;
-        let is_chosen = |plan: &Plan, by: &BTreeSet<NodeId>| match plan.excluded {
+        let is_chosen = |plan: &Proposed, by: &BTreeSet<NodeId>| match plan.excluded {
             None => by.len() >= majority,
             Some(_) => by.is_superset(&plan.survivors(&self.acceptors)),
         };
@@ -325,7 +325,7 @@ impl Run {
     }
 
     /// Whether an acceptor that agreed to a value has adopted it, or still may.
-    fn can_be_adopted(&self, plan: &Plan) -> bool {
+    fn can_be_adopted(&self, plan: &Proposed) -> bool {
         plan.survivors(&self.acceptors).iter().any(|node| match (self.adopted.get(node), &self.votes[node]) {
             (Some(adopted), _) => adopted == plan,
             (None, vote) => vote.as_ref().is_some_and(|vote| vote.may_adopt(plan, None)),
@@ -361,12 +361,12 @@ impl Run {
 
     fn has_promised_force(&mut self) -> bool {
         let first = Ballot { round: 1, proposer: NodeId(0), nonce: 0 };
-        let refused = |vote: &Vote<Plan>| vote.clone().promise(first).err();
+        let refused = |vote: &Vote<Proposed>| vote.clone().promise(first).err();
         self.votes.values().flatten().filter_map(refused).any(|overtaken| overtaken.promised.is_forced())
     }
 
     /// Runs the first proposer until it ends. If the proposer is bound to another value, returns that value.
-    fn run_to_the_end(&mut self) -> Result<Option<Plan>, String> {
+    fn run_to_the_end(&mut self) -> Result<Option<Proposed>, String> {
         for _ in 0..1000 {
             if self.proposers[0].1.is_done() {
                 break;

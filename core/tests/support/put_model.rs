@@ -112,7 +112,7 @@ impl Scenario {
         let mut agenda = Agenda::with(self.noise.iter().filter(|(_, event)| is_possible_event(event)));
         self.schedule_own_store(&mut agenda);
         let (lazy, _) = PutMachine::start(PutPlan { fallbacks: Vec::new(), ..self.plan() });
-        let mut write = Write { put, lazy, withheld: Some(self.plan().fallbacks), checker: Checker::new(self) };
+        let mut write = ObservedPut { put, lazy, withheld: Some(self.plan().fallbacks), checker: Checker::new(self) };
         agenda.run(&mut write, &self.lateness, &Event::Tick)?;
         ensure!(write.put.is_done(), "there are no more events, and the machine is not done");
         write.checker.check_hints()
@@ -158,7 +158,7 @@ impl Scenario {
     }
 }
 
-struct Write<'a> {
+struct ObservedPut<'a> {
     put: PutMachine,
     /// The same write, which gets its fallbacks only when it may need them.
     lazy: PutMachine,
@@ -166,7 +166,7 @@ struct Write<'a> {
     checker: Checker<'a>,
 }
 
-impl Observed<Event> for Write<'_> {
+impl Observed<Event> for ObservedPut<'_> {
     fn next_wake(&self, now: Duration) -> Option<Duration> {
         self.put.next_wake(now)
     }

@@ -35,8 +35,8 @@ use self::scenarios::Step;
 pub use self::scenarios::{Scenario, scenarios};
 use super::{UNLIMITED, copies as replica_count};
 
-type Write = usize;
-type Writes = BTreeSet<Write>;
+type WriteNumber = usize;
+type Writes = BTreeSet<WriteNumber>;
 
 /// All nodes, members or not.
 const NODES: u64 = 7;
@@ -66,9 +66,9 @@ struct Run {
     in_flight: Vec<Message>,
     requests: usize,
     /// All directories that ever stored a write.
-    holders_ever: BTreeMap<Write, BTreeSet<DirectoryId>>,
+    holders_ever: BTreeMap<WriteNumber, BTreeSet<DirectoryId>>,
     lost: BTreeSet<DirectoryId>,
-    acknowledged: BTreeMap<Write, Acknowledged>,
+    acknowledged: BTreeMap<WriteNumber, Acknowledged>,
 }
 
 impl Scenario {
@@ -119,7 +119,7 @@ fn minter(directory: DirectoryId) -> DotGenerator {
 }
 
 /// The object that a write without a context sends to the replicas. Each write has its own history.
-fn object_of(write: Write) -> Object {
+fn object_of(write: WriteNumber) -> Object {
     let (mut object, number) = (Object::default(), write as u64);
     let write = coordinate::Mutation {
         value: Value::live("v".into()),
@@ -139,7 +139,7 @@ fn writes_in(object: &Object) -> Writes {
     object.siblings().iter().map(|sibling| sibling.request.0 as usize).collect()
 }
 
-fn holds(node: &Node, write: Write) -> bool {
+fn holds(node: &Node, write: WriteNumber) -> bool {
     let history = History { directory: COORDINATOR, birth: Birth(write as u64) };
     node.record.object.clock().covers(&Dot { history, counter: 1 })
 }

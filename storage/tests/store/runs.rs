@@ -18,12 +18,12 @@ use crate::support::{
 
 on_every_machine![
     every_start_begins_a_new_run,
-    after_a_clean_stop_trusted_marks_are_continued,
+    after_a_clean_stop_trusted_counters_are_continued,
     without_trust_each_run_starts_a_new_history,
-    after_a_crash_even_trusted_marks_are_not_continued,
+    after_a_crash_even_trusted_counters_are_not_continued,
     trust_reaches_back_to_the_last_crash,
     a_crash_ends_the_trust_in_all_earlier_runs,
-    marks_can_become_trusted_in_the_middle_of_a_run,
+    counters_can_become_trusted_in_the_middle_of_a_run,
     closing_applies_queued_changes_and_refuses_new_ones,
     known_runs_survive_a_restart,
     known_runs_can_be_read_while_a_new_one_is_written,
@@ -71,7 +71,7 @@ fn every_start_begins_a_new_run(machine: &dyn Machine) {
     }
 }
 
-fn after_a_clean_stop_trusted_marks_are_continued(machine: &dyn Machine) {
+fn after_a_clean_stop_trusted_counters_are_continued(machine: &dyn Machine) {
     let [key] = our_keys();
     let store = start(machine, true);
     assert_eq!(mint(&store, &key, 1), (Birth(1), 1));
@@ -97,7 +97,7 @@ fn without_trust_each_run_starts_a_new_history(machine: &dyn Machine) {
     assert_eq!(own_histories(store.get(&key).unwrap().unwrap().clock()), [(Birth(1), 2), (Birth(3), 1)]);
 }
 
-fn after_a_crash_even_trusted_marks_are_not_continued(machine: &dyn Machine) {
+fn after_a_crash_even_trusted_counters_are_not_continued(machine: &dyn Machine) {
     let [key] = our_keys();
     let store = start(machine, true);
     mint(&store, &key, 1);
@@ -135,7 +135,7 @@ fn a_crash_ends_the_trust_in_all_earlier_runs(machine: &dyn Machine) {
     assert_eq!(mint(&store, &rested, 5), (Birth(5), 1));
 }
 
-fn marks_can_become_trusted_in_the_middle_of_a_run(machine: &dyn Machine) {
+fn counters_can_become_trusted_in_the_middle_of_a_run(machine: &dyn Machine) {
     let [early, late] = our_keys();
     let store = start(machine, true);
     mint(&store, &early, 1);

@@ -24,7 +24,7 @@ fn new_identity() -> Identity {
 }
 
 #[test]
-fn a_salvage_copies_readable_records_without_the_marks_of_the_old_directory() {
+fn a_salvage_copies_readable_records_without_the_counters_of_the_old_directory() {
     let machine = MemoryMachine::default();
     let (ours, [foreign]) = (our_keys::<40>(), foreign_keys());
     let store = open(crate::support::machine::Machine::engine(&machine));

@@ -23,8 +23,8 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
 const SLOW_TO_FIND: [Fault; 10] = [
-    Fault::NoOwnMark,
-    Fault::TrustMarksAfterCrash,
+    Fault::NoOwnCounter,
+    Fault::TrustCountersAfterCrash,
     Fault::NeverDeliver,
     Fault::RebuildFromOne,
     Fault::GcWhilePrimaryLacks,

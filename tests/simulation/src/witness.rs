@@ -266,7 +266,7 @@ impl Witness {
             let what = format!("{} takes its directory for a copy, and it is none", self.names.host(host));
             self.report_violation(Invariant::Liveness, what);
         }
-        meta.filter_map(|change| inspect::filled(&change.key, change.value.as_deref()))
+        meta.filter_map(|change| inspect::finished_rebuild(&change.key, change.value.as_deref()))
             .for_each(|partition| self.check_rebuilt(host, partition));
     }
 

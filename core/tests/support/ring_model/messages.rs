@@ -6,12 +6,12 @@ use starling_core::object::Object;
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::transition::{Progress, Pull};
 
-use super::{Run, Write, object_of};
+use super::{Run, WriteNumber, object_of};
 
 #[derive(Debug, Clone)]
 pub(super) enum Message {
     LogDecree { to: NodeId, entry: LogEntry },
-    Store { from: NodeId, to: NodeId, request: usize, epoch: Epoch, write: Write },
+    Store { from: NodeId, to: NodeId, request: usize, epoch: Epoch, write: WriteNumber },
     Stored { to: NodeId, by: NodeId, request: usize },
     Read { from: NodeId, to: NodeId, request: usize, epoch: Epoch },
     Found { to: NodeId, by: NodeId, request: usize, held: Object, is_complete: bool },

@@ -3,7 +3,7 @@
 use starling_core::ids::NodeId;
 use starling_core::ring::Phase;
 
-use super::{Run, Write, Writes, holds, writes_in};
+use super::{Run, WriteNumber, Writes, holds, writes_in};
 use crate::support::ensure;
 
 impl Run {
@@ -62,7 +62,7 @@ impl Run {
         for (id, node) in &self.nodes {
             if primaries.contains(id) && !node.disk_lost {
                 let due: Writes = self.acknowledged.keys().copied().filter(|write| self.survives(*write)).collect();
-                let missing: Vec<Write> = due.into_iter().filter(|write| !holds(node, *write)).collect();
+                let missing: Vec<WriteNumber> = due.into_iter().filter(|write| !holds(node, *write)).collect();
                 ensure!(missing.is_empty() || !self.all_disks_work(), "at the end {id} lacks {missing:?}");
             } else if !self.ring.is_dead(*id) && self.ring.departure_of(*id).is_none() {
                 let held = writes_in(&node.record.object);

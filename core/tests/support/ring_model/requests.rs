@@ -9,7 +9,7 @@ use starling_core::quorum::Level;
 use starling_core::ring::Epoch;
 
 use super::messages::Message;
-use super::{Run, Write, Writes, writes_in};
+use super::{Run, WriteNumber, Writes, writes_in};
 use crate::support::ensure;
 
 pub(super) struct Request {
@@ -20,7 +20,7 @@ pub(super) struct Request {
 }
 
 pub(super) enum What {
-    Write(Write),
+    Write(WriteNumber),
     /// The writes that the read has to return, and those in the replies so far.
     Read {
         due: Writes,
@@ -103,7 +103,7 @@ impl Run {
         pending.answered.extend(by);
         seen.extend(writes_in(&held));
         if pending.answered.len() == majority {
-            let missed: Vec<&Write> = due.difference(seen).collect();
+            let missed: Vec<&WriteNumber> = due.difference(seen).collect();
             let (epoch, by) = (pending.epoch, &pending.answered);
             ensure!(missed.is_empty(), "a read of epoch {epoch} from {by:?} misses {missed:?}");
         }
@@ -111,12 +111,12 @@ impl Run {
     }
 
     /// Whether the write has lost fewer copies than its quorum had.
-    pub(super) fn survives(&self, write: Write) -> bool {
+    pub(super) fn survives(&self, write: WriteNumber) -> bool {
         self.lost_copies_of(write) < self.acknowledged[&write].copies
     }
 
     /// The number of lost directories that ever stored the write.
-    pub(super) fn lost_copies_of(&self, write: Write) -> usize {
+    pub(super) fn lost_copies_of(&self, write: WriteNumber) -> usize {
         self.holders_ever[&write].intersection(&self.lost).count()
     }
 }
