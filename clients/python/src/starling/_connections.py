@@ -36,7 +36,7 @@ MAX_UNSENT_BYTES = 32 << 10
 WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Wait:
     """A step that waits for a socket. Its result says whether the socket became ready in time."""
 

@@ -60,7 +60,7 @@ KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request:
     method: str
     path: str
@@ -145,7 +145,7 @@ class Router:
         return best[next(self._turns) % len(best)]
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Deadline:
     at: float
     patience: float

@@ -1,11 +1,14 @@
-"""The steps that operations yield to the client that runs them, and the results of these steps."""
+"""The steps that operations yield to the client that runs them, and the results of these steps.
+
+The classes that every request creates are not frozen, because a frozen dataclass takes three times as long to create.
+"""
 
 from collections.abc import Awaitable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Send:
     """A step that sends a request. Its result is a `Response` or a `Failure`. All times are in seconds."""
 
@@ -42,7 +45,7 @@ T = TypeVar("T")
 Steps = Generator[Send | Sleep | AwaitToken, Any, T]
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Response:
     status: int
     headers: Mapping[str, str]
