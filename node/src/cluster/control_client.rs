@@ -44,8 +44,8 @@ impl Cluster {
     /// A control connection to the node with this name, at the address that it advertises.
     ///
     /// # Errors
-    /// The node cannot be reached, or another one answers there, because the configuration was copied. The answers of the
-    /// other node must not be taken for those of this one.
+    /// The node cannot be reached, or another node answers at the address because a configuration was copied. That
+    /// node's answers must not be mistaken for those of the named node.
     pub async fn control_of_named(&self, name: &NodeName, address: &str) -> Result<ControlChannel, String> {
         let (control, hello) = self.control_and_hello_at(address).await.map_err(|error| error.to_string())?;
         if hello.node.name == *name {
@@ -95,8 +95,9 @@ impl Cluster {
         None
     }
 
-    /// The address from gossip, then the one in the layout: gossip of an open cluster may be forged. A node that
-    /// gossip does not know may have moved, so its last IP address follows. For names, [`Names`] remembers the last addresses.
+    /// The addresses to try, in order. The address from gossip comes first. The address in the layout follows, because
+    /// gossip may be forged in a cluster without TLS. A node that gossip does not know may have moved, so its last IP
+    /// address comes last. For DNS names, [`Names`] remembers the last addresses.
     ///
     /// [`Names`]: starling_proto::names::Names
     pub(super) fn addresses_of(&self, node: NodeId) -> impl Iterator<Item = String> + use<> {

@@ -135,13 +135,14 @@ impl From<&ControlServiceResponse> for ControlResponse {
 
 impl ControlServiceResponse {
     /// Translates today's response to `request`. Fails if the response holds something that protocol 1 cannot express.
-    pub fn to(request: &ControlRequest, response: &ControlResponse) -> Result<ControlServiceResponse, DecodeError> {
-        if request.number == call::log(Epoch(0)).request().number {
-            let (page, NoOptions {}): (Result<Vec<LogEntry>, ControlError>, _) =
-                codec::decode(&response.0, response.0.len(), "a page of the layout log")?;
-            return Ok(ControlServiceResponse::Log(
-                page.map(|page| page.into_iter().filter_map(LogEntry::view).collect()),
-            ));
+    pub fn translate(
+        request: &ControlRequest,
+        response: &ControlResponse,
+    ) -> Result<ControlServiceResponse, DecodeError> {
+        let log = call::log(Epoch(0));
+        if request.number == log.request().number {
+            let view = |page: Vec<LogEntry>| page.into_iter().filter_map(LogEntry::view).collect();
+            return Ok(ControlServiceResponse::Log(log.reply(response)?.map(view)));
         }
         drop_options(request.number, &response.0)
     }

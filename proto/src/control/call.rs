@@ -8,7 +8,8 @@
 //! - `needs` says [who may make the call](super::Requirement).
 //! - `audit` is the text for the audit log, for a call that changes something. With `if`, only some of the calls are recorded.
 //! - The number, the arguments and the reply of a released call never change. To extend a call, add
-//!   [options](mod@starling_core::options) in brackets. With `REPLY_OPTIONS`, the reply becomes a pair.
+//!   [options](mod@starling_core::options) in brackets. With `REPLY_OPTIONS`, the reply becomes a
+//!   [`WithOptions`](crate::data::WithOptions).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use starling_core::access::Need;
 
 use crate::control::{ControlResponse, DrainStatus};
+use crate::data::WithOptions;
 
 /// Who may make a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,17 +81,16 @@ impl AuditedReply for DrainStatus {
     }
 }
 
-/// A reply with options.
-impl<R: AuditedReply, O> AuditedReply for (R, O) {
+impl<R: AuditedReply, O> AuditedReply for WithOptions<R, O> {
     fn outcome(&self) -> Result<(), String> {
-        self.0.outcome()
+        self.body.outcome()
     }
 }
 
 /// Declares the calls. [`call`](super::call) explains the syntax.
 macro_rules! calls {
     (@reply $reply:ty) => { $reply };
-    (@reply $reply:ty, $options:ty) => { ($reply, $options) };
+    (@reply $reply:ty, $options:ty) => { $crate::data::WithOptions<$reply, $options> };
     // Every body ends with options: the declared ones, or else empty ones.
     (@tail) => { starling_core::options::NoOptions };
     (@tail $options:ty) => { () };
@@ -170,6 +170,8 @@ mod tests {
     }
 
     mod later {
+        use crate::data::WithOptions;
+
         starling_core::options! {
             pub struct CountOptions {
                 optional 1 => pub wants_words: bool,
@@ -190,8 +192,9 @@ mod tests {
         }
 
         impl ControlService for super::Later {
-            async fn count(self, text: String, options: CountOptions) -> (usize, CountReplyOptions) {
-                (text.len() - options.skipped, CountReplyOptions { words: text.split(' ').count() })
+            async fn count(self, text: String, options: CountOptions) -> WithOptions<usize, CountReplyOptions> {
+                let words = text.split(' ').count();
+                WithOptions { body: text.len() - options.skipped, options: CountReplyOptions { words } }
             }
         }
     }
@@ -206,14 +209,16 @@ mod tests {
         let call = earlier::count("a b".to_owned());
         assert_eq!(reply(&call, Later.accept(call.request())).await, 3);
         let call = later::count("a b".to_owned(), CountOptions { wants_words: true, skipped: 0 });
-        assert_eq!(reply(&call, Earlier.accept(call.request())).await, (3, CountReplyOptions::default()));
-        assert_eq!(reply(&call, Later.accept(call.request())).await, (3, CountReplyOptions { words: 2 }));
+        for (accepted, words) in [(Earlier.accept(call.request()), 0), (Later.accept(call.request()), 2)] {
+            let reply = reply(&call, accepted).await;
+            assert_eq!((reply.body, reply.options), (3, CountReplyOptions { words }));
+        }
     }
 
     #[tokio::test]
     async fn a_required_option_is_honoured_or_refused() {
         let call = later::count("a b".to_owned(), CountOptions { wants_words: false, skipped: 1 });
-        assert_eq!(reply(&call, Later.accept(call.request())).await.0, 2);
+        assert_eq!(reply(&call, Later.accept(call.request())).await.body, 2);
         let refused = Earlier.accept(call.request()).err().unwrap().reason().to_string();
         assert!(refused.starts_with("it requires option 2"), "{refused}");
     }

@@ -116,7 +116,7 @@ impl Examples {
             &codec::decode::<ControlServiceResponse>(&old_response, old_response.len(), "a response").unwrap(),
         );
         self.add(call, &call.reply(&response).unwrap());
-        let translated = ControlServiceResponse::to(&request, &self.0.last().unwrap().1).unwrap();
+        let translated = ControlServiceResponse::translate(&request, &self.0.last().unwrap().1).unwrap();
         assert_eq!(codec::encode(&translated), old_response, "{request:?}");
     }
 

@@ -11,7 +11,7 @@ use crate::server::control_service::Control;
 pub async fn answer(control: Control, request: ControlServiceRequest) -> Result<ControlServiceResponse, ServerError> {
     let request = ControlRequest::from(&request);
     let response = control.answer(request.clone()).await?;
-    ControlServiceResponse::to(&request, &response).map_err(|error| {
+    ControlServiceResponse::translate(&request, &response).map_err(|error| {
         ServerError::new(ErrorKind::Other, format!("the reply needs a newer client: {}", error.reason()))
     })
 }
