@@ -1,7 +1,9 @@
 //! Which node coordinates a write.
 
+use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
-use starling_proto::data::RequestError;
+use starling_proto::compat::data::downgrade_error;
+use starling_proto::data::{Effect, OtherError, RequestError};
 
 use crate::clock::{ms, timed};
 use crate::conditions::if_absent;
@@ -76,4 +78,20 @@ async fn a_primary_that_rebuilds_its_data_leaves_writes_to_the_others() {
     assert_eq!(forwarded, Err(RequestError::Refused(Refusal::Filling)));
     node.write(put(&key, "apples")).await.unwrap();
     assert_eq!((node.calls(Call::Forward), node.own_copy(&key)), (1, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_error_of_a_primary_reaches_clients_of_both_protocols_unless_it_says_to_try_elsewhere() {
+    let node = TestNode::start().await;
+    let Placed { key, primaries, .. } = node.foreign_key();
+    let write = async |effect| {
+        let other = OtherError { kind: "lock_held".into(), message: "why".into(), effect, options: NoOptions {} };
+        let error = RequestError::Other(Box::new(other));
+        primaries[0].script().write_error = Some(error.clone());
+        node.write(put(&key, "apples")).await.inspect_err(|answer| assert_eq!(*answer, error)).map_err(downgrade_error)
+    };
+    assert_eq!(write(Effect::NothingDone).await, Err(RequestError::Invalid("why".into())));
+    assert!(matches!(write(Effect::OutcomeUnknown).await, Err(RequestError::WriteOutcomeUnknown { .. })));
+    assert_eq!(primaries[1].count(Call::Forward), 0);
+    assert!(write(Effect::TryElsewhere).await.is_ok());
 }

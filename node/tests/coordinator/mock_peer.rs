@@ -55,6 +55,8 @@ pub struct Script {
     pub delay: Duration,
     /// If set, every request for data is refused with this reason.
     pub refusal: Option<Refusal>,
+    /// If set, a forwarded write fails with this error.
+    pub write_error: Option<RequestError>,
     /// Requests of earlier epochs are refused.
     pub epoch: u64,
     /// Objects that were read before this round of tombstone GC are refused.
@@ -152,6 +154,7 @@ impl Script {
     fn coordinate(&mut self, put: &PutRequest) -> Result<PutReply, RequestError> {
         self.calls.push(Call::Forward);
         self.refusal.map_or(Ok(()), |refusal| Err(RequestError::Refused(refusal)))?;
+        self.write_error.clone().map_or(Ok(()), Err)?;
         let quorum = Quorum::of_write(put.w, put.pw, ReplicaCount::DEFAULT).unwrap();
         let acknowledged = Tally { primaries: 2, fallbacks: 0 };
         let (expiry, replicas, options) = (Expiry::Unknown, Vec::new(), NoOptions {});
