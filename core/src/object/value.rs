@@ -58,12 +58,10 @@ impl Value {
 
     /// The same value with this expiry time. A tombstone is returned unchanged.
     pub fn expiring_at(self, until: WallTime) -> Value {
-        self.with_expiry(Some(until))
-    }
-
-    /// The same value without an expiry time.
-    pub fn without_expiry(self) -> Value {
-        self.with_expiry(None)
+        match self {
+            Value::Live(live) => Value::Live(LiveValue { until: Some(until), ..live }),
+            Value::Tombstone => Value::Tombstone,
+        }
     }
 
     /// The hash leaves out the expiry time, because each node that a retry reaches computes a different time.
@@ -109,13 +107,6 @@ impl Value {
     pub(super) fn outline(&self) -> Value {
         let Value::Live(LiveValue { until, .. }) = self else { return Value::Tombstone };
         Value::with_options(Bytes::new(), *until, Metadata::default(), self.options().cloned().unwrap_or_default())
-    }
-
-    fn with_expiry(self, until: Option<WallTime>) -> Value {
-        match self {
-            Value::Live(live) => Value::Live(LiveValue { until, ..live }),
-            Value::Tombstone => Value::Tombstone,
-        }
     }
 
     fn as_live(&self) -> Option<&LiveValue> {
