@@ -1,4 +1,4 @@
-"""Links between the Markdown pages, and the pages that code names, lead somewhere."""
+"""The links of the Markdown pages lead somewhere, and the pages and crates that are named exist."""
 
 import os
 import re
@@ -56,3 +56,12 @@ def test_the_index_lists_every_page():
     index = ROOT / "docs" / "README.md"
     pages = {page.resolve() for page in (ROOT / "docs").glob("*/*.md")}
     assert pages - {target for target, _ in links(index)} == set()
+
+
+def test_the_architecture_lists_the_dependencies_of_each_crate():
+    table = (ROOT / "ARCHITECTURE.md").read_text().split("| depends on |\n")[1].split("\n\n")[0]
+    rows = re.findall(r"^\| `(\w+)` \|.*\|(.*)\|$", table, re.MULTILINE)
+    assert len(rows) > 5
+    for crate, listed in rows:
+        section = (ROOT / crate / "Cargo.toml").read_text().split("\n[dependencies]\n")[1].split("\n[")[0]
+        assert re.findall(r"\w+", listed) == sorted(re.findall(r"^starling-(\w+)", section, re.MULTILINE)), crate
