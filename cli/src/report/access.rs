@@ -9,8 +9,8 @@ use starling_admin::key_rotation::RotationReport;
 use starling_core::access::TokenId;
 use starling_core::name::NodeName;
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, as_text};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::as_text;
 
 /// A change of users, roles or tokens, with its description for people.
 #[derive(Serialize)]

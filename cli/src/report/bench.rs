@@ -7,9 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{count, latency, plural, size};
 
-use crate::output::Kind;
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Kind, Page, Report, Table, Tone};
 
 /// An open loop has kept its rate if this share of the intended operations has ended.
 const KEPT_RATE: f64 = 0.9;

@@ -7,8 +7,7 @@ use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
 use starling_admin::units::size;
 use starling_core::settings::Setting;
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 
 /// The value of a setting without spaces, such as `30m`, `64.0KiB` or `quorum`.
 fn readable(setting: &BucketSetting) -> String {

@@ -9,8 +9,7 @@ use starling_admin::units::{age, day, moment, plural};
 use starling_core::wall::WallTime;
 use starling_security::{CertificateInfo, CertificateKind, Validity};
 
-use crate::output::{Cell, Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Cell, Page, Report, Table, Tone};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -10,8 +10,7 @@ use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, Viola
 use starling_chaos::plan::Step;
 use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Workload};
 
-use crate::output::{Cell, Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Cell, Page, Report, Table, Tone};
 
 /// Reasons for unanswered requests that are shown to people.
 const REASONS: usize = 3;

@@ -6,9 +6,9 @@ use starling_admin::state::State;
 use starling_admin::status::{Node, StatusReport, names};
 use starling_admin::units::{age, count, percent, plural, size};
 
-use crate::output::{Cell, Page, Table, Tone};
+use crate::output::{Cell, Page, Report, Table, Tone};
+use crate::report::protection;
 use crate::report::state::state_cell;
-use crate::report::{Report, protection};
 
 fn show_heading(report: &StatusReport, page: &mut Page) {
     let Some((cluster, layout)) = report.cluster.as_ref().zip(report.layout) else {

@@ -7,9 +7,7 @@ use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural};
 
-use crate::output::Kind;
-use crate::output::{Page, Tone};
-use crate::report::Report;
+use crate::output::{Kind, Page, Report, Tone};
 
 /// Keys, or failures, that are shown to people.
 const SHOWN: usize = 20;

@@ -2,8 +2,7 @@
 
 use starling_admin::doctor::{DoctorReport, Finding, Verdict};
 
-use crate::output::{Page, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Tone};
 
 impl Report for DoctorReport {
     fn show(&self, page: &mut Page) {

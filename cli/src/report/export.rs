@@ -7,8 +7,7 @@ use serde::Serialize;
 use starling_admin::blob::Blob;
 use starling_admin::units::{latency, plural, size};
 
-use crate::output::Page;
-use crate::report::Report;
+use crate::output::{Page, Report};
 
 /// This is the output of an export into a file. An export to standard output prints only the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

@@ -8,8 +8,7 @@ use starling_core::ids::ClusterId;
 use starling_core::name::NodeName;
 use starling_proto::control::Plan;
 
-use crate::output::{Page, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Tone};
 use crate::report::impact::{Fate, Impact, lost_partitions};
 use crate::report::plan::show_effect;
 

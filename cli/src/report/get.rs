@@ -11,9 +11,9 @@ use starling_client::Fetched;
 use starling_core::name::ObjectKey;
 use starling_import::export::fields_of;
 
-use crate::output::{Page, Tone};
-use crate::report::explain::{Explain, ReplicaResult};
-use crate::report::{Report, shows_context};
+use crate::output::explain::{Explain, ReplicaResult};
+use crate::output::{Page, Report, Tone};
+use crate::report::shows_context;
 
 /// A command takes only one of `--replica` and `--explain`. The second example has both, to show all fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

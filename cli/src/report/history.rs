@@ -6,8 +6,7 @@ use starling_admin::names::{Names, natural};
 use starling_core::layout::{Layout, Member};
 use starling_core::ring::{LogDecree, LogEntry};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct HistoryReport {

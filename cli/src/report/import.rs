@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
 use starling_admin::units::{count, latency, plural, size};
 
-use crate::output::Kind;
-use crate::output::{Page, Tone, shortened};
-use crate::report::Report;
+use crate::output::{Kind, Page, Report, Tone, shortened};
 
 /// Failures that are shown to people. JSON lists all that were kept.
 const SHOWN: usize = 20;

@@ -4,8 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
 
-use crate::output::Page;
-use crate::report::Report;
+use crate::output::{Page, Report};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct KeysReport {

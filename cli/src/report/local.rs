@@ -12,9 +12,9 @@ use starling_local::{NodeState, NodeStatus};
 use starling_proto::conditions::Protection;
 use starling_proto::control;
 
-use crate::output::{Page, Table, Tone};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::protection;
 use crate::report::state::state_cell;
-use crate::report::{Report, protection};
 
 #[derive(Serialize, JsonSchema)]
 pub struct UpReport {

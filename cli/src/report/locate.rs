@@ -3,8 +3,7 @@
 use starling_admin::locate::{ClockEntry, LocateReport, Replica};
 use starling_admin::units::plural;
 
-use crate::output::{Cell, Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Cell, Page, Report, Table, Tone};
 
 fn holding(replica: &Replica) -> Cell {
     match (replica.siblings, &replica.reason) {

@@ -1,7 +1,7 @@
 //! What commands print.
 //!
 //! The result of a command is a report: data that serde writes as JSON (`-o json`: one line on standard output), and
-//! [`Report`] shows to people. Both forms are made without any connection, so tests need no cluster.
+//! [`Report`](crate::output::Report) shows to people. Both forms are made without any connection, so tests need no cluster.
 //!
 //! `docs/reference/json.md` promises the JSON: fields are only ever added. `reference/` generates that page from the
 //! doc comments of the reports and from the examples of their tests. So those tests need to check only the text.
@@ -46,8 +46,7 @@ use std::fmt::Display;
 use serde::Serializer;
 use starling_admin::SilentNode;
 
-pub use crate::output::Report;
-use crate::output::explain::{self, Explain};
+use crate::output::explain::Explain;
 use crate::output::{Page, Tone};
 
 fn show_silent(nodes: &[SilentNode], page: &mut Page) {

@@ -13,8 +13,8 @@ use starling_admin::units::{age, count, millis, moment, plural, size, wall_time}
 use starling_proto::conditions::SecurityConditions;
 use starling_proto::control::{DrainStatus, NodeStatus, UndeliveredHints};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, protection, show_silent};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::{protection, show_silent};
 
 /// Everything that nodes report about themselves.
 #[derive(Serialize, JsonSchema)]
@@ -255,7 +255,7 @@ pub mod tests {
     use starling_proto::control::NodeStanding;
 
     use super::*;
-    use crate::report::explain::tests::names;
+    use crate::output::explain::tests::names;
     use crate::report::tests::silent;
 
     pub fn hints() -> HintsReport {

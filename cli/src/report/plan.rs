@@ -10,8 +10,7 @@ use starling_admin::units::{age, count, percent, size};
 use starling_core::name::NodeName;
 use starling_proto::control::Plan;
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 use crate::report::impact::{Fate, Impact};
 
 /// The plan of all changes that are staged on a node.

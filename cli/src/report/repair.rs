@@ -7,8 +7,8 @@ use starling_admin::names::Names;
 use starling_admin::units::{count, plural};
 use starling_proto::control::RepairProgress;
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, show_silent};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::show_silent;
 
 #[derive(Serialize, JsonSchema)]
 pub struct RepairReport {
@@ -120,7 +120,7 @@ pub mod tests {
     use starling_core::ids::NodeId;
 
     use super::*;
-    use crate::report::explain::tests::names;
+    use crate::output::explain::tests::names;
 
     pub fn repaired() -> RepairReport {
         let with = |failed: Option<u64>| RepairProgress {

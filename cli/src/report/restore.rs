@@ -3,8 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::output::{Page, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Tone};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct RestoreReport {

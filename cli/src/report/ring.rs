@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use starling_admin::ring::{RingBucket, RingMember, RingReport, RingSummary};
 use starling_admin::units::{percent, plural};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 
 /// Half the height of the drawing in lines. Letters are twice as high as wide, so the drawing fills 47 columns.
 const RADIUS: f64 = 11.6;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use starling_admin::tombstones::{AwaitedMember, Round, TombstonesReport};
 use starling_admin::units::{age, count, plural};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, show_silent};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::show_silent;
 
 impl Report for TombstonesReport {
     fn show(&self, page: &mut Page) {
@@ -53,7 +53,7 @@ pub mod tests {
     use starling_proto::control::{GcBlocker, GcRound, Tombstones};
 
     use super::*;
-    use crate::report::explain::tests::names;
+    use crate::output::explain::tests::names;
     use crate::report::tests::silent;
 
     pub fn report() -> TombstonesReport {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use starling_admin::top::{Activity, Rate, TopReport};
 use starling_admin::units::{count, latency, size};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 
 impl Report for TopReport {
     fn show(&self, page: &mut Page) {

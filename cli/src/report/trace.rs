@@ -8,8 +8,8 @@ use starling_admin::SilentNode;
 use starling_admin::units::latency;
 use starling_proto::trace::{Span, SpanKind};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, show_silent};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::show_silent;
 
 /// A request passes a client's node, a coordinator and a replica. Anything deeper is a mistake of a node.
 const MAX_DEPTH: usize = 8;

@@ -6,8 +6,7 @@ use starling_admin::units::{age, count, size};
 use starling_core::ring::Phase;
 use starling_proto::control::CopyProgress;
 
-use crate::output::{Page, Table, Tone};
-use crate::report::Report;
+use crate::output::{Page, Report, Table, Tone};
 
 fn heading(change: &RingChange) -> String {
     let (read, newest) = (change.transition.read, change.transition.newest);

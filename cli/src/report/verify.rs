@@ -7,8 +7,8 @@ use starling_admin::blob::Blob;
 use starling_admin::units::{count, size};
 use starling_proto::control::{Flaw, FlawKind, VerifiedPage};
 
-use crate::output::{Page, Table, Tone};
-use crate::report::{Report, show_silent};
+use crate::output::{Page, Report, Table, Tone};
+use crate::report::show_silent;
 
 #[derive(Serialize, JsonSchema)]
 pub struct NodeVerifyReport {

@@ -10,9 +10,9 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::Tally;
 use starling_proto::data::Expiry;
 
-use crate::output::{Page, Tone};
-use crate::report::explain::{Explain, ReplicaResult, RequiredAnswers};
-use crate::report::{Report, shows_context};
+use crate::output::explain::{Explain, ReplicaResult, RequiredAnswers};
+use crate::output::{Page, Report, Tone};
+use crate::report::shows_context;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct WriteReport {

@@ -24,8 +24,8 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Asks a node for the time. Nodes of earlier builds do not report it, so this machine's clock has to be right then,
-    /// and also for a user who may not read metrics.
+    /// Asks a node for the time. Falls back to this machine's clock if the node does not report the time, or if the
+    /// user may not read metrics.
     ///
     /// # Errors
     /// No node has answered.
