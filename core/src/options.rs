@@ -10,14 +10,20 @@
 //! A receiver skips an `optional` field that it does not know. If it does not know a `required` field, decoding fails with
 //! an error that names the field's number. Declare a field as `required` if a receiver that ignores it would do the wrong
 //! thing. Never reuse a number, and never change the type of a field.
+//!
+//! A list has at most [`MAX_OPTIONS`] entries.
 
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::codec::{self, ByteSlice};
+
+/// The most entries in a list of options, known or not. Decoding a longer list fails. An entry takes two bytes in a message,
+/// but far more in memory.
+pub const MAX_OPTIONS: usize = 64;
 
 /// Declares a struct of [options](mod@crate::options). The type of each field implements `Default` and `PartialEq`.
 ///
@@ -76,7 +82,8 @@ macro_rules! options {
 
         impl<'de> ::serde::Deserialize<'de> for $name {
             fn deserialize<D: ::serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_seq($crate::options::Decoder(Self::default()))
+                let encoded: $crate::options::EncodedOptions = ::serde::Deserialize::deserialize(deserializer)?;
+                encoded.decode().map_err(::serde::de::Error::custom)
             }
         }
     };
@@ -107,8 +114,8 @@ options! {
 
 /// Options that are not decoded yet. Unlike a serde error, the error of [`EncodedOptions::decode`] tells an unknown required
 /// field from damage.
-#[derive(Deserialize, Default)]
-pub struct EncodedOptions<'a>(#[serde(borrow)] Vec<(u32, &'a [u8])>);
+#[derive(Default)]
+pub struct EncodedOptions<'a>(Vec<(u32, &'a [u8])>);
 
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidOption {
@@ -125,6 +132,33 @@ impl EncodedOptions<'_> {
         let mut options = O::default();
         self.0.iter().try_for_each(|(tag, bytes)| decode_tagged(&mut options, *tag, bytes))?;
         Ok(options)
+    }
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for EncodedOptions<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Collector)
+    }
+}
+
+struct Collector;
+
+impl<'de> Visitor<'de> for Collector {
+    type Value = EncodedOptions<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of options")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = list.next_element()? {
+            if entries.len() == MAX_OPTIONS {
+                return Err(de::Error::custom(format_args!("it has a list of more than {MAX_OPTIONS} options")));
+            }
+            entries.push(entry);
+        }
+        Ok(EncodedOptions(entries))
     }
 }
 
@@ -161,24 +195,6 @@ pub fn decode_into<'a, T: Deserialize<'a>>(
     codec::decode(bytes, bytes.len(), name).map(|decoded| *field = decoded)
 }
 
-#[doc(hidden)]
-pub struct Decoder<O>(pub O);
-
-impl<'de, O: Options> Visitor<'de> for Decoder<O> {
-    type Value = O;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of options")
-    }
-
-    fn visit_seq<S: SeqAccess<'de>>(mut self, mut list: S) -> Result<O, S::Error> {
-        while let Some((tag, bytes)) = list.next_element::<(u32, &[u8])>()? {
-            decode_tagged(&mut self.0, tag, bytes).map_err(de::Error::custom)?;
-        }
-        Ok(self.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,7 +214,7 @@ mod tests {
     }
 
     fn received<T: for<'a> Deserialize<'a>>(sent: &impl Serialize) -> Result<T, codec::DecodeError> {
-        codec::decode(&codec::encode(sent), 100, "options")
+        codec::decode(&codec::encode(sent), 1000, "options")
     }
 
     #[test]
@@ -231,6 +247,14 @@ mod tests {
         let labelled = Newer { label: "ab".to_owned(), ..Newer::default() };
         assert!(!labelled.has_required() && !labelled.is_empty());
         assert!(Newer { is_strict: true, ..labelled }.has_required());
+    }
+
+    #[test]
+    fn a_list_with_more_options_than_the_limit_is_refused() {
+        let unknown = |count| vec![(100_u32, ByteSlice(&[])); count];
+        assert_eq!(received::<Older>(&unknown(MAX_OPTIONS)).unwrap(), Older::default());
+        let error = received::<Older>(&unknown(MAX_OPTIONS + 1)).unwrap_err();
+        assert_eq!(error.reason().to_string(), "it has a list of more than 64 options");
     }
 
     #[test]

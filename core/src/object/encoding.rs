@@ -143,6 +143,15 @@ mod tests {
     }
 
     #[test]
+    fn a_value_with_too_many_options_is_refused() {
+        let options = vec![(200_u32, ByteSlice(&[])); crate::options::MAX_OPTIONS + 1];
+        let (bytes, metadata) = (ByteSlice(b"v"), ByteSlice(b""));
+        let bytes = codec::encode(&EncodedValue::WithOptions { bytes, until: None, metadata, options });
+        let error = codec::decode::<Value>(&bytes, bytes.len(), "a value").unwrap_err();
+        assert_eq!(error.reason().to_string(), "it has a list of more than 64 options");
+    }
+
+    #[test]
     fn an_unknown_required_attribute_is_refused_in_words() {
         let bytes = with_options(NewerOptions { is_counter: true, ..NewerOptions::default() });
         let error = codec::decode::<Value>(&bytes, 99, "a value").unwrap_err();
