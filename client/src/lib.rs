@@ -30,7 +30,14 @@
 //! # Stability
 //!
 //! Programs keep compiling with later releases of this crate. Of the re-exports [`core`](crate::core) and [`proto`], this promise
-//! covers only the types that the signatures of this crate reach.
+//! covers only:
+//!
+//! - the types that the signatures of this crate name,
+//! - the types of their public fields and variants, and so on,
+//! - the constructors and accessors of all these types.
+//!
+//! It does not cover the types of the server that only methods of these types mention, such as `Object` and `Value`. Nor does
+//! it cover the calls in `proto::control::call`; the named methods of [`ControlClient`] are their stable forms.
 //!
 //! # Secure clusters
 //!
@@ -107,11 +114,11 @@ pub use get::{Fetched, Get};
 pub use keys::Keys;
 pub use many::{DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
-/// Only the types that the signatures of this crate reach are stable. The rest of `core` can change in any release.
+/// Only the types named under [Stability](crate#stability) are stable. The rest of `core` can change in any release.
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;
 pub use starling_core::secret::Secret;
-/// Only the types that the signatures of this crate reach are stable. The rest of `proto` can change in any release.
+/// Only the types named under [Stability](crate#stability) are stable. The rest of `proto` can change in any release.
 pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;

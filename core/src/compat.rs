@@ -10,9 +10,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Accounts, BucketPattern, InvalidGrant, Permission, RoleAccount};
+pub use crate::condition::RequestIdentity as Asked;
 use crate::ids::{DirectoryId, NodeId, Run};
 use crate::layout::{Layout, LayoutVersion};
 use crate::name::BucketName;
+use crate::object::Object;
+pub use crate::object::{CausalContext as Seen, GcReason as Passing};
 use crate::ring::{EntryChecksum, Epoch, LogDecree, LogEntry};
 use crate::settings::{Changes, InvalidSetting, Setting, Settings};
 pub use crate::transition::WaitReason as Lack;
@@ -31,6 +34,13 @@ pub mod stamp {
 impl Run {
     pub fn is_of_another_line(&self, known: &Run) -> bool {
         self.has_forked_from(known)
+    }
+}
+
+#[doc(hidden)]
+impl Object {
+    pub fn passing(&self) -> Option<Passing> {
+        self.gc_reason()
     }
 }
 

@@ -16,6 +16,8 @@
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::Asked;
 use crate::ids::RequestId;
 use crate::kind::ValueKind;
 use crate::object::{CausalContext, Object};
@@ -60,7 +62,7 @@ impl Condition {
         asked: RequestIdentity,
         found: &Object,
         seen: &CausalContext,
-        kind: ValueKind,
+        kind: impl Into<ValueKind>,
         now: WallTime,
     ) -> Result<Option<Condition>, ConditionNotMet> {
         let is_repeated = found.traces_of(asked.request).any(|trace| trace.value_hash == asked.value_hash);
@@ -75,7 +77,7 @@ impl Condition {
         self,
         copy: &Object,
         seen: &CausalContext,
-        kind: ValueKind,
+        kind: impl Into<ValueKind>,
         now: WallTime,
     ) -> Result<(), ConditionNotMet> {
         let met = match self {

@@ -24,6 +24,8 @@ use smallvec::SmallVec;
 pub use self::encoding::BorrowedObject;
 pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
+#[doc(hidden)]
+pub use crate::compat::{Passing, Seen};
 use crate::expiry::ExpiryTime;
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
@@ -162,11 +164,6 @@ impl Object {
         self.siblings().iter().map(|sibling| sibling.value.size()).sum()
     }
 
-    /// Whether any sibling has metadata.
-    pub fn has_metadata(&self) -> bool {
-        self.siblings().iter().any(|sibling| sibling.value.metadata().is_some())
-    }
-
     pub fn greatest_stamp(&self) -> Option<Hlc> {
         let of_siblings = self.siblings().iter().map(|sibling| sibling.stamp).max();
         of_siblings.max(self.0.requests.greatest_stamp())
@@ -231,13 +228,13 @@ impl Object {
 
     /// The siblings that a reader sees at time `now`, by dot. Empty if the key was never written, was deleted, or has
     /// expired.
-    pub fn present(&self, kind: ValueKind, now: WallTime) -> Vec<&Sibling> {
-        kind.visible(self, now)
+    pub fn present(&self, kind: impl Into<ValueKind>, now: WallTime) -> Vec<&Sibling> {
+        kind.into().visible(self, now)
     }
 
     /// Whether the key was written and has no value now. A reader of such a key gets a context, which its next write
     /// should carry.
-    pub fn is_deleted(&self, kind: ValueKind, now: WallTime) -> bool {
+    pub fn is_deleted(&self, kind: impl Into<ValueKind>, now: WallTime) -> bool {
         !self.is_unwritten() && self.present(kind, now).is_empty()
     }
 

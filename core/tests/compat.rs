@@ -64,3 +64,18 @@ fn settings_change_alike_through_both_methods() {
         assert_eq!(applied, changed);
     }
 }
+
+#[test]
+fn a_condition_takes_the_arguments_of_the_releases() {
+    use starling_core::condition::{Asked, Condition};
+    use starling_core::object::{Object, Passing, Seen, SiblingMode, Value};
+    use starling_core::wall::WallTime;
+
+    let (object, seen, now) = (Object::default(), Seen::default(), WallTime(5));
+    let asked = Asked { request: starling_core::ids::RequestId(1), value_hash: Value::Tombstone.hash() };
+    assert_eq!(Condition::Absent.check(&object, &seen, SiblingMode::Keep, now), Ok(()));
+    let second_check = Condition::Absent.before_write(asked, &object, &seen, SiblingMode::Keep, now);
+    assert_eq!(second_check, Ok(Some(Condition::Absent)));
+    assert!(object.present(SiblingMode::Keep, now).is_empty() && !object.is_deleted(SiblingMode::Keep, now));
+    assert_eq!(object.passing(), None::<Passing>);
+}

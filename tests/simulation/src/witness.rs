@@ -181,7 +181,7 @@ impl Witness {
     pub fn has_live_value(&self, key: &ObjectKey, away: &BTreeSet<usize>) -> bool {
         let mut present = self.primaries(key).into_iter().filter(|primary| !away.contains(primary));
         let held = present.find_map(|primary| self.disks[primary].record(key));
-        held.is_some_and(|held| !held.object.present(self.mode(key).into(), time::wall()).is_empty())
+        held.is_some_and(|held| !held.object.present(self.mode(key), time::wall()).is_empty())
     }
 
     pub fn set_identity(&mut self, host: HostId, identity: &Identity) {

@@ -240,7 +240,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         self.messages.extend(others.map(|to| Message::Merge { to, request, object: object.clone() }));
         let alone = matches!(object.siblings(), [only] if only.request == request);
         let context = alone.then(|| Held::of(&object));
-        let siblings = object.present(mode.into(), NOW).len();
+        let siblings = object.present(mode, NOW).len();
         let progress = self.progress_of(request);
         progress.stored_by.insert(at);
         (progress.context, progress.siblings) = (context, siblings);
@@ -295,7 +295,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         let context = held.as_ref().map(|held| held.id);
         self.contexts.extend(held);
         let values = present(object, mode);
-        Found { values, context, clock: object.clock().clone(), deleted: object.is_deleted(mode.into(), NOW) }
+        Found { values, context, clock: object.clock().clone(), deleted: object.is_deleted(mode, NOW) }
     }
 
     fn end(&mut self, session: usize, invoked: u64, kind: OperationKind) {
@@ -333,5 +333,5 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
 
 fn present(object: &Object, mode: SiblingMode) -> Vec<ValueId> {
     let number = |value: &Value| ValueId(u64::from_le_bytes(value.bytes().unwrap()[..].try_into().unwrap()));
-    object.present(mode.into(), NOW).into_iter().map(|sibling| number(&sibling.value)).collect()
+    object.present(mode, NOW).into_iter().map(|sibling| number(&sibling.value)).collect()
 }

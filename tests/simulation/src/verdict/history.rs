@@ -203,6 +203,6 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
 }
 
 fn stored_copy(object: &Object, mode: SiblingMode, now: WallTime) -> StoredCopy {
-    let live = object.present(mode.into(), now).into_iter().filter_map(|sibling| sibling.value.bytes());
+    let live = object.present(mode, now).into_iter().filter_map(|sibling| sibling.value.bytes());
     StoredCopy { clock: object.clock().clone(), values: live.map(|bytes| ValueId::of(bytes)).collect() }
 }
