@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
-use starling_proto::access::{AccessReply, NewToken, OidcLogin, Whoami};
+use starling_core::access::{self, Accounts, RoleAccount, TokenAccount, UserAccount};
+use starling_proto::access::{AccessReply, NewToken, OidcLogin, WhoamiReply};
 
 use crate::declaration::{Declaration, Declared, Permission, Topic};
 use crate::units::moment;
@@ -153,14 +153,14 @@ impl Declared for TokensReport {
 }
 
 impl WhoamiReport {
-    pub fn new(Whoami { user, method, roles, grants }: Whoami, oidc: Option<OidcLogin>) -> WhoamiReport {
+    pub fn new(WhoamiReply { user, method, roles, grants }: WhoamiReply, oidc: Option<OidcLogin>) -> WhoamiReport {
         let oidc = oidc.map(|login| Oidc { subject: login.subject, warnings: login.warnings });
         WhoamiReport { user, method: method.as_str().to_owned(), roles: texts(roles), grants: texts(grants), oidc }
     }
 }
 
-impl From<&Accounts> for UsersReport {
-    fn from(accounts: &Accounts) -> UsersReport {
+impl From<&Accounts<access::Permission>> for UsersReport {
+    fn from(accounts: &Accounts<access::Permission>) -> UsersReport {
         let user = |UserAccount { name, roles, has_password }: &UserAccount| User {
             name: name.to_string(),
             roles: texts(roles),
@@ -170,9 +170,9 @@ impl From<&Accounts> for UsersReport {
     }
 }
 
-impl From<&Accounts> for RolesReport {
-    fn from(accounts: &Accounts) -> RolesReport {
-        let role = |RoleAccount { name, grants, is_built_in }: &RoleAccount| Role {
+impl From<&Accounts<access::Permission>> for RolesReport {
+    fn from(accounts: &Accounts<access::Permission>) -> RolesReport {
+        let role = |RoleAccount { name, grants, is_built_in }: &RoleAccount<_>| Role {
             name: name.to_string(),
             grants: texts(grants),
             built_in: *is_built_in,
@@ -181,8 +181,8 @@ impl From<&Accounts> for RolesReport {
     }
 }
 
-impl From<&Accounts> for TokensReport {
-    fn from(accounts: &Accounts) -> TokensReport {
+impl From<&Accounts<access::Permission>> for TokensReport {
+    fn from(accounts: &Accounts<access::Permission>) -> TokensReport {
         let token = |TokenAccount { id, user, expires, label }: &TokenAccount| Token {
             id: id.to_string(),
             user: user.to_string(),

@@ -14,7 +14,7 @@ use starling_core::name::NodeName;
 use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
-use starling_proto::calls::not_understood;
+use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::control::{
     BusiestKeys, Call, ClusterView, Committed, ControlError, DrainStatus, ForceRemove, ForceRemoved, Init,
     InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress,
@@ -29,7 +29,7 @@ use starling_proto::{RpcError, call_within, deadline_in};
 use self::connection::ControlConnection;
 use crate::connection::DIAL_TIMEOUT;
 use crate::denial::{NoAnswer, denial_of};
-use crate::error::{Attempt, ClientError};
+use crate::error::{Attempt, ClientError, Error};
 use crate::first_answer::{first_answer, once_ready};
 
 /// How long the client retries a new connection while the node throttles logins, or does not know the users yet.
@@ -109,27 +109,30 @@ impl ControlClient {
     }
 
     /// Makes any of the [calls](starling_proto::control::call) of the control service. The other methods are short forms of this one.
-    pub async fn ask<R>(&self, call: Call<R>, within: Duration) -> Result<R, ClientError> {
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the node is too old for the call.
+    pub async fn ask<R>(&self, call: Call<R>, within: Duration) -> Result<R, Error> {
         self.connection.ask(call_within(within), &call).await.map_err(|error| self.error_of(&error))
     }
 
     /// Like [`ControlClient::ask`], for a call whose reply may be a [`ControlError`].
-    pub async fn try_ask<T>(&self, call: Call<Result<T, ControlError>>, within: Duration) -> Result<T, ClientError> {
-        self.ask(call, within).await?.map_err(|error| match error {
+    pub async fn try_ask<T>(&self, call: Call<Result<T, ControlError>>, within: Duration) -> Result<T, Error> {
+        Ok(self.ask(call, within).await?.map_err(|error| match error {
             ControlError::Incomplete(_) | ControlError::Waiting(_) => ClientError::Incomplete(error.to_string()),
             ControlError::Internal(reason) => ClientError::Internal { address: self.address().to_owned(), reason },
             ControlError::Invalid(_) | ControlError::AlreadyMember(_) => ClientError::Invalid(error.to_string()),
-        })
+        })?)
     }
 
     /// The status of this node.
     pub async fn status(&self, within: Duration) -> Result<NodeStatus, ClientError> {
-        self.ask(call::status(), within).await
+        self.call(call::status(), within).await
     }
 
     /// The cluster as this node sees it.
     pub async fn cluster(&self, within: Duration) -> Result<ClusterView, ClientError> {
-        self.ask(call::cluster(), within).await
+        self.call(call::cluster(), within).await
     }
 
     pub(crate) async fn try_cluster(&self, within: Duration) -> Result<ClusterView, NoAnswer> {
@@ -142,7 +145,7 @@ impl ControlClient {
     /// [`ClientError::Invalid`] if the request is not possible, [`ClientError::Incomplete`] if a member did not answer:
     /// run it again.
     pub async fn init(&self, init: Init, within: Duration) -> Result<Layout, ClientError> {
-        self.try_ask(call::init(init), within).await
+        self.try_call(call::init(init), within).await
     }
 
     /// Stages changes of the ring on this node, after those already staged. Returns the plan for all of them.
@@ -151,7 +154,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the changes are not possible. None of them is staged then.
     pub async fn stage(&self, changes: Vec<Change>, within: Duration) -> Result<Plan, ClientError> {
-        self.try_ask(call::stage(changes), within).await
+        self.try_call(call::stage(changes), within).await
     }
 
     /// Discards the changes staged on this node, and returns them.
@@ -159,7 +162,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Internal`] if the node cannot store this.
     pub async fn unstage(&self, within: Duration) -> Result<Vec<Change>, ClientError> {
-        self.try_ask(call::unstage(), within).await
+        self.try_call(call::unstage(), within).await
     }
 
     /// The plan for the changes staged on this node. None if nothing is staged.
@@ -167,7 +170,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the changes are no longer possible.
     pub async fn plan(&self, within: Duration) -> Result<Option<Plan>, ClientError> {
-        self.try_ask(call::plan(), within).await
+        self.try_call(call::plan(), within).await
     }
 
     /// Proposes the staged plan with this checksum as the next layout.
@@ -176,7 +179,7 @@ impl ControlClient {
     /// [`ClientError::Invalid`] if another plan is staged, [`ClientError::Incomplete`] if too few members answer. The
     /// plan may still be chosen then.
     pub async fn commit(&self, plan: LayoutChecksum, within: Duration) -> Result<Committed, ClientError> {
-        self.try_ask(call::commit(plan), within).await
+        self.try_call(call::commit(plan), within).await
     }
 
     /// The progress of the current layout change.
@@ -184,12 +187,12 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node belongs to no cluster.
     pub async fn transition(&self, within: Duration) -> Result<Transition, ClientError> {
-        self.try_ask(call::transition(), within).await
+        self.try_call(call::transition(), within).await
     }
 
     /// The data that this node moves because the ring changed.
     pub async fn transfers(&self, within: Duration) -> Result<Transfers, ClientError> {
-        self.ask(call::transfers(), within).await
+        self.call(call::transfers(), within).await
     }
 
     /// Starts anti-entropy on this node now. Returns a number for [`ControlClient::repair_progress`].
@@ -197,17 +200,17 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node does not serve.
     pub async fn repair(&self, scope: RepairScope, within: Duration) -> Result<u64, ClientError> {
-        self.try_ask(call::repair(scope), within).await
+        self.try_call(call::repair(scope), within).await
     }
 
     /// The progress of a repair. None if it ended long ago, or before the node's last start.
     pub async fn repair_progress(&self, number: u64, within: Duration) -> Result<Option<RepairProgress>, ClientError> {
-        self.ask(call::repair_progress(number), within).await
+        self.call(call::repair_progress(number), within).await
     }
 
     /// The progress of this node's rebuild after the loss of its disk (R8).
     pub async fn rebuild_progress(&self, within: Duration) -> Result<RebuildProgress, ClientError> {
-        self.ask(call::rebuild_progress(), within).await
+        self.call(call::rebuild_progress(), within).await
     }
 
     /// The tombstones of the partitions for which this node leads tombstone GC.
@@ -215,12 +218,12 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if the node does not serve.
     pub async fn tombstones(&self, within: Duration) -> Result<Tombstones, ClientError> {
-        self.try_ask(call::tombstones(), within).await
+        self.try_call(call::tombstones(), within).await
     }
 
     /// The plain settings of all buckets, as this node knows them.
     pub async fn settings(&self, within: Duration) -> Result<Settings, ClientError> {
-        self.ask(call::settings(), within).await
+        self.call(call::settings(), within).await
     }
 
     /// Changes plain settings of a bucket. They reach the other nodes within seconds. Returns all settings of the
@@ -229,7 +232,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if a setting is not valid, or the node does not serve.
     pub async fn change_settings(&self, change: SettingsChange, within: Duration) -> Result<Registers, ClientError> {
-        self.try_ask(call::change_settings(change), within).await
+        self.try_call(call::change_settings(change), within).await
     }
 
     /// The plan for removing these members by force. Changes nothing.
@@ -237,7 +240,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if this is not possible, or not necessary.
     pub async fn force_plan(&self, dead: BTreeSet<NodeName>, within: Duration) -> Result<Plan, ClientError> {
-        self.try_ask(call::force_plan(dead), within).await
+        self.try_call(call::force_plan(dead), within).await
     }
 
     /// Removes members that are permanently lost, with their data, although no majority is left without them. All
@@ -247,63 +250,63 @@ impl ControlClient {
     /// [`ClientError::Invalid`] like [`ControlClient::force_plan`]. [`ClientError::Incomplete`] if not all have agreed
     /// yet: repeat the call to continue.
     pub async fn force(&self, request: ForceRemove, within: Duration) -> Result<ForceRemoved, ClientError> {
-        self.try_ask(call::force(request), within).await
+        self.try_call(call::force(request), within).await
     }
 
     /// Starts or ends draining: a drained node coordinates no requests and can be stopped. Returns the progress. Repeat
     /// the call to follow it.
     pub async fn drain(&self, wanted: bool, within: Duration) -> Result<DrainStatus, ClientError> {
-        self.ask(call::drain(wanted), within).await
+        self.call(call::drain(wanted), within).await
     }
 
     /// The metrics of this node.
     pub async fn metrics(&self, within: Duration) -> Result<NodeMetrics, ClientError> {
-        self.ask(call::metrics(), within).await
+        self.call(call::metrics(), within).await
     }
 
     /// Lets this node open a new connection to every other node that it knows, and returns the results.
     pub async fn probe_peers(&self, within: Duration) -> Result<Vec<PeerProbe>, ClientError> {
-        self.ask(call::probe_peers(), within).await
+        self.call(call::probe_peers(), within).await
     }
 
     /// How well this node reaches each other member.
     pub async fn peer_health(&self, within: Duration) -> Result<BTreeMap<NodeId, PeerHealth>, ClientError> {
-        self.ask(call::peer_health(), within).await
+        self.call(call::peer_health(), within).await
     }
 
     /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket.
     pub async fn refused_writes(&self, within: Duration) -> Result<Vec<RefusedWrites>, ClientError> {
-        self.ask(call::refused_writes(), within).await
+        self.call(call::refused_writes(), within).await
     }
 
     /// Why this node cannot serve, will soon stop serving, or would not start again.
     pub async fn problems(&self, within: Duration) -> Result<Vec<NodeProblem>, ClientError> {
-        self.ask(call::problems(), within).await
+        self.call(call::problems(), within).await
     }
 
     /// The CPU time, context switches and memory of this node's process since its start.
     pub async fn process_usage(&self, within: Duration) -> Result<ProcessUsage, ClientError> {
-        self.ask(call::process_usage(), within).await
+        self.call(call::process_usage(), within).await
     }
 
     /// Running nodes whose data directory was replaced by another one.
     pub async fn displaced_nodes(&self, within: Duration) -> Result<Vec<PeerView>, ClientError> {
-        self.ask(call::displaced_nodes(), within).await
+        self.call(call::displaced_nodes(), within).await
     }
 
     /// Where this node listens for HTTP; none if it does not.
     pub async fn http_address(&self, within: Duration) -> Result<Option<SocketAddr>, ClientError> {
-        self.ask(call::http_address(), within).await
+        self.call(call::http_address(), within).await
     }
 
     /// The keys that clients have recently asked this node for most often.
     pub async fn busiest_keys(&self, within: Duration) -> Result<BusiestKeys, ClientError> {
-        self.ask(call::busiest_keys(), within).await
+        self.call(call::busiest_keys(), within).await
     }
 
     /// The spans of a recent sampled trace that have ended on this node.
     pub async fn spans(&self, trace: Trace, within: Duration) -> Result<Vec<Span>, ClientError> {
-        self.ask(call::spans(trace.id), within).await
+        self.call(call::spans(trace.id), within).await
     }
 
     /// Replaces the faults that this node injects, if any are given, and returns the current ones.
@@ -315,7 +318,7 @@ impl ControlClient {
         faults: Option<InjectedFaults>,
         within: Duration,
     ) -> Result<InjectedFaults, ClientError> {
-        self.try_ask(call::inject_faults(faults), within).await
+        self.try_call(call::inject_faults(faults), within).await
     }
 
     /// Makes this node the member whose name it has, although the member's old disk may come back. If another
@@ -325,7 +328,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Invalid`] if no place is free.
     pub async fn take_place(&self, within: Duration) -> Result<DirectoryId, ClientError> {
-        self.try_ask(call::take_place(), within).await
+        self.try_call(call::take_place(), within).await
     }
 
     /// Lets the members of a cluster continue as a new cluster, because all of them run on copies of their directories.
@@ -338,7 +341,7 @@ impl ControlClient {
         request: RestoreCopies,
         within: Duration,
     ) -> Result<RestoredCopies, ClientError> {
-        self.try_ask(call::restore_copies(request), within).await
+        self.try_call(call::restore_copies(request), within).await
     }
 
     /// Silences connections that this node has opened to others.
@@ -350,7 +353,7 @@ impl ControlClient {
         connections: SilencedConnections,
         within: Duration,
     ) -> Result<(), ClientError> {
-        self.try_ask(call::silence_connections(connections), within).await
+        self.try_call(call::silence_connections(connections), within).await
     }
 
     /// Checks the data on this node's disk: some partitions, starting with this one.
@@ -358,7 +361,7 @@ impl ControlClient {
     /// # Errors
     /// [`ClientError::Internal`] if the disk cannot be read.
     pub async fn verify(&self, from: Partition, within: Duration) -> Result<VerifiedPage, ClientError> {
-        self.try_ask(call::verify(from), within).await
+        self.try_call(call::verify(from), within).await
     }
 
     /// Like [`ControlClient::layout_log`], without the entries that [`Entry`] cannot express.
@@ -379,7 +382,7 @@ impl ControlClient {
         loop {
             let after = log.last().map_or(Epoch(0), |last| last.epoch);
             let left = deadline.saturating_duration_since(Instant::now());
-            let page = self.try_ask(call::log(after), left).await?;
+            let page = self.try_call(call::log(after), left).await?;
             if page.is_empty() {
                 return Ok(log);
             }
@@ -387,16 +390,32 @@ impl ControlClient {
         }
     }
 
-    fn error_of(&self, error: &RpcError) -> ClientError {
-        let address = self.address().to_owned();
+    /// [`ControlClient::ask`] for the methods that return a [`ClientError`].
+    async fn call<R>(&self, call: Call<R>, within: Duration) -> Result<R, ClientError> {
+        self.ask(call, within).await.map_err(Error::into_details)
+    }
+
+    async fn try_call<T>(&self, call: Call<Result<T, ControlError>>, within: Duration) -> Result<T, ClientError> {
+        self.try_ask(call, within).await.map_err(Error::into_details)
+    }
+
+    fn error_of(&self, error: &RpcError) -> Error {
+        let address = self.address();
         if let Some(denied) = denial_of(error) {
-            return NoAnswer::of_denied(&denied).into_error(&address);
+            return NoAnswer::of_denied(&denied).into_error(address).into();
         }
-        match not_understood(error) {
-            Some(reason) => ClientError::Invalid(format!(
+        if let Some(reason) = not_understood(error) {
+            return Error::unsupported(format!(
                 "the node at {address} is of an earlier build: upgrade it first ({reason})"
-            )),
-            None => ClientError::DeadlinePassed { tried: vec![Attempt { address, reason: error.to_string() }] },
+            ));
         }
+        let tried = |reason| vec![Attempt { address: address.to_owned(), reason }];
+        Error::from(match undecodable_answer(error) {
+            Some(words) => ClientError::OutcomeUnknown {
+                reason: "the call may have been carried out".to_owned(),
+                tried: tried(words),
+            },
+            None => ClientError::DeadlinePassed { tried: tried(error.to_string()) },
+        })
     }
 }

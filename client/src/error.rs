@@ -82,8 +82,8 @@ impl Error {
         Error { code: Some(code), ..details.into() }
     }
 
-    pub(crate) fn unsupported(address: &str, reason: &str) -> Error {
-        Error { kind: ErrorKind::Unsupported, ..ClientError::Invalid(format!("{address}: {reason}")).into() }
+    pub(crate) fn unsupported(message: String) -> Error {
+        Error { kind: ErrorKind::Unsupported, ..ClientError::Invalid(message).into() }
     }
 }
 

@@ -26,7 +26,7 @@ use starling_core::ids::ClusterId;
 use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::options::NoOptions;
-use starling_proto::calls::not_understood;
+use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::data::RequestError;
 use starling_proto::hello::HelloError;
 use starling_proto::network::Network;
@@ -283,7 +283,12 @@ impl Router {
         // During an upgrade, another node may understand the request.
         if let Some(reason) = not_understood(&error) {
             self.note_refusal(address, None);
-            return AttemptError::Fault(Error::unsupported(address, reason));
+            return AttemptError::Fault(Error::unsupported(format!("{address}: {reason}")));
+        }
+        // The node and the connection are healthy, so other requests keep using them.
+        if let Some(reason) = undecodable_answer(&error) {
+            self.note_refusal(address, None);
+            return AttemptError::Unknown(reason);
         }
         match error {
             // The only other error of a server is that there are too many concurrent calls.

@@ -5,21 +5,23 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use starling_core::access::{Access, Grant, InvalidChange, TokenId};
+use starling_core::access::{Access, InvalidChange, Permission, TokenId};
 use starling_core::ids::ClusterId;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, KeyringSummary};
 use starling_core::name::{NodeName, RoleName, UserName};
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 
+pub use crate::compat::access::{AccessRequest, Whoami};
+
 /// The caller, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Whoami {
+pub struct WhoamiReply {
     /// The name of a user or a node; none if the caller is anonymous.
     pub user: Option<String>,
     pub method: LoginMethod,
     pub roles: BTreeSet<RoleName>,
-    pub grants: Vec<Grant>,
+    pub grants: Vec<Permission>,
 }
 
 /// How a node has read the JWT with which the caller has logged in.
@@ -66,13 +68,13 @@ impl LoginMethod {
 
 /// A change that an administrator asks for. The node hashes the passwords, and makes the tokens and keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AccessRequest {
+pub enum AccessCommand {
     AddUser { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },
     RemoveUser(UserName),
     SetPassword { user: UserName, password: Option<Secret> },
     GrantRoles { user: UserName, roles: BTreeSet<RoleName> },
     RevokeRoles { user: UserName, roles: BTreeSet<RoleName> },
-    SetRole { role: RoleName, grants: BTreeSet<Grant> },
+    SetRole { role: RoleName, grants: BTreeSet<Permission> },
     RemoveRole(RoleName),
     CreateToken { user: UserName, lifetime: Duration, label: String },
     RevokeToken(TokenId),
@@ -82,27 +84,27 @@ pub enum AccessRequest {
 }
 
 /// The act for the audit log, without secrets.
-impl fmt::Display for AccessRequest {
+impl fmt::Display for AccessCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            AccessRequest::AddUser { user, roles, password } => {
+            AccessCommand::AddUser { user, roles, password } => {
                 let password = if password.is_some() { " and a password" } else { "" };
                 write!(f, "add user {user} with {}{password}", listed("roles", roles))
             }
-            AccessRequest::RemoveUser(user) => write!(f, "remove user {user}"),
-            AccessRequest::SetPassword { user, password: Some(_) } => write!(f, "set the password of {user}"),
-            AccessRequest::SetPassword { user, password: None } => write!(f, "remove the password of {user}"),
-            AccessRequest::GrantRoles { user, roles } => write!(f, "grant {} to {user}", listed("roles", roles)),
-            AccessRequest::RevokeRoles { user, roles } => write!(f, "revoke {} from {user}", listed("roles", roles)),
-            AccessRequest::SetRole { role, grants } => write!(f, "set role {role} to {}", listed("grants", grants)),
-            AccessRequest::RemoveRole(role) => write!(f, "remove role {role}"),
-            AccessRequest::CreateToken { user, lifetime, label: _ } => {
+            AccessCommand::RemoveUser(user) => write!(f, "remove user {user}"),
+            AccessCommand::SetPassword { user, password: Some(_) } => write!(f, "set the password of {user}"),
+            AccessCommand::SetPassword { user, password: None } => write!(f, "remove the password of {user}"),
+            AccessCommand::GrantRoles { user, roles } => write!(f, "grant {} to {user}", listed("roles", roles)),
+            AccessCommand::RevokeRoles { user, roles } => write!(f, "revoke {} from {user}", listed("roles", roles)),
+            AccessCommand::SetRole { role, grants } => write!(f, "set role {role} to {}", listed("grants", grants)),
+            AccessCommand::RemoveRole(role) => write!(f, "remove role {role}"),
+            AccessCommand::CreateToken { user, lifetime, label: _ } => {
                 write!(f, "create a token for {user} that lasts {} s", lifetime.as_secs())
             }
-            AccessRequest::RevokeToken(id) => write!(f, "revoke token {id}"),
-            AccessRequest::AddKey(purpose) => write!(f, "add a {purpose}"),
-            AccessRequest::SwitchKey(purpose, generation) => write!(f, "switch to {purpose} {generation}"),
-            AccessRequest::RetireKeys(purpose) => write!(f, "retire the older {purpose}s"),
+            AccessCommand::RevokeToken(id) => write!(f, "revoke token {id}"),
+            AccessCommand::AddKey(purpose) => write!(f, "add a {purpose}"),
+            AccessCommand::SwitchKey(purpose, generation) => write!(f, "switch to {purpose} {generation}"),
+            AccessCommand::RetireKeys(purpose) => write!(f, "retire the older {purpose}s"),
         }
     }
 }
@@ -116,9 +118,9 @@ fn listed<T: ToString>(noun: &str, items: &BTreeSet<T>) -> String {
 /// A change that a majority of the members has stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AccessReply {
-    /// For [`AccessRequest::CreateToken`].
+    /// For [`AccessCommand::CreateToken`].
     pub token: Option<NewToken>,
-    /// For [`AccessRequest::AddKey`].
+    /// For [`AccessCommand::AddKey`].
     pub generation: Option<Generation>,
     /// Members that have not confirmed the change yet.
     pub missing: Vec<NodeName>,

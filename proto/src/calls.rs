@@ -10,15 +10,18 @@
 //!
 //! A newer build may send a method or a required [option](mod@starling_core::options) that this build does not know. Such a
 //! request fails with an explanation, and the connection stays open. See [`not_understood`]. An answer that cannot be decoded
-//! closes the connection, so a reply may have a required option only if the request asked for that option.
+//! also fails only its own call. See [`undecodable_answer`].
 
 pub mod client;
 pub mod server;
 pub(crate) mod unsent;
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::BytesMut;
+use starling_core::codec::DecodeError;
+use tarpc::ChannelError;
 
 use crate::{RpcError, ServerError};
 
@@ -33,8 +36,8 @@ const MAX_IDLE_BUFFER: usize = 256 << 10;
 /// cannot serve for this, because tarpc does not preserve it on the wire.
 const NOT_UNDERSTOOD: &str = "[not understood] ";
 
-/// The explanation, if the call failed because the other side does not know its method or a required option. Nothing was
-/// done then.
+/// The explanation, if the call failed because the other side cannot decode it: the method or a required option is
+/// unknown, or the request is malformed. Nothing was done then.
 pub fn not_understood(error: &RpcError) -> Option<&str> {
     match error {
         RpcError::Server(error) => error.detail.strip_prefix(NOT_UNDERSTOOD),
@@ -44,8 +47,23 @@ pub fn not_understood(error: &RpcError) -> Option<&str> {
 
 /// The error that [`not_understood`] recognises. `build` is the version of the node that lacks something.
 pub fn refusal(build: &str, reason: impl std::fmt::Display) -> ServerError {
-    let words = format!("this node runs {build} and does not understand the request: {reason}; upgrade the node");
+    let words = format!(
+        "this node runs {build} and does not understand the request: {reason}; if the request is valid in a newer build, upgrade the node"
+    );
     ServerError::new(io::ErrorKind::InvalidInput, format!("{NOT_UNDERSTOOD}{words}"))
+}
+
+/// The explanation, if the call failed because this build cannot decode the answer. The request may have been carried out. The
+/// connection is still open.
+pub fn undecodable_answer(error: &RpcError) -> Option<String> {
+    let RpcError::Channel(ChannelError::Read(error)) = error else { return None };
+    let reason = error.downcast_ref::<DecodeError>()?.reason();
+    Some(format!("cannot decode the answer: {reason}; if the node runs a newer build, upgrade this program"))
+}
+
+/// The error that [`undecodable_answer`] recognises. Other callers take it for a broken connection, whose outcome is unknown too.
+pub(crate) fn undecodable(error: DecodeError) -> RpcError {
+    RpcError::Channel(ChannelError::Read(Arc::new(error)))
 }
 
 /// Frees an empty buffer that has carried a large message.

@@ -10,8 +10,8 @@ use futures::future::{join, join_all, ready};
 use futures::{FutureExt as _, StreamExt as _};
 use starling_core::options::NoOptions;
 use starling_proto::calls::client::{self, Caller};
-use starling_proto::calls::not_understood;
 use starling_proto::calls::server::serve;
+use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::connection::{ReceiveBudget, calls_at_once, channel, client_limits, client_transport, drive};
 use starling_proto::hello::Class;
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
@@ -329,4 +329,22 @@ async fn an_unknown_method_or_required_option_is_refused_in_words_and_the_connec
     assert!(not_understood(&unknown_option).unwrap().contains("it requires option 2"));
     let optional = LaterOptions { is_urgent: true, ..LaterOptions::default() };
     assert_eq!(client.echo(context(), "c".into(), optional).await.unwrap(), "c");
+}
+
+#[tokio::test]
+async fn an_answer_with_an_unknown_required_option_fails_only_its_own_call() {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let _serving = spawn(async move {
+        let answer = |_, number: u64| ready(Ok(LaterOptions { is_secret: number == 1, is_urgent: true }));
+        serve(far, Class::Data, &ReceiveBudget::new(1 << 30), answer).await;
+    });
+    let (caller, calls) = client::open::<u64, NoOptions>(near, Class::Data);
+    let _calls = spawn(calls);
+    let call = |number| caller.call(call_within(Duration::from_secs(60)), number);
+
+    let (secret, plain) = join(call(1), call(0)).await;
+    let error = secret.unwrap_err();
+    assert!(undecodable_answer(&error).unwrap().contains("it requires option 2"), "{error:?}");
+    assert!(!matches!(error, RpcError::Server(_)), "that would mean that nothing was done");
+    assert_eq!(plain.unwrap(), NoOptions {});
 }

@@ -251,7 +251,12 @@ async fn an_unknown_control_call_or_required_option_is_refused_in_words_and_the_
     };
 
     let refused = status(9999, Later::default()).await.unwrap_err();
-    assert!(refused.ends_with("it has no control call with the number 9999; upgrade the node"), "{refused}");
+    assert!(
+        refused.ends_with(
+            "it has no control call with the number 9999; if the request is valid in a newer build, upgrade the node"
+        ),
+        "{refused}"
+    );
     let refused = status(0, Later { is_dry_run: true, is_brief: false }).await.unwrap_err();
     assert!(refused.contains("it requires option 2"), "{refused}");
     assert_eq!(status(0, Later { is_brief: true, is_dry_run: false }).await.unwrap().name.as_str(), "n1");

@@ -17,8 +17,9 @@ use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::{Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
-use starling_proto::access::Whoami;
+use starling_proto::access::WhoamiReply;
 use starling_proto::control::SettingsChange;
+use starling_proto::control::call;
 
 use crate::args::{Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
@@ -170,10 +171,8 @@ async fn current_settings(
 
 /// Fails if the user may not see the bucket. Errors of `whoami` are ignored, because the node still hides the settings.
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
-    match control.whoami(STATUS_LIMIT).await {
-        Ok(Whoami { user: Some(user), grants, .. })
-            if !Rights::of_user(grants.iter().cloned().map(Into::into)).sees(bucket) =>
-        {
+    match control.ask(call::whoami(), STATUS_LIMIT).await {
+        Ok(WhoamiReply { user: Some(user), grants, .. }) if !Rights::of_user(grants.iter().cloned()).sees(bucket) => {
             Err(Failure::denied(format!("permission denied: {user} has no right on `{bucket}`")))
         }
         Ok(_) | Err(_) => Ok(()),

@@ -9,9 +9,9 @@ use starling_admin::probe::{STATUS_LIMIT, is_denial};
 use starling_admin::survey::{NodeAddress, Replies, Survey, present_nodes};
 use starling_admin::{SilentNode, network};
 use starling_client::{ClientError, ControlClient};
-use starling_core::access::Grant;
+use starling_core::access::Permission;
 use starling_core::layout::Layout;
-use starling_proto::control::{ClusterView, PeerView};
+use starling_proto::control::{ClusterView, PeerView, call};
 
 use crate::args::Global;
 use crate::connect::identity::node_named;
@@ -141,8 +141,8 @@ pub async fn connect_to_seed(global: &Global) -> Result<ControlClient, Failure> 
 
 /// Commands check this before optional calls, because each refused call adds a line to the audit log.
 pub async fn may_read_metrics(control: &ControlClient) -> bool {
-    let includes_metrics = |grant: &Grant| matches!(grant, Grant::Metrics | Grant::Operate | Grant::Admin);
-    let whoami = control.whoami(STATUS_LIMIT).await.ok();
+    let includes_metrics = |grant: &Permission| grant.includes(&Permission::Metrics);
+    let whoami = control.ask(call::whoami(), STATUS_LIMIT).await.ok();
     whoami.is_none_or(|whoami| whoami.user.is_none() || whoami.grants.iter().any(includes_metrics))
 }
 

@@ -138,17 +138,17 @@ fn or_dash(items: &[String]) -> String {
 #[cfg(test)]
 pub mod tests {
     use starling_admin::access::Oidc;
-    use starling_core::access::{Accounts, RoleAccount, TokenAccount, UserAccount};
+    use starling_core::access::{Accounts, Permission, RoleAccount, TokenAccount, UserAccount};
     use starling_core::secret::Secret;
     use starling_core::wall::WallTime;
-    use starling_proto::access::{AccessReply, LoginMethod, NewToken, Whoami};
+    use starling_proto::access::{AccessReply, LoginMethod, NewToken, WhoamiReply};
 
     use super::*;
 
     const ID: TokenId = TokenId(0x5f3c_9a1e_7b2d_4c60);
     const EXPIRES: WallTime = WallTime(1_793_614_272_000);
 
-    pub fn accounts() -> Accounts {
+    pub fn accounts() -> Accounts<Permission> {
         let role = |name: &str, grants: &[&str], is_built_in| RoleAccount {
             name: name.parse().unwrap(),
             grants: grants.iter().map(|grant| grant.parse().unwrap()).collect(),
@@ -169,7 +169,10 @@ pub mod tests {
 
     pub fn whoami() -> WhoamiReport {
         let (roles, grants) = (["shop".parse().unwrap()].into(), vec!["read:carts".parse().unwrap()]);
-        WhoamiReport::new(Whoami { user: Some("alice".to_owned()), method: LoginMethod::Token, roles, grants }, None)
+        WhoamiReport::new(
+            WhoamiReply { user: Some("alice".to_owned()), method: LoginMethod::Token, roles, grants },
+            None,
+        )
     }
 
     pub fn whoami_by_oidc() -> WhoamiReport {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_client::{ClientError, ControlClient};
+use starling_client::{ClientError, ControlClient, ErrorKind};
 use starling_core::change::Change;
 use starling_core::options::NoOptions;
 use starling_proto::compat;
@@ -33,6 +33,7 @@ impl MockNode {
             "ControlService.unstage" => reply!(Ok::<_, ControlError>(self.ring.unstage())),
             "ControlService.commit" => reply!(self.ring.commit(argument!())),
             "ControlService.transition" => reply!(Ok::<_, ControlError>(self.ring.transition())),
+            "ControlService.transfers" => ControlResponse::new(&()),
             other => unreachable!("no test calls {other}"),
         }
     }
@@ -69,6 +70,20 @@ async fn a_later_call_is_not_sent_to_a_node_of_protocol_1() {
     let refused = control.problems(WITHIN).await.unwrap_err();
     let words = format!("the node at {} is of an earlier build: upgrade it first", control.address());
     assert!(matches!(&refused, ClientError::Invalid(text) if text.starts_with(&words)), "{refused}");
+    assert_eq!(control.ask(call::problems(), WITHIN).await.unwrap_err().kind(), ErrorKind::Unsupported);
     assert_eq!(control.oidc_login(WITHIN).await.unwrap(), None);
+    control.cluster(WITHIN).await.unwrap();
+}
+
+#[tokio::test]
+async fn after_a_reply_that_cannot_be_decoded_the_outcome_is_unknown_and_the_connection_stays() {
+    let (listener, address) = listener().await;
+    let members = (1..=4).map(|number| member(number, address.clone())).collect();
+    tokio::spawn(MockNode::new(view(layout(members))).serve(listener));
+    let control = ControlClient::connect(&address).await.unwrap();
+    // The mock answers this call with an empty reply.
+    let error = control.ask(call::transfers(), WITHIN).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
+    assert!(error.to_string().contains("cannot decode the answer"), "{error}");
     control.cluster(WITHIN).await.unwrap();
 }

@@ -16,7 +16,7 @@ use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Epoch;
 use starling_core::wall::WallTime;
-use starling_proto::calls::not_understood;
+use starling_proto::calls::{not_understood, undecodable_answer};
 use starling_proto::connection::calls_at_once;
 use starling_proto::control::RecentRequests;
 use starling_proto::data::WithOptions;
@@ -309,6 +309,11 @@ fn rpc_failure(error: &RpcError) -> Failure {
         // Nothing was done, so a fallback can take the peer's place.
         tracing::warn!(reason, "a peer does not understand a request");
         return Failure::Unreachable;
+    }
+    if let Some(reason) = undecodable_answer(error) {
+        // The peer may have carried out the request, as after a broken connection.
+        tracing::warn!(reason, "cannot decode the answer of a peer");
+        return Failure::Disconnected;
     }
     match error {
         RpcError::DeadlineExceeded => Failure::NoAnswer,

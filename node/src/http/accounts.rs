@@ -14,9 +14,9 @@ use hyper::{StatusCode, Uri};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use starling_admin::access::{ChangeReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
-use starling_core::access::Accounts;
+use starling_core::access::{Accounts, Permission};
 use starling_core::secret::Secret;
-use starling_proto::access::{AccessError, AccessRequest};
+use starling_proto::access::{AccessCommand, AccessError};
 
 use crate::http::body::Limit;
 use crate::http::error::HttpError;
@@ -84,41 +84,41 @@ pub async fn add_user(State(api): State<Arc<Api>>, Extension(who): Who, body: Bo
     let NewUser { name, roles, password } =
         receive(&api, body, r#"{"name":"alice","roles":["reader"],"password":"…"}"#).await?;
     let (user, roles, password) = (parse(&name)?, parse_all(&roles)?, password.map(Secret::new));
-    change(&api, who, AccessRequest::AddUser { user, roles, password }).await.map(created)
+    change(&api, who, AccessCommand::AddUser { user, roles, password }).await.map(created)
 }
 
 pub async fn remove_user(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
-    change(&api, who, AccessRequest::RemoveUser(named(&uri, NAME)?)).await
+    change(&api, who, AccessCommand::RemoveUser(named(&uri, NAME)?)).await
 }
 
 pub async fn set_password(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri, body: Body) -> Answer {
     let user = named(&uri, NAME)?;
     let Password { password } = receive(&api, body, r#"{"password":"…"}"#).await?;
-    change(&api, who, AccessRequest::SetPassword { user, password: Some(Secret::new(password)) }).await
+    change(&api, who, AccessCommand::SetPassword { user, password: Some(Secret::new(password)) }).await
 }
 
 pub async fn remove_password(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
-    change(&api, who, AccessRequest::SetPassword { user: named(&uri, NAME)?, password: None }).await
+    change(&api, who, AccessCommand::SetPassword { user: named(&uri, NAME)?, password: None }).await
 }
 
 pub async fn grant_role(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
     let (user, roles) = (named(&uri, NAME)?, [named(&uri, ROLE)?].into());
-    change(&api, who, AccessRequest::GrantRoles { user, roles }).await
+    change(&api, who, AccessCommand::GrantRoles { user, roles }).await
 }
 
 pub async fn revoke_role(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
     let (user, roles) = (named(&uri, NAME)?, [named(&uri, ROLE)?].into());
-    change(&api, who, AccessRequest::RevokeRoles { user, roles }).await
+    change(&api, who, AccessCommand::RevokeRoles { user, roles }).await
 }
 
 pub async fn set_role(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri, body: Body) -> Answer {
     let role = named(&uri, NAME)?;
     let Role { grants } = receive(&api, body, r#"{"grants":["read:carts","list:carts"]}"#).await?;
-    change(&api, who, AccessRequest::SetRole { role, grants: parse_all(&grants)? }).await
+    change(&api, who, AccessCommand::SetRole { role, grants: parse_all(&grants)? }).await
 }
 
 pub async fn remove_role(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
-    change(&api, who, AccessRequest::RemoveRole(named(&uri, NAME)?)).await
+    change(&api, who, AccessCommand::RemoveRole(named(&uri, NAME)?)).await
 }
 
 pub async fn create_token(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
@@ -126,20 +126,20 @@ pub async fn create_token(State(api): State<Arc<Api>>, Extension(who): Who, body
         receive(&api, body, r#"{"user":"alice","lifetime":"30d","label":"laptop"}"#).await?;
     let lifetime =
         parse_lifetime(&lifetime).ok_or_else(|| HttpError::invalid("a lifetime is a duration such as 30d"))?;
-    let request = AccessRequest::CreateToken { user: parse(&user)?, lifetime: lifetime.get(), label };
+    let request = AccessCommand::CreateToken { user: parse(&user)?, lifetime: lifetime.get(), label };
     change(&api, who, request).await.map(created)
 }
 
 pub async fn revoke_token(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
-    change(&api, who, AccessRequest::RevokeToken(named(&uri, NAME)?)).await
+    change(&api, who, AccessCommand::RevokeToken(named(&uri, NAME)?)).await
 }
 
-fn accounts(api: &Api) -> Result<Accounts, HttpError> {
+fn accounts(api: &Api) -> Result<Accounts<Permission>, HttpError> {
     api.node.security.accounts().map_err(access_error)
 }
 
 /// Applies a change in its own task, so that the change is replicated and audited even if the client disconnects.
-async fn change(api: &Api, who: Authorized, request: AccessRequest) -> Answer {
+async fn change(api: &Api, who: Authorized, request: AccessCommand) -> Answer {
     let security = Arc::clone(&api.node.security);
     let changed = async move { security.change_access(&who.caller, request).await };
     let changed = api.node.cluster.tasks.spawn_for_request(changed).await.map_err(|_panic| HttpError::internal())?;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use starling_core::access::{Accounts, Need, Rights};
+use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
@@ -14,7 +14,9 @@ use starling_core::name::{NodeName, ObjectKey};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
-use starling_proto::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
+use starling_proto::access::{
+    AccessCommand, AccessError, AccessReply, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
+};
 use starling_proto::calls::refusal;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
@@ -278,7 +280,7 @@ impl ControlService for Control {
         self.node.cluster.store.layout().map(|layout| layout.with_rules_of(|bucket| rights.sees(bucket)))
     }
 
-    async fn whoami(self) -> Whoami {
+    async fn whoami(self) -> WhoamiReply {
         self.node.security.whoami(&self.caller)
     }
 
@@ -286,11 +288,11 @@ impl ControlService for Control {
         self.node.security.oidc_login(&self.caller)
     }
 
-    async fn accounts(self) -> Result<Accounts, AccessError> {
+    async fn accounts(self) -> Result<Accounts<Permission>, AccessError> {
         self.node.security.accounts()
     }
 
-    async fn change_access(self, request: AccessRequest) -> Result<AccessReply, AccessError> {
+    async fn change_access(self, request: AccessCommand) -> Result<AccessReply, AccessError> {
         self.node.security.change_access(&self.caller, request).await
     }
 

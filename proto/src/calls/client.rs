@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use bincode::Options as _;
 use bytes::BytesMut;
 use futures::task::AtomicWaker;
 use futures::{FutureExt as _, Sink as _, StreamExt as _};
@@ -24,7 +25,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::calls::{MAX_IDLE_BUFFER, MAX_UNSENT, MESSAGES_AT_ONCE, shrink};
+use crate::calls::{MAX_IDLE_BUFFER, MAX_UNSENT, MESSAGES_AT_ONCE, shrink, undecodable};
 use crate::connection::{MAX_LARGE_BYTES, MessageLimits};
 use crate::frames::{self, Frames};
 use crate::hello::Class;
@@ -226,11 +227,11 @@ impl<Resp> Connection<Resp> {
         self.task.wake();
     }
 
-    fn answer(&self, Response { request_id, message }: Response<Resp>) {
+    fn answer(&self, request_id: u64, answer: Result<Resp, RpcError>) {
         let waiting = self.state().waiting.remove(&request_id);
         // Without an entry, the caller has given up.
         if let Some(waiting) = waiting {
-            drop(waiting.answer.send(message.map_err(RpcError::Server)));
+            drop(waiting.answer.send(answer));
         }
     }
 
@@ -270,10 +271,7 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
         }
         for _ in 0..MESSAGES_AT_ONCE {
             match self.frames.poll_next_unpin(cx)? {
-                Poll::Ready(Some(message)) => {
-                    let response = codec::decode(&message, MAX_LARGE_BYTES, "an answer").map_err(io::Error::other)?;
-                    self.connection.answer(response);
-                }
+                Poll::Ready(Some(message)) => self.deliver(&message)?,
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending => {
                     self.poll_deadlines(cx);
@@ -285,6 +283,21 @@ impl<S: ByteStream, Resp: DeserializeOwned> Carrier<S, Resp> {
         self.poll_deadlines(cx);
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Passes an answer to its call. Fails only if the message does not even name a call.
+    fn deliver(&self, message: &[u8]) -> io::Result<()> {
+        match codec::decode(message, MAX_LARGE_BYTES, "an answer") {
+            Ok(Response { request_id, message }) => {
+                self.connection.answer(request_id, message.map_err(RpcError::Server))
+            }
+            Err(error) => {
+                let request_id =
+                    codec::options().allow_trailing_bytes().deserialize(message).map_err(io::Error::other)?;
+                self.connection.answer(request_id, Err(undecodable(error)));
+            }
+        }
+        Ok(())
     }
 
     /// tokio runs a woken task next, so each call would be sent alone. On a busy connection, this task goes to the end of the

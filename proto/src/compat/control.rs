@@ -139,10 +139,16 @@ impl ControlServiceResponse {
         request: &ControlRequest,
         response: &ControlResponse,
     ) -> Result<ControlServiceResponse, DecodeError> {
-        let log = call::log(Epoch(0));
+        let (log, whoami, accounts) = (call::log(Epoch(0)), call::whoami(), call::accounts());
         if request.number == log.request().number {
             let view = |page: Vec<LogEntry>| page.into_iter().filter_map(LogEntry::view).collect();
             return Ok(ControlServiceResponse::Log(log.reply(response)?.map(view)));
+        }
+        if request.number == whoami.request().number {
+            return Ok(ControlServiceResponse::Whoami(whoami.reply(response)?.view()));
+        }
+        if request.number == accounts.request().number {
+            return Ok(ControlServiceResponse::Accounts(accounts.reply(response)?.map(Accounts::view)));
         }
         drop_options(request.number, &response.0)
     }

@@ -16,7 +16,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 use starling_core::access::Need::{Admin, Login, Metrics, Operate};
-use starling_core::access::{Accounts, Need};
+use starling_core::access::{Accounts, Need, Permission};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
@@ -28,7 +28,7 @@ use starling_core::token::Partition;
 use super::Requirement::{CertifiedNode, Peer};
 use super::dispatch::calls;
 use super::*;
-use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, OidcLogin, SecurityOffer, Whoami};
+use crate::access::{AccessCommand, AccessError, AccessReply, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply};
 use crate::problems::NodeProblem;
 use crate::trace::Span;
 
@@ -164,13 +164,13 @@ calls! {
     // Users and keys.
 
     /// Who the caller is, and which permissions the caller has.
-    40 => fn whoami() -> Whoami { needs: Login }
+    40 => fn whoami() -> WhoamiReply { needs: Login }
     /// How the node has read the caller's JWT. None for other logins.
     46 => fn oidc_login() -> Option<OidcLogin> { needs: Login }
     /// The users, roles and tokens that this node knows.
-    41 => fn accounts() -> Result<Accounts, AccessError> { needs: Admin }
+    41 => fn accounts() -> Result<Accounts<Permission>, AccessError> { needs: Admin }
     /// Changes users, roles, tokens or keys on a majority of the members. The handler writes the audit record.
-    42 => fn change_access(change: AccessRequest) -> Result<AccessReply, AccessError> { needs: Admin }
+    42 => fn change_access(change: AccessCommand) -> Result<AccessReply, AccessError> { needs: Admin }
     /// The generations of the keys that this node has.
     43 => fn keyrings() -> Result<KeySummaries, AccessError> { needs: Metrics }
     /// Merges another node's users and keys into those of this node, and returns the result.

@@ -1,19 +1,18 @@
 //! The calling side of a control connection.
 
-use std::io::ErrorKind;
-
 use futures::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::client::{Channel, NewClient};
 use tokio::task::JoinHandle;
 
+use crate::calls::undecodable;
 use crate::compat::control::{ControlServiceRequest, ControlServiceResponse};
 use crate::connection::{client_limits, client_transport};
 use crate::control::{Call, ControlRequest, ControlResponse};
 use crate::hello::{Class, ServerHello};
 use crate::network::ByteStream;
-use crate::{CallContext, RpcError, ServerError, compat};
+use crate::{CallContext, RpcError, compat};
 
 /// Makes control calls on one node. Dropping it closes the connection.
 pub struct ControlChannel {
@@ -56,8 +55,7 @@ impl ControlChannel {
     pub async fn ask<R>(&self, context: CallContext, call: &Call<R>) -> Result<R, RpcError> {
         // Boxed, so that the futures of the callers stay small.
         let response = self.send(context, call.request().clone()).boxed().await?;
-        let malformed = |error| ServerError::new(ErrorKind::InvalidData, format!("the reply is malformed: {error}"));
-        Ok(call.reply(&response).map_err(|error| malformed(error.reason().to_string()))?)
+        call.reply(&response).map_err(undecodable)
     }
 
     async fn send(&self, context: CallContext, request: ControlRequest) -> Result<ControlResponse, RpcError> {

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use starling_core::access::{Access, AccessChange, ChangeId, Grant, TokenId, TokenRecord};
+use starling_core::codec::encode;
 use starling_core::ids::ClusterId;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
 use starling_core::name::{RoleName, UserName};
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{
-    AccessError, AccessReply, AccessRequest, KeySummaries, LoginMethod, NewToken, OidcLogin, SecurityOffer,
-    SecurityState, Whoami,
+    AccessCommand, AccessError, AccessReply, AccessRequest, KeySummaries, LoginMethod, NewToken, OidcLogin,
+    SecurityOffer, SecurityState, Whoami,
 };
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::control::NodeStatus;
@@ -125,6 +126,27 @@ fn messages_show_no_secret() {
     let login = Login::Password { user: alice(), password: secret() };
     let shown = format!("{password} {:?}", (&password, request(), reply(), state(), login, Login::Token(secret())));
     assert!(!shown.contains(secret().expose()), "{shown}");
+}
+
+#[test]
+fn a_command_has_the_bytes_of_its_frozen_view() {
+    let requests = [
+        request(),
+        AccessRequest::RemoveUser(alice()),
+        AccessRequest::SetPassword { user: alice(), password: Some(secret()) },
+        AccessRequest::GrantRoles { user: alice(), roles: roles() },
+        AccessRequest::RevokeRoles { user: alice(), roles: roles() },
+        AccessRequest::SetRole { role: shop(), grants: grants() },
+        AccessRequest::RemoveRole(shop()),
+        AccessRequest::CreateToken { user: alice(), lifetime: Duration::from_secs(60), label: text() },
+        AccessRequest::RevokeToken(TokenId(7)),
+        AccessRequest::AddKey(KeyPurpose::Gossip),
+        AccessRequest::SwitchKey(KeyPurpose::Contexts, Generation(2)),
+        AccessRequest::RetireKeys(KeyPurpose::Gossip),
+    ];
+    for request in requests {
+        assert_eq!(encode(&AccessCommand::from(request.clone())), encode(&request), "{request}");
+    }
 }
 
 pub fn request() -> AccessRequest {

@@ -88,7 +88,7 @@ fn calls_of_protocol_1(calls: &mut Examples) {
     calls.add_released(&call::spans(7));
     calls.add_released(&call::whoami());
     calls.add_released(&call::accounts());
-    calls.add_released(&call::change_access(access::request()));
+    calls.add_released(&call::change_access(access::request().into()));
     calls.add_released(&call::keyrings());
     calls.add_released(&call::exchange_security(access::offer(None)));
 }

@@ -9,9 +9,10 @@ pub mod whoami;
 
 use std::time::Duration;
 
-use starling_client::ClientError;
-use starling_core::access::Accounts;
-use starling_proto::access::{AccessReply, AccessRequest};
+use starling_client::{ClientError, Error};
+use starling_core::access::{Accounts, Permission};
+use starling_proto::access::{AccessCommand, AccessReply};
+use starling_proto::control::call;
 
 pub use self::role::RoleArgs;
 pub use self::token::TokenArgs;
@@ -26,15 +27,16 @@ use crate::report::access::AccessChanged;
 /// members.
 const LIMIT: Duration = Duration::from_secs(15);
 
-pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts, Failure> {
+pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts<Permission>, Failure> {
     let member = MemberConnection::open(global, within).await?;
-    member.control.accounts(within).await.map_err(|error| member.failure(error, Intent::Read))
+    let accounts = member.control.ask_access(call::accounts(), within).await;
+    accounts.map_err(|error| member.failure(error.into_details(), Intent::Read))
 }
 
-async fn change(request: AccessRequest, global: &Global) -> Result<AccessReply, Failure> {
+async fn change(request: AccessCommand, global: &Global) -> Result<AccessReply, Failure> {
     let member = MemberConnection::open(global, LIMIT).await?;
-    member.control.change_access(request, LIMIT).await.map_err(|error| {
-        let is_undecided = matches!(error, ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. });
+    member.control.ask_access(call::change_access(request), LIMIT).await.map_err(Error::into_details).map_err(|error| {
+        let is_undecided = matches!(error, ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. } | ClientError::OutcomeUnknown { .. });
         let failure = member.failure(error, Intent::Write(None));
         match is_undecided {
             true => failure.hint(
@@ -48,7 +50,7 @@ async fn change(request: AccessRequest, global: &Global) -> Result<AccessReply, 
 
 /// `done` says what has changed, and `next` what to do now.
 async fn change_and_print(
-    request: AccessRequest,
+    request: AccessCommand,
     (done, next): (String, Option<String>),
     global: &Global,
     out: &Out,

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use starling_admin::access::{RolesReport, UsersReport};
-use starling_core::access::Grant;
+use starling_core::access::Permission;
 use starling_core::name::RoleName;
-use starling_proto::access::AccessRequest;
+use starling_proto::access::AccessCommand;
 
 use crate::args::Global;
 use crate::commands::access::{LIMIT, accounts, change_and_print, listed};
@@ -40,7 +40,7 @@ enum RoleCommand {
         role: RoleName,
         /// Permissions such as read:carts or metrics; `starling role --help` lists them
         #[arg(required = true, value_name = "GRANT", value_delimiter = ',')]
-        grants: Vec<Grant>,
+        grants: Vec<Permission>,
     },
     /// List the roles with their grants
     #[command(after_help = "Examples:\n  starling role list")]
@@ -59,7 +59,7 @@ pub async fn run(args: RoleArgs, global: &Global, out: &Out) -> Result<ExitCode,
         RoleCommand::Set { role, grants } => {
             let done = format!("the role {role} grants {}", listed(&grants));
             let next = format!("`starling user add NAME --role {role}` or `starling user grant NAME {role}` uses it");
-            let request = AccessRequest::SetRole { role, grants: grants.into_iter().collect() };
+            let request = AccessCommand::SetRole { role, grants: grants.into_iter().collect() };
             change_and_print(request, (done, Some(next)), global, out).await?;
         }
         RoleCommand::Remove { role } => {
@@ -69,7 +69,7 @@ pub async fn run(args: RoleArgs, global: &Global, out: &Out) -> Result<ExitCode,
                 "" => format!("removed the role {role}, which no user had"),
                 holders => format!("removed the role {role}, and took it from {holders}"),
             };
-            change_and_print(AccessRequest::RemoveRole(role), (done, None), global, out).await?;
+            change_and_print(AccessCommand::RemoveRole(role), (done, None), global, out).await?;
         }
     }
     Ok(ExitCode::SUCCESS)

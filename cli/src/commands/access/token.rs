@@ -12,7 +12,7 @@ use starling_admin::access::{ChangeReport, TokensReport};
 use starling_admin::units::moment;
 use starling_core::access::TokenId;
 use starling_core::name::UserName;
-use starling_proto::access::{AccessRequest, NewToken};
+use starling_proto::access::{AccessCommand, NewToken};
 
 use crate::args::{Global, parse_duration};
 use crate::commands::access::{LIMIT, accounts, change, change_and_print};
@@ -74,7 +74,7 @@ pub async fn run(args: TokenArgs, global: &Global, out: &Out) -> Result<ExitCode
     match args.command {
         TokenCommand::List => out.print(&TokensReport::from(&accounts(global, LIMIT).await?))?,
         TokenCommand::Create(CreateArgs { user, lifetime, label, file }) => {
-            let request = AccessRequest::CreateToken { user, lifetime, label };
+            let request = AccessCommand::CreateToken { user, lifetime, label };
             match file {
                 Some(path) => out.print(&save(request, &path, global).await?)?,
                 None => show(request, global, out).await?,
@@ -85,7 +85,7 @@ pub async fn run(args: TokenArgs, global: &Global, out: &Out) -> Result<ExitCode
                 Failure::usage("the id of a token has 16 hexadecimal digits")
                     .hint("`starling token list` shows the ids")
             })?;
-            change_and_print(AccessRequest::RevokeToken(id), (format!("revoked the token {id}"), None), global, out)
+            change_and_print(AccessCommand::RevokeToken(id), (format!("revoked the token {id}"), None), global, out)
                 .await?;
         }
     }
@@ -93,7 +93,7 @@ pub async fn run(args: TokenArgs, global: &Global, out: &Out) -> Result<ExitCode
 }
 
 /// Standard output gets only the token, so that a script can take it.
-async fn show(request: AccessRequest, global: &Global, out: &Out) -> Result<(), Failure> {
+async fn show(request: AccessCommand, global: &Global, out: &Out) -> Result<(), Failure> {
     let reply = change(request, global).await?;
     if out.is_json() {
         return out.raw(format!("{}\n", json_line(&ChangeReport::from(reply))).as_bytes());
@@ -110,7 +110,7 @@ async fn show(request: AccessRequest, global: &Global, out: &Out) -> Result<(), 
 }
 
 /// Creates the file first: a token that cannot be stored would be lost.
-async fn save(request: AccessRequest, path: &Path, global: &Global) -> Result<SavedToken, Failure> {
+async fn save(request: AccessCommand, path: &Path, global: &Global) -> Result<SavedToken, Failure> {
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::usage(format!("{} exists already", path.display()))
             .hint("a token overwrites nothing: use another name, or remove the file first"),

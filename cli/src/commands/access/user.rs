@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use starling_admin::access::UsersReport;
 use starling_client::Secret;
 use starling_core::name::{RoleName, UserName};
-use starling_proto::access::AccessRequest;
+use starling_proto::access::AccessCommand;
 use starling_security::forbid_core_dumps;
 
 use crate::args::Global;
@@ -117,21 +117,21 @@ pub async fn run(args: UserArgs, global: &Global, out: &Out) -> Result<ExitCode,
         UserCommand::Add(AddArgs { name: user, roles, password, new_password_file: file }) => {
             let password = (password || file.is_some()).then(|| new_password(&user, file)).transpose()?;
             let text = (format!("added the user {user}"), Some(after_adding(&user, &roles, password.is_some())));
-            (text, AccessRequest::AddUser { user, roles: roles.into_iter().collect(), password })
+            (text, AccessCommand::AddUser { user, roles: roles.into_iter().collect(), password })
         }
-        UserCommand::Remove { user } => ((format!("removed the user {user}"), None), AccessRequest::RemoveUser(user)),
+        UserCommand::Remove { user } => ((format!("removed the user {user}"), None), AccessCommand::RemoveUser(user)),
         UserCommand::Password(PasswordArgs { user, new_password_file, remove }) => {
             let password = (!remove).then(|| new_password(&user, new_password_file)).transpose()?;
             let done = format!("{} the password of {user}", if remove { "removed" } else { "set" });
-            ((done, None), AccessRequest::SetPassword { user, password })
+            ((done, None), AccessCommand::SetPassword { user, password })
         }
         UserCommand::Grant(RolesArgs { user, roles }) => {
             let done = format!("granted {} to {user}", listed(&roles));
-            ((done, None), AccessRequest::GrantRoles { user, roles: roles.into_iter().collect() })
+            ((done, None), AccessCommand::GrantRoles { user, roles: roles.into_iter().collect() })
         }
         UserCommand::Revoke(RolesArgs { user, roles }) => {
             let done = format!("revoked {} from {user}", listed(&roles));
-            ((done, None), AccessRequest::RevokeRoles { user, roles: roles.into_iter().collect() })
+            ((done, None), AccessCommand::RevokeRoles { user, roles: roles.into_iter().collect() })
         }
     };
     change_and_print(request, text, global, out).await?;

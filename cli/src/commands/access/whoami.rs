@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use starling_admin::access::WhoamiReport;
 use starling_admin::names::Names;
+use starling_proto::control::call;
 
 use crate::args::Global;
 use crate::commands::access::LIMIT;
@@ -31,7 +32,7 @@ pub struct WhoamiArgs {}
 pub async fn run(WhoamiArgs {}: WhoamiArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let control = connect_to_seed(global).await?;
     let failure = |error| Failure::from_client(error, Intent::Read, &Names::default());
-    let whoami = control.whoami(LIMIT).await.map_err(failure)?;
+    let whoami = control.ask(call::whoami(), LIMIT).await.map_err(|error| failure(error.into_details()))?;
     out.print(&WhoamiReport::new(whoami, control.oidc_login(LIMIT).await.map_err(failure)?))?;
     warn_of_expiry(out);
     Ok(ExitCode::SUCCESS)

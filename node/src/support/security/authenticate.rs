@@ -3,7 +3,7 @@
 use starling_core::name::UserName;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
-use starling_proto::access::{LoginMethod, OidcLogin, Whoami};
+use starling_proto::access::{LoginMethod, OidcLogin, WhoamiReply};
 use starling_proto::login::{Denied, DeniedKind, Login};
 use starling_security::{Certified, Subject};
 
@@ -55,14 +55,14 @@ impl Security {
         denied
     }
 
-    pub fn whoami(&self, caller: &Caller) -> Whoami {
+    pub fn whoami(&self, caller: &Caller) -> WhoamiReply {
         let roles =
             self.tls_state.as_ref().map(|tls_state| caller.roles(&tls_state.parts.store.current().state.access));
-        Whoami {
+        WhoamiReply {
             user: caller.name().map(str::to_owned),
             method: caller.method(),
             roles: roles.unwrap_or_default(),
-            grants: self.rights(caller).permissions().into_iter().filter_map(|permission| permission.view()).collect(),
+            grants: self.rights(caller).permissions(),
         }
     }
 

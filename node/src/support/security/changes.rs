@@ -11,7 +11,7 @@ use starling_core::name::{NodeName, UserName};
 use starling_core::ring::Ring;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
-use starling_proto::access::{AccessError, AccessReply, AccessRequest, NewToken, SecurityOffer};
+use starling_proto::access::{AccessCommand, AccessError, AccessReply, NewToken, SecurityOffer};
 
 use crate::support::security::{Caller, Security, TlsState, tokens};
 
@@ -22,7 +22,7 @@ impl Security {
     ///
     /// # Errors
     /// [`AccessError`]. After [`AccessError::NoMajority`] the change is in effect on this node, and still spreads.
-    pub async fn change_access(&self, caller: &Caller, request: AccessRequest) -> Result<AccessReply, AccessError> {
+    pub async fn change_access(&self, caller: &Caller, request: AccessCommand) -> Result<AccessReply, AccessError> {
         let mut act = request.to_string();
         let applied = self.apply(request).await;
         if let Ok((_, AccessReply { token: Some(token), .. })) = &applied {
@@ -45,7 +45,7 @@ impl Security {
         self.tls_state()?.sync.answer(offer).await
     }
 
-    async fn apply(&self, request: AccessRequest) -> Result<(Arc<Ring>, AccessReply), AccessError> {
+    async fn apply(&self, request: AccessCommand) -> Result<(Arc<Ring>, AccessReply), AccessError> {
         let tls_state = self.tls_state()?;
         let not_serving = |reason| AccessError::Unavailable(format!("this node does not serve: {reason}"));
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
@@ -60,35 +60,33 @@ impl Security {
 }
 
 impl TlsState {
-    async fn apply(&self, request: AccessRequest, time: ExpiryTime) -> Result<AccessReply, AccessError> {
+    async fn apply(&self, request: AccessCommand, time: ExpiryTime) -> Result<AccessReply, AccessError> {
         let mut reply = AccessReply::default();
         let change = |change| self.change(change, time);
         match request {
-            AccessRequest::AddUser { user, roles, password } => {
+            AccessCommand::AddUser { user, roles, password } => {
                 change(AccessChange::AddUser { user, roles, password_hash: self.hash(password).await? })?;
             }
-            AccessRequest::SetPassword { user, password } => {
+            AccessCommand::SetPassword { user, password } => {
                 change(AccessChange::SetPassword { user, password_hash: self.hash(password).await? })?;
             }
-            AccessRequest::RemoveUser(user) => change(AccessChange::RemoveUser(user))?,
-            AccessRequest::GrantRoles { user, roles } => change(AccessChange::GrantRoles { user, roles })?,
-            AccessRequest::RevokeRoles { user, roles } => change(AccessChange::RevokeRoles { user, roles })?,
-            AccessRequest::SetRole { role, grants } => {
-                change(AccessChange::SetRole { role, grants: grants.into_iter().map(Into::into).collect() })?
-            }
-            AccessRequest::RemoveRole(role) => change(AccessChange::RemoveRole(role))?,
-            AccessRequest::CreateToken { user, lifetime, label } => {
+            AccessCommand::RemoveUser(user) => change(AccessChange::RemoveUser(user))?,
+            AccessCommand::GrantRoles { user, roles } => change(AccessChange::GrantRoles { user, roles })?,
+            AccessCommand::RevokeRoles { user, roles } => change(AccessChange::RevokeRoles { user, roles })?,
+            AccessCommand::SetRole { role, grants } => change(AccessChange::SetRole { role, grants })?,
+            AccessCommand::RemoveRole(role) => change(AccessChange::RemoveRole(role))?,
+            AccessCommand::CreateToken { user, lifetime, label } => {
                 reply.token = Some(self.create_token(user, lifetime, label, time)?)
             }
-            AccessRequest::RevokeToken(id) => change(AccessChange::RevokeToken(id))?,
-            AccessRequest::AddKey(purpose) => {
+            AccessCommand::RevokeToken(id) => change(AccessChange::RevokeToken(id))?,
+            AccessCommand::AddKey(purpose) => {
                 reply.generation = Some(self.add_key(purpose, time.now)?);
             }
-            AccessRequest::SwitchKey(purpose, generation) => {
+            AccessCommand::SwitchKey(purpose, generation) => {
                 let switched = self.change_keys(purpose, |keys| keys.switch_to(generation));
                 switched.map_err(|unknown| AccessError::NotFound(unknown.to_string()))?;
             }
-            AccessRequest::RetireKeys(purpose) => self.change_keys(purpose, Keyring::retire_older),
+            AccessCommand::RetireKeys(purpose) => self.change_keys(purpose, Keyring::retire_older),
         }
         Ok(reply)
     }

@@ -30,7 +30,7 @@ mod tokens;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use starling_core::access::{Accounts, Rights};
+use starling_core::access::{Accounts, Permission, Rights};
 use starling_gossip::seal::Rejection;
 use starling_proto::access::{AccessError, KeySummaries};
 use starling_proto::conditions::{Protection, SecurityConditions};
@@ -142,8 +142,8 @@ impl Security {
 
     /// # Errors
     /// TLS is off.
-    pub fn accounts(&self) -> Result<Accounts, AccessError> {
-        Ok(self.tls_state()?.parts.store.current().state.access.accounts().view())
+    pub fn accounts(&self) -> Result<Accounts<Permission>, AccessError> {
+        Ok(self.tls_state()?.parts.store.current().state.access.accounts())
     }
 
     /// # Errors
