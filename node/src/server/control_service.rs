@@ -18,6 +18,7 @@ use starling_proto::access::{
     AccessCommand, AccessError, AccessReply, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
 use starling_proto::calls::refusal;
+use starling_proto::compat::control::audit_name;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
     Accepted, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus,
@@ -29,7 +30,6 @@ use starling_proto::control::{
 use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
 use starling_proto::{BUILD, ServerError};
-use tarpc::RequestName as _;
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
@@ -53,9 +53,9 @@ impl Control {
         let Accepted { requirement, act, answer } = accepted?;
         let (security, caller) = (Arc::clone(&self.node.security), self.caller);
         match requirement {
-            Requirement::User(need) => security.authorize(&caller, &need, request.name())?,
-            Requirement::Peer => security.authorize_peer(&caller, request.name())?,
-            Requirement::CertifiedNode => security.authorize_certified_node(&caller, request.name())?,
+            Requirement::User(need) => security.authorize(&caller, &need, audit_name(&request))?,
+            Requirement::Peer => security.authorize_peer(&caller, audit_name(&request))?,
+            Requirement::CertifiedNode => security.authorize_certified_node(&caller, audit_name(&request))?,
         }
         let Some(act) = act.filter(|_| security.tls().is_some()) else { return Ok(answer.await.0) };
         // A task of its own writes the record even if the caller disconnects.

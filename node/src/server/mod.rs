@@ -289,7 +289,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
             Some(HelloRefused::OtherCluster(ours))
         }
         Class::Peer | Class::Bulk => match &hello.from {
-            Some(from) => peer_refusal(cluster, from, hello.protocols.newest).await,
+            Some(from) => peer_refusal(cluster, from, hello).await,
             None => Some(HelloRefused::NotAMember),
         },
     }
@@ -297,7 +297,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
 
 /// A peer has to be a member with its registered directory, in a run that is not older than the last known one. The run
 /// is recorded durably before the peer is accepted (R3). If a full disk prevents that, the welcome says so.
-async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, protocol: u16) -> Option<HelloRefused> {
+async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, hello: &Hello) -> Option<HelloRefused> {
     if matches!(cluster.standing(), NodeStanding::Excluded(_) | NodeStanding::Failed(_)) {
         return Some(HelloRefused::Retired);
     }
@@ -315,9 +315,8 @@ async fn peer_refusal(cluster: &Cluster, from: &NodeIdentity, protocol: u16) -> 
             tracing::warn!(peer = %from.node, name = %from.name, "refused a peer on an old copy of its directory");
             Some(HelloRefused::OldCopy { remembered: cluster.store.last_run_of(run.directory).unwrap_or(run) })
         }
-        // Protocol 1 cannot tell the peer that its run is not recorded.
         Err(StoreError::Refused(Refusal::DiskFull))
-            if protocol > PROTOCOL && cluster.store.last_run_of(run.directory) == Some(run) =>
+            if releases::understands_unrecorded_run(hello) && cluster.store.last_run_of(run.directory) == Some(run) =>
         {
             None
         }

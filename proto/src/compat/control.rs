@@ -19,6 +19,7 @@ use starling_core::options::NoOptions;
 use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use tarpc::RequestName as _;
 use tarpc::client::Channel;
 
 use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
@@ -93,6 +94,21 @@ pub(crate) mod former_names {
         RebuildProgress as FillingUp, RepairProgress as Repairing, SettingsChange as Set, UndeliveredHints as HeldFor,
         Usage as Fullness,
     };
+}
+
+/// The name of a call in the audit log. A renamed call keeps its released name there, because operators search for it.
+pub fn audit_name(request: &ControlRequest) -> &str {
+    match request.name() {
+        "ControlService.repair_progress" => "ControlService.repairing",
+        "ControlService.rebuild_progress" => "ControlService.filling",
+        "ControlService.change_settings" => "ControlService.set",
+        "ControlService.metrics" => "ControlService.vitals",
+        "ControlService.probe_peers" => "ControlService.reach",
+        "ControlService.inject_faults" => "ControlService.trouble",
+        "ControlService.collected_since" => "ControlService.reaped_since",
+        "ControlService.silence_connections" => "ControlService.silence",
+        name => name,
+    }
 }
 
 /// Makes one of today's calls on a node of 5c3b54d.

@@ -227,12 +227,53 @@ fn check_expressible(bucket_type: BucketType, options: &impl Options) -> Result<
     Ok(())
 }
 
+/// One of today's replies. Protocol 1 has no room for its options.
+pub trait Reply {
+    /// What an error in place of this reply means for the request.
+    const EFFECT: Effect = Effect::NothingDone;
+
+    fn has_required_option(&self) -> bool;
+}
+
+impl Reply for today::GetReply {
+    fn has_required_option(&self) -> bool {
+        self.options.has_required() || self.siblings.iter().any(|sibling| sibling.options.has_required())
+    }
+}
+
+impl Reply for today::PutReply {
+    const EFFECT: Effect = Effect::OutcomeUnknown;
+
+    fn has_required_option(&self) -> bool {
+        self.options.has_required()
+    }
+}
+
+impl<T, O: Options> Reply for WithOptions<T, O> {
+    fn has_required_option(&self) -> bool {
+        self.options.has_required()
+    }
+}
+
+/// Returns the reply if its options may be dropped, or else an error that protocol 1 can express.
+pub fn expressible<R: Reply>(reply: Result<R, RequestError>) -> Result<R, RequestError> {
+    let reply = reply.map_err(downgrade_error)?;
+    if reply.has_required_option() {
+        return Err(error_with(R::EFFECT, "the reply needs a newer client: upgrade the client".to_owned()));
+    }
+    Ok(reply)
+}
+
 /// The nearest error that protocol 1 can express.
-pub fn downgrade_error(error: RequestError) -> RequestError {
+fn downgrade_error(error: RequestError) -> RequestError {
     let RequestError::Other(other) = error else { return error };
-    match other.effect {
-        Effect::NothingDone => RequestError::Invalid(other.message),
-        Effect::TryElsewhere => RequestError::NotServing(other.message),
+    error_with(other.effect, other.message)
+}
+
+fn error_with(effect: Effect, message: String) -> RequestError {
+    match effect {
+        Effect::NothingDone => RequestError::Invalid(message),
+        Effect::TryElsewhere => RequestError::NotServing(message),
         // No other error of protocol 1 says that a write may have happened.
         Effect::OutcomeUnknown => {
             let quorum = Quorum::of_write(Level::Default, Level::Default, ReplicaCount::DEFAULT);
@@ -288,6 +329,9 @@ impl TryFrom<PutRequest> for Put {
 
     fn try_from(put: PutRequest) -> Result<Put, ServerError> {
         check_expressible(put.bucket_type, &put.options)?;
+        if put.value.options().is_some() {
+            return Err(refusal("an earlier release", "protocol 1 has no values with options"));
+        }
         let PutRequest { key, value, context, request_id, w, pw, r, .. } = put;
         Ok(Put { key, value, context, request: request_id, w, pw, r })
     }
@@ -311,5 +355,26 @@ impl From<today::PutReply> for PutReply {
 impl From<Keys> for KeysRequest {
     fn from(Keys { bucket, prefix, after, limit }: Keys) -> KeysRequest {
         KeysRequest { prefix, after, limit, ..KeysRequest::new(bucket) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    starling_core::options! {
+        struct LaterOptions {
+            optional 1 => is_cached: bool,
+            required 2 => is_partial: bool,
+        }
+    }
+
+    #[test]
+    fn a_reply_with_a_required_option_becomes_an_error_in_words() {
+        let with = |is_partial| {
+            expressible(Ok(WithOptions { body: 7, options: LaterOptions { is_cached: true, is_partial } }))
+        };
+        assert_eq!(with(false).unwrap().body, 7);
+        assert!(matches!(with(true), Err(RequestError::Invalid(words)) if words.contains("upgrade the client")));
     }
 }

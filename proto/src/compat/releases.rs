@@ -44,6 +44,11 @@ pub fn refusal_of_dialer(hello: &Hello) -> Option<HelloRefused> {
     is_too_old.then_some(HelloRefused::Protocol(newer))
 }
 
+/// Whether the answer to this hello can say that the dialer's run is not recorded. Protocol 1 cannot.
+pub fn understands_unrecorded_run(hello: &Hello) -> bool {
+    hello.protocols.newest > super::PROTOCOL
+}
+
 /// The error for a dialer that a node of 227e1fb has answered. It is displayed as [`UPGRADE_PATH`].
 pub(crate) fn refusal_of_acceptor(answer: &ServerHello) -> Option<HelloRefused> {
     is_first_release(answer.protocol, answer.features).then_some(HelloRefused::Protocol(FIRST_RELEASE))

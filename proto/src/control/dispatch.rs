@@ -99,7 +99,7 @@ macro_rules! calls {
         $number:literal => fn $name:ident($($argument:ident: $type:ty),*) $([$options:ident: $options_type:ty])?
             -> $reply:ty $([$reply_options:ty])? { needs: $needs:expr $(, audit: $act:expr $(, if $is_act:expr)?)? }
     )*) => {
-        /// The number of each call, and its name in the audit log.
+        /// The number of each call, and its name.
         pub const NAMES: &[(u32, &str)] = &[$(($number, concat!("ControlService.", stringify!($name)))),*];
 
         $(

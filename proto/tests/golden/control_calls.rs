@@ -7,7 +7,7 @@ use starling_core::layout::LayoutChecksum;
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
-use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse};
+use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
     Call, ControlRequest, ControlResponse, ForceRemove, RepairScope, RestoreCopies, SettingsChange, call,
 };
@@ -102,13 +102,13 @@ impl Examples {
         self.0.push((call.request().clone(), ControlResponse::new(&(reply, NoOptions {}))));
     }
 
-    /// Takes the reply from the next method of protocol 1, and checks all four translations.
+    /// Takes the reply from the next method of protocol 1, and checks all four translations and the name in the audit log.
     fn add_released<R: Serialize>(&mut self, call: &Call<R>) {
         let [old_request, old_response] =
             ["[control: requests]", "[control: responses]"].map(|heading| released_bytes(heading, self.0.len()));
-        let request = ControlRequest::from(
-            &codec::decode::<ControlServiceRequest>(&old_request, old_request.len(), "a request").unwrap(),
-        );
+        let released = codec::decode::<ControlServiceRequest>(&old_request, old_request.len(), "a request").unwrap();
+        let request = ControlRequest::from(&released);
+        assert_eq!(audit_name(&request), released.name());
         assert_eq!(codec::encode(&request), codec::encode(call.request()), "{request:?}");
         assert_eq!(codec::encode(&ControlServiceRequest::try_from(&request).unwrap()), old_request, "{request:?}");
 

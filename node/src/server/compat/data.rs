@@ -6,7 +6,7 @@ use futures::TryFutureExt as _;
 use starling_core::options::NoOptions;
 use starling_proto::compat::data::{
     ConditionalPut, DataServiceRequest as OldRequest, DataServiceResponse as OldResponse, GetReplyWithMetadata, PutIf,
-    PutLasting, PutReplyWithExpiry, PutWithTtl, downgrade_error,
+    PutLasting, PutReplyWithExpiry, PutWithTtl, expressible,
 };
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest as Request, DataServiceResponse as Response, GetRequest, LocateRequest,
@@ -72,15 +72,16 @@ fn upgrade(request: OldRequest) -> (Request, Wrap) {
 
 fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
     match (response, wrap) {
-        (Response::Get(reply), Wrap::Get(wrap)) => wrap(reply.map(Into::into).map_err(downgrade_error)),
+        (Response::Get(reply), Wrap::Get(wrap)) => wrap(expressible(reply).map(Into::into)),
         (Response::Put(reply), Wrap::Put(wrap)) => {
-            let reply = reply.map(|reply| PutReplyWithExpiry { expiry: reply.expiry, written: reply.into() });
-            wrap(reply.map_err(downgrade_error))
+            let reply =
+                expressible(reply).map(|reply| PutReplyWithExpiry { expiry: reply.expiry, written: reply.into() });
+            wrap(reply)
         }
         (Response::Get(_) | Response::Put(_), _) => unreachable!("a response has the method of its request"),
-        (Response::Keys(reply), _) => OldResponse::Keys(reply.map(|reply| reply.body).map_err(downgrade_error)),
-        (Response::Buckets(reply), _) => OldResponse::Buckets(reply.map(|reply| reply.body).map_err(downgrade_error)),
-        (Response::Locate(reply), _) => OldResponse::Locate(reply.map(|reply| reply.body).map_err(downgrade_error)),
-        (Response::Layout(reply), _) => OldResponse::Layout(reply.map(|reply| reply.body).map_err(downgrade_error)),
+        (Response::Keys(reply), _) => OldResponse::Keys(expressible(reply).map(|reply| reply.body)),
+        (Response::Buckets(reply), _) => OldResponse::Buckets(expressible(reply).map(|reply| reply.body)),
+        (Response::Locate(reply), _) => OldResponse::Locate(expressible(reply).map(|reply| reply.body)),
+        (Response::Layout(reply), _) => OldResponse::Layout(expressible(reply).map(|reply| reply.body)),
     }
 }

@@ -1,7 +1,7 @@
 //! Serves the peer service of protocol 1, for nodes of 5c3b54d.
 
 use starling_proto::calls::refusal;
-use starling_proto::compat::data::{ConditionalPut, downgrade_error};
+use starling_proto::compat::data::{ConditionalPut, expressible};
 use starling_proto::compat::peer::{PeerServiceRequest as Request, PeerServiceResponse as Response};
 use starling_proto::data::Ttl;
 use starling_proto::peer::{Content, Read};
@@ -24,11 +24,11 @@ pub async fn answer(service: Peer, context: CallContext, request: Request) -> Re
         // The value of a forwarded write already has its expiry time, so the TTL is not used.
         Request::Forward { request } => {
             let reply = service.forward(context, request.upgrade(Ttl::Never, None)).await;
-            Response::Forward(reply.map(Into::into).map_err(downgrade_error))
+            Response::Forward(expressible(reply).map(Into::into))
         }
         Request::ForwardIf { request: ConditionalPut { put, condition } } => {
             let reply = service.forward(context, put.upgrade(Ttl::Never, Some(condition))).await;
-            Response::ForwardIf(reply.map(Into::into).map_err(downgrade_error))
+            Response::ForwardIf(expressible(reply).map(Into::into))
         }
         Request::Offer { request } => Response::Offer(service.offer(context, request).await),
         Request::List { request } => Response::List(service.list(context, request).await),

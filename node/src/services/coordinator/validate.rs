@@ -1,7 +1,7 @@
 //! The first step of a put: checks what a client has sent, and turns its TTL into an expiry time.
 
 use bytes::Bytes;
-use starling_core::name::MAX_WRITTEN_BUCKET_BYTES;
+use starling_core::name::{BucketType, MAX_WRITTEN_BUCKET_BYTES};
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
 use starling_proto::data::{PutRequest, RequestError, Ttl};
@@ -9,6 +9,12 @@ use starling_proto::data::{PutRequest, RequestError, Ttl};
 use crate::config::IntakeLimits;
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::{Coordinator, invalid};
+
+const _: () = assert!(
+    BucketType::ALL.len() == 1,
+    "get, put, keys, buckets, locate, the permissions and `ValueKind::of` ignore the bucket type of a request, so they would \
+     take a new type for `default`: add the type to `ObjectKey` and to the storage keys, and then delete this check"
+);
 
 impl Coordinator {
     /// Gives the value its expiry time, and checks the limits for clients (R14) and the signature of the context.
