@@ -48,7 +48,8 @@ pub fn not_understood(error: &RpcError) -> Option<&str> {
 /// The error that [`not_understood`] recognises. `build` is the version of the node that lacks something.
 pub fn refusal(build: &str, reason: impl std::fmt::Display) -> ServerError {
     let words = format!(
-        "this node runs {build} and does not understand the request: {reason}; if the request is valid in a newer build, upgrade the node"
+        "this node runs {build} and does not understand the request: {reason}; if the request is valid in a newer \
+         build, upgrade the node"
     );
     ServerError::new(io::ErrorKind::InvalidInput, format!("{NOT_UNDERSTOOD}{words}"))
 }

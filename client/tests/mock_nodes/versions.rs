@@ -1,6 +1,7 @@
 //! The data service of nodes that are older or newer than the client.
 
 use std::future::ready;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -204,4 +205,26 @@ async fn a_request_that_no_node_understands_is_unsupported_after_each_node_was_a
         matches!(error.details(), ClientError::Invalid(words) if words.contains("it requires option 9")),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_write_whose_answer_cannot_be_decoded_may_have_happened() {
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Answer {
+        Known(Box<Response>),
+        OfUnknownMethod(u8),
+    }
+    let is_first = Arc::new(AtomicBool::new(true));
+    let answer = move |layout: &Layout, request: Request| {
+        Ok(match request {
+            Request::Layout { .. } => Answer::Known(Response::Layout(Ok(layout.clone().into())).into()),
+            _ if is_first.swap(false, Ordering::Relaxed) => Answer::OfUnknownMethod(200),
+            _ => Answer::Known(Response::Put(Err(RequestError::Invalid("it is too large".to_owned()))).into()),
+        })
+    };
+    let bucket = cluster(PROTOCOLS.newest, answer).await.bucket("b").unwrap();
+    let error = bucket.put("k", "v").send().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
+    assert!(error.to_string().contains("cannot decode the answer"), "{error}");
 }

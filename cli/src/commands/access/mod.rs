@@ -35,8 +35,12 @@ pub async fn accounts(global: &Global, within: Duration) -> Result<Accounts<Perm
 
 async fn change(request: AccessCommand, global: &Global) -> Result<AccessReply, Failure> {
     let member = MemberConnection::open(global, LIMIT).await?;
-    member.control.ask_access(call::change_access(request), LIMIT).await.map_err(Error::into_details).map_err(|error| {
-        let is_undecided = matches!(error, ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. } | ClientError::OutcomeUnknown { .. });
+    let changed = member.control.ask_access(call::change_access(request), LIMIT).await;
+    changed.map_err(Error::into_details).map_err(|error| {
+        let is_undecided = matches!(
+            error,
+            ClientError::Incomplete(_) | ClientError::DeadlinePassed { .. } | ClientError::OutcomeUnknown { .. }
+        );
         let failure = member.failure(error, Intent::Write(None));
         match is_undecided {
             true => failure.hint(
