@@ -89,7 +89,8 @@ fn a_node_accepts_the_variables_of_the_command_line() {
 
 /// The first column of the first table below a heading of `docs/reference/configuration.md`, sorted.
 fn names_in_table(heading: &str) -> Vec<&'static str> {
-    let mut names: Vec<&str> = table_rows(CONFIGURATION, heading).map(|row| row.split('`').nth(1).unwrap()).collect();
+    let mut names: Vec<&str> =
+        table_rows(CONFIGURATION, heading).map(|row| row.split('`').nth(1).expect("a name in backticks")).collect();
     names.sort_unstable();
     names
 }

@@ -115,7 +115,7 @@ impl Import {
         out: &Out,
     ) -> Result<ExitCode, Failure> {
         let file = args.file.display();
-        let halted = self.work(args, source, &session, clock).await?;
+        let halted = self.work(args, source, session, clock).await?;
         if let RepeatedHeader { rows: rows @ 1.., line } = self.repeated_header {
             self.progress.clear();
             let rows = plural(rows, "row");
