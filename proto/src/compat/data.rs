@@ -265,7 +265,7 @@ pub fn expressible<R: Reply>(reply: Result<R, RequestError>) -> Result<R, Reques
 }
 
 /// The nearest error that protocol 1 can express.
-fn downgrade_error(error: RequestError) -> RequestError {
+pub fn downgrade_error(error: RequestError) -> RequestError {
     let RequestError::Other(other) = error else { return error };
     error_with(other.effect, other.message)
 }
