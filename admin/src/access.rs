@@ -39,7 +39,7 @@ pub struct WhoamiReport {
 pub struct Oidc {
     /// The issuer's name for the user, before any mapping (docs/guide/openid-connect.md).
     pub subject: String,
-    /// Why roles of the JWT grant nothing.
+    /// For roles in the JWT that grant nothing: the reason.
     pub warnings: Vec<String>,
 }
 

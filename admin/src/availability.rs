@@ -62,7 +62,7 @@ impl Writes {
     }
 }
 
-/// The part of all keys for which default reads fail, because no majority of their primaries serves.
+/// The share of all keys for which default reads fail, because no majority of their primaries serves.
 pub fn unreadable(layout: &Layout, answers: &[(PeerView, Answer)]) -> f64 {
     let serving = serving_members(layout, answers).into_iter().map(|status| status.node);
     let serving: BTreeSet<NodeId> = serving.chain(denying_members(layout, answers)).collect();
@@ -101,8 +101,8 @@ fn serving_members<'a>(layout: &Layout, answers: &'a [(PeerView, Answer)]) -> Ve
     statuses.filter(serves).filter(|status| layout.member(status.node).is_some()).collect()
 }
 
-/// Members that refuse to report their state, but seem to serve. A node whose certificate has expired refuses its peers too, so
-/// such a member counts only if a serving peer is connected to it.
+/// Members that refuse to report their state, but seem to serve. Such a member counts only if a serving peer is
+/// connected to it, because a node with an expired certificate refuses its peers too.
 fn denying_members(layout: &Layout, answers: &[(PeerView, Answer)]) -> impl Iterator<Item = NodeId> {
     let denying = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(|reason| is_denial(reason)));
     let serving = serving_members(layout, answers);

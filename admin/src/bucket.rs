@@ -22,7 +22,8 @@ pub struct BucketsReport {
     pub others: Rules,
 }
 
-/// `bucket set` prints the same for a change of settings, and the same as `cluster join` for a change of rules.
+/// `bucket set` prints this report after a change of settings. After a change of rules, it prints a plan, as `cluster
+/// join` does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Bucket")]
 pub struct BucketReport {

@@ -16,8 +16,8 @@ use crate::survey::{NodeAddress, Replies, Survey};
 /// Longest list of keys.
 const MAX_KEYS: usize = 20;
 
-/// Estimates of the most requested keys of the last seconds. It lists only the keys of buckets on which the user has
-/// the permission `list`.
+/// Estimates of the most requested keys in the last few seconds. The report lists only the keys of buckets on which the
+/// user has the permission `list`.
 #[derive(Debug, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "BusiestKeys")]
 pub struct BusiestKeysReport {
@@ -33,7 +33,7 @@ pub struct KeyRates {
     pub key: Blob,
     /// A lower bound of the reads per second, summed over all nodes.
     pub reads_a_second: f64,
-    /// The same for writes.
+    /// A lower bound of the writes per second, summed over all nodes.
     pub writes_a_second: f64,
 }
 

@@ -29,7 +29,7 @@ pub trait Surveyed: Declared + Sized + 'static {
     /// `nodes` are the nodes that the caller has selected. A report about the cluster as a whole ignores them.
     fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> impl Future<Output = Result<Self::Answers, NoCluster>> + Send;
 
-    /// Like `ask`, for a node that still has the answers to its previous request. A report of rates starts from them.
+    /// Like `ask`, but with the answers to the previous request. A report of rates uses them as its first sample.
     fn ask_again(
         survey: &Survey,
         nodes: Vec<NodeAddress>,
@@ -64,7 +64,8 @@ pub enum Topic {
     Access,
 }
 
-/// What an HTTP request for the report needs. In the native protocol, each node checks the calls that it gets.
+/// The permission that an HTTP request for the report needs. In the native protocol, each node checks the calls that it
+/// gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Permission {
@@ -96,7 +97,8 @@ pub struct NoCluster;
 pub enum Viewer<'a> {
     /// The user with whose credentials the nodes were asked. The nodes have already filtered their answers.
     Asker,
-    /// A user for whom a node has asked with its own credentials. The answers contain the keys of all buckets.
+    /// A user on whose behalf a node has asked, with the node's own credentials. The answers contain the keys of all
+    /// buckets.
     User(&'a Rights),
 }
 
@@ -106,7 +108,7 @@ pub struct Entry {
     pub declaration: Declaration,
     /// Adds the schema of the report to a generator, and returns a reference to it.
     pub schema: fn(&mut SchemaGenerator) -> Schema,
-    /// For a [`Surveyed`] report: creates what serves it on one node.
+    /// For a [`Surveyed`] report: creates the handler that serves it on a node.
     pub serve: Option<fn() -> Box<dyn SharedReport>>,
 }
 

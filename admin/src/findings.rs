@@ -45,7 +45,7 @@ pub fn sees_cluster(peer: &PeerView, answer: &Answer) -> bool {
     peer.cluster.is_some() || answer.as_ref().is_ok_and(says_so)
 }
 
-/// The finding and the advice for a node that has lost its place to another directory.
+/// The finding and the advice for a node whose place as a member was taken by another data directory.
 pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) {
     let advice = format!(
         "if it is the real {name}, `starling node replace-disk {address}` gives it its place back, with its data; if not, \
@@ -54,7 +54,7 @@ pub fn displaced(PeerView { name, address, .. }: &PeerView) -> (String, String) 
     (format!("a second {name} runs at {address}, and is excluded because another directory has its place"), advice)
 }
 
-/// The finding and the advice for a member whose setting `zone` differs from its zone in the layout. The layout takes over
+/// The finding and the advice for a member whose setting `zone` differs from its zone in the layout. The layout adopts
 /// the setting only when the node joins.
 pub fn misplaced(peer: &PeerView, layout: &Layout) -> Option<(String, String)> {
     let PeerView { name, zone, .. } = peer;

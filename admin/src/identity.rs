@@ -1,4 +1,4 @@
-//! Whether a node belongs to this cluster, and is the one that was meant.
+//! Whether a node belongs to this cluster, and is the node that the caller wanted to reach.
 //!
 //! Addresses are not unique: a copied configuration has the address of a node that runs. So a node that answers is compared
 //! with the one that was asked for.
@@ -10,8 +10,8 @@ use starling_core::layout::Layout;
 use starling_core::ring::LogEntry;
 use starling_proto::control::{NodeStatus, PeerView};
 
-/// The current id of a cluster, and the ids that it had before removals by force. The set is empty before `cluster init`, and
-/// then no id counts as that of another cluster.
+/// The current id of a cluster, and the ids that it had before removals by force. The set is empty before `cluster
+/// init`, and then no id counts as foreign.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterIds(BTreeSet<ClusterId>);
 
@@ -26,15 +26,15 @@ impl ClusterIds {
         cluster.filter(|cluster| !self.0.is_empty() && !self.0.contains(cluster))
     }
 
-    /// Whether a node belongs to another cluster. A member at its own address does not, even with an unknown id: after a
-    /// removal by force, it may know the new id earlier than the node that was asked.
+    /// Whether a node belongs to another cluster. A member at its own address never counts as foreign, even if its
+    /// cluster id is unknown. After a removal by force, it may know the new id earlier than the node that was asked.
     pub fn is_stranger(&self, peer: &PeerView, layout: Option<&Layout>) -> bool {
         let is_member = |layout: &Layout| layout.member(peer.node).is_some_and(|member| member.address == peer.address);
         self.other(peer.cluster).is_some() && !layout.is_some_and(is_member)
     }
 
-    /// Checks that the node `found` at the address of `meant` is that node. The id or the name has to match, because a new
-    /// disk changes the id and a rename changes the name.
+    /// Checks that `found`, which answers at the address of `meant`, is the same node. Either the id or the name has to
+    /// match, because a new disk changes the id and a rename changes the name.
     ///
     /// # Errors
     /// A sentence that names the node that answers instead.

@@ -20,7 +20,7 @@ use crate::probe::STATUS_LIMIT;
 
 /// The time limit of one step, in which the node waits for the other members.
 const STEP_LIMIT: Duration = Duration::from_secs(15);
-/// The pause before a step is repeated. Each repetition is a line of the audit log.
+/// The pause before a step is repeated. Each repetition adds a line to the audit log.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

@@ -20,7 +20,7 @@ impl Names {
         names
     }
 
-    /// The names of all members there have ever been, and the owners of all their directories.
+    /// The names of all current and former members, and the owners of all their directories.
     pub fn of_log(log: &[LogEntry]) -> Names {
         let mut names = Names::default();
         log.iter().for_each(|entry| names.add_decree(&entry.decree));
@@ -61,7 +61,7 @@ impl Names {
         self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string())
     }
 
-    /// The owner of a directory. A layout knows only the present directories of its members, the log knows all.
+    /// The owner of a directory. A layout knows only the present directories of its members; the layout log knows all.
     pub fn directory(&self, directory: DirectoryId) -> Option<String> {
         self.directories.get(&directory).cloned()
     }

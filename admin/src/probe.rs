@@ -15,7 +15,7 @@ pub const STATUS_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStats {
     pub status: NodeStatus,
-    /// None if the node answered only the question about its status.
+    /// None if the node returned its status but no metrics.
     pub metrics: Option<NodeMetrics>,
 }
 

@@ -69,9 +69,9 @@ pub struct RingMember {
     pub address: String,
     /// The number of its partition replicas.
     pub held: u32,
-    /// The number of partitions of which it is the first primary.
+    /// The number of partitions for which it is the first primary.
     pub first: usize,
-    /// Its part of all partition replicas.
+    /// Its share of all partition replicas.
     pub share: f64,
 }
 
@@ -120,7 +120,7 @@ impl RingSummary {
     }
 }
 
-/// The part of all partition replicas, to a hundredth of a percent.
+/// The share of all partition replicas, to a hundredth of a percent.
 pub fn share(held: u32, layout: &Layout) -> f64 {
     let total: u32 = layout.shares().iter().sum();
     (f64::from(held) / f64::from(total.max(1)) * 1e4).round() / 1e4

@@ -16,7 +16,7 @@ use crate::units::age;
 #[derive(Clone)]
 pub struct RingChange {
     pub transition: Transition,
-    /// Nodes that move data, are waited for, have left, or have not heard of the newest entry of the layout log.
+    /// The nodes that move data, delay the next phase, have left, or lack the newest entry of the layout log.
     pub nodes: Vec<MovingNode>,
     pub names: Names,
 }

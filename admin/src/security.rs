@@ -53,8 +53,8 @@ pub fn failed_reload(status: &NodeStatus) -> Option<String> {
     })
 }
 
-/// Warns if the node asks for a new certificate. A node that does not report its problems is warned of at a fixed time before
-/// its certificate expires.
+/// Warns if the node asks for a new certificate. For a node that does not report its problems, the warning begins a
+/// fixed time before its certificate expires.
 pub fn expiry(status: &NodeStatus, now: WallTime) -> Option<String> {
     let expires = status.security()?.certificate_expires?;
     let left = Duration::from_millis(expires.0.saturating_sub(now.0));

@@ -1,7 +1,7 @@
 //! Serves a [`Surveyed`] report to many callers.
 //!
-//! Each survey opens a control connection to every node, and a node accepts only few of those. So the nodes are asked for one
-//! request at a time, and all requests that have waited meanwhile share the answers.
+//! Each survey opens a control connection to every node, and a node accepts only a few such connections. So only one
+//! survey runs at a time, and all requests that waited for it share its answers.
 
 use std::time::Instant;
 

@@ -18,7 +18,7 @@ pub struct SmallZone {
     /// The members in the zone.
     #[schemars(with = "Vec<String>")]
     pub members: Vec<NodeName>,
-    /// The part of all keys that each of these members holds, on average.
+    /// The share of all keys that each of these members holds, on average.
     pub share_of_keys: f64,
 }
 
@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn zones_of_similar_size_are_fine_and_so_is_a_cluster_in_which_each_member_has_every_key() {
-        // The fifth has 4, 4 and 3 members in its zones. In the last one, a member has more keys because of its weight.
+        // The fifth cluster has 4, 4 and 3 members in its zones. In the last cluster, one member has more keys only
+        // because of its weight.
         for zones in ["abc", "aab", "aaaaa", "abcabc", "abcabcabcab", "Abcd"] {
             assert!(small(zones).is_empty(), "{zones}");
         }

@@ -54,7 +54,7 @@ pub struct StatusReport {
     pub partitions: Option<u32>,
     /// The number of copies of each object.
     pub replicas: Option<usize>,
-    /// The part of all keys for which default reads fail, because no majority of their primaries serves.
+    /// The share of all keys for which default reads fail, because no majority of their primaries serves.
     pub unreadable: Option<f64>,
     #[serde(skip)]
     pub writes: Option<Writes>,
@@ -62,7 +62,7 @@ pub struct StatusReport {
     pub nodes: Vec<Node>,
     /// For each target, the hints that all nodes hold for it.
     pub kept: Vec<PendingHints>,
-    /// Nodes that were started in another zone than the layout has, or beside another directory of the same member.
+    /// Nodes whose configured zone differs from the layout, or that run while the member uses another data directory.
     #[serde(skip)]
     pub misplaced: Vec<String>,
     /// A node belongs to a cluster, or has peers or seeds that do.
@@ -83,12 +83,12 @@ pub struct Node {
     pub member: bool,
     /// Gossip considers the node alive.
     pub alive: bool,
-    /// If the node is not alive: for how long other nodes have not heard from it, at least.
+    /// If the node is not alive: a lower bound of the time since other nodes last heard from it.
     pub away_ms: Option<u64>,
     pub state: State,
     /// Why the node is in this state, for example why it is excluded, failed, silent or denied.
     pub reason: Option<String>,
-    /// Its part of all partition replicas.
+    /// Its share of all partition replicas.
     pub share: Option<f64>,
     /// The number of partitions of which it is a primary.
     pub partitions: Option<usize>,
@@ -102,7 +102,7 @@ pub struct Node {
     pub resident_bytes: Option<u64>,
     /// Requests that it is coordinating.
     pub requests: Option<u64>,
-    /// Changes that wait for its disk.
+    /// Changes that wait to be written to its disk.
     pub changes: Option<u64>,
     /// How far its clock is ahead of its peers' clocks; negative if it is behind.
     pub clock_ms: Option<i64>,
@@ -142,8 +142,8 @@ pub struct PendingHints {
     pub bytes: u64,
     /// The target can receive hints now.
     pub alive: bool,
-    /// For how long there have been hints for the target without a break, at most since the start of the nodes that
-    /// hold them.
+    /// How long hints for the target have been pending without a break. It counts at most from the start of the nodes
+    /// that hold them.
     pub lasting_ms: u64,
     /// The estimated time until all are delivered; `null` if unknown.
     pub left_ms: Option<u64>,
@@ -162,7 +162,7 @@ impl Surveyed for ClusterReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<StatusReport, NoCluster> {
         let displaced = survey.displaced().await;
-        // The strangers may belong to any cluster.
+        // Nodes of other clusters are asked without a check of their cluster id.
         let any = ClusterIds::default();
         let (own, others) = tokio::join!(answers_of(&survey.peers, &survey.ids), answers_of(&survey.strangers, &any));
         let transition = survey.control.transition(STATUS_LIMIT).await.ok();
@@ -180,7 +180,7 @@ impl StatusReport {
     /// `answers` has an entry for each peer in the view and for each member that the view lacks, sorted by name.
     pub fn new(view: &ClusterView, coming: Option<LayoutVersion>, answers: &[(PeerView, Answer)]) -> StatusReport {
         let layout = view.layout.as_ref();
-        // During a removal by force, the layout that is read still has the old id.
+        // During a removal by force, the layout for reads still has the old id.
         let asked = answers.iter().find(|(peer, _)| peer.name == view.seen_by);
         let own = asked.and_then(|(_, answer)| answer.as_ref().ok()?.status.cluster);
         let mut nodes: Vec<Node> = answers.iter().map(|answer| Node::new(answer, answers, layout)).collect();
@@ -357,7 +357,7 @@ impl StatusReport {
                 format!("requests of {node} do not reach {}: `starling doctor` says why", others.join(", "))
             }));
         }
-        // The other states are problems themselves, and the table shows them.
+        // Only these states need a remark. Any other state is a problem in itself, which the table shows.
         for Node { node, problems, .. } in own().filter(|node| matches!(node.state, State::Serving | State::Rebuilding))
         {
             let problems = problems.as_ref().filter(|problems| !problems.is_empty());

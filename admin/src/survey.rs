@@ -1,4 +1,4 @@
-//! The nodes of a cluster as one of them sees them, and questions to all of them.
+//! The nodes of a cluster as one node sees them, and calls to all of these nodes.
 
 use futures::future::join_all;
 use starling_client::{ClientError, ControlClient};
@@ -58,7 +58,7 @@ impl Survey {
         Survey { control, view, peers, strangers, ids }
     }
 
-    /// Running nodes of this cluster that have lost their place to another directory.
+    /// Running nodes of this cluster whose place as a member was taken by another data directory.
     pub async fn displaced(&self) -> Vec<PeerView> {
         let mut displaced = self.control.displaced_nodes(STATUS_LIMIT).await.unwrap_or_default();
         displaced.retain(|peer| !self.ids.is_stranger(peer, self.view.layout.as_ref()));
@@ -170,7 +170,7 @@ pub async fn known_nodes(control: &ControlClient, view: &ClusterView) -> Vec<Pee
     complete(own, control, view).await
 }
 
-/// The layout log is read only if gossip shows another id than the present one.
+/// The layout log is read only if gossip shows a cluster id other than the current one.
 async fn cluster_ids(control: &ControlClient, view: &ClusterView) -> ClusterIds {
     let Some(layout) = &view.layout else { return ClusterIds::default() };
     let present = ClusterIds::new(layout, &[]);
@@ -197,7 +197,8 @@ async fn complete(mut peers: Vec<PeerView>, control: &ControlClient, view: &Clus
 fn add_members(peers: &mut Vec<PeerView>, layout: Option<&Layout>) {
     for member in layout.into_iter().flat_map(|layout| layout.members()) {
         let is_it = |peer: &PeerView| {
-            // A node with a new disk has a new id. Another node with the same name has another address.
+            // The name must match, and the id or the address too. A new disk changes only the id, while an unrelated
+            // node with the same name differs in both.
             let has_name = peer.name == member.name && (peer.node == member.node || peer.address == member.address);
             // A member that was renamed has its old name until it is started again.
             has_name || (peer.node == member.node && peer.alive)
@@ -208,7 +209,8 @@ fn add_members(peers: &mut Vec<PeerView>, layout: Option<&Layout>) {
     }
 }
 
-/// A node whose disk was wiped has a new id under the same name and address. Only the present one is kept.
+/// A node whose disk was wiped has a new id under the same name and address. Only the entry with the current id is
+/// kept.
 fn one_per_address(mut peers: Vec<PeerView>, layout: Option<&Layout>) -> Vec<PeerView> {
     let is_member = |peer: &PeerView| layout.is_some_and(|layout| layout.member(peer.node).is_some());
     peers.sort_by_key(|peer| (natural(peer.name.as_str()), peer.address.clone(), !is_member(peer), !peer.alive));

@@ -56,7 +56,7 @@ pub struct Activity {
     pub moved_a_second: Option<f64>,
     /// Requests that the node is coordinating.
     pub requests: Option<u64>,
-    /// Changes that wait for its disk.
+    /// Changes that wait to be written to its disk.
     pub changes: Option<u64>,
     /// The memory of its process.
     pub resident_bytes: Option<u64>,

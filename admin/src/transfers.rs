@@ -30,7 +30,7 @@ pub struct TransfersReport {
     newest: u64,
     /// The nodes that move data, delay the next phase, or have left.
     nodes: Vec<NodeTransfers>,
-    /// What the fields were made from. The text for people needs more of it.
+    /// The source of the other fields. The text output shows more of it than JSON does.
     #[serde(skip)]
     pub change: RingChange,
 }

@@ -10,7 +10,7 @@ use crate::plan::NodeNumber;
 
 pub struct Containers {
     names: Vec<String>,
-    /// The process of each container, as of when we last started or first found the container.
+    /// The process that each container had when we last started it, or when we first found it.
     processes: Vec<ContainerProcess>,
     pub addresses: Arc<AddressBook>,
 }

@@ -78,8 +78,8 @@ pub struct Unanswered {
 /// The metrics of a running experiment.
 pub struct Metrics {
     started: Instant,
-    /// The requests by the second in which they started. The report uses start times, because a request that a fault
-    /// delays may end long after the fault.
+    /// The requests, indexed by the second in which they started. The report uses start times, because a request that a
+    /// fault delays may end long after the fault.
     by_start: Mutex<Vec<SecondMetrics>>,
     /// Indexed by the second in which requests ended, for the live display.
     by_end: Mutex<Vec<SecondMetrics>>,

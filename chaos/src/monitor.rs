@@ -40,7 +40,7 @@ impl<'a> Monitor<'a> {
     /// the previous sample. Returns the samples with their [`NodeTimeline::label`].
     pub async fn sample(&mut self, current_second: impl Fn() -> usize) -> Vec<(String, Sample)> {
         let (observations, ring) = tokio::join!(observe_all(self.cluster), self.cluster.ring());
-        // A node that is cut off may return an earlier ring.
+        // A node that is cut off may return an outdated ring.
         if let Some(newer) = ring.ok().filter(|ring| ring.epoch() >= self.ring.epoch()) {
             self.ring = newer;
         }
@@ -83,7 +83,8 @@ fn empty_timeline(number: NodeNumber, name: &NodeName) -> NodeTimeline {
 #[derive(Clone, Copy)]
 struct Observation {
     sample: Sample,
-    /// Whether the node is still copying data. `sample` cannot tell, because it shows only one state at a time.
+    /// Whether the node is still copying data. `sample` does not always say so, because it holds only one state at a
+    /// time.
     lacks_data: bool,
 }
 

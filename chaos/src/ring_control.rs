@@ -19,7 +19,7 @@ use crate::healing::HEALING_LIMIT;
 use crate::plan::NodeNumber;
 use crate::test_cluster::{BUCKET, REQUEST_TIMEOUT, TestCluster};
 
-/// Timeout for the decision of the members about a new layout.
+/// Timeout for the members to agree on a new layout.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl TestCluster {

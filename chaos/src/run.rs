@@ -279,8 +279,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Adds two failures to the judgement that the checker cannot see: nodes that exited on their own, and a cluster that
-/// did not recover after the faults ended.
+/// Extends the judgement with two failures that the checker cannot see: nodes that exited on their own, and a cluster
+/// that did not recover after the faults ended.
 fn add_failures(judgement: Result<Judgement, ChaosError>, exited: &[NodeNumber]) -> Result<Judgement, ChaosError> {
     let mut judgement = match judgement {
         Err(_) if !exited.is_empty() => Judgement::without_data(),

@@ -63,7 +63,7 @@ fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Shell => runtime.block_on(shell::run(&cli.global, out)),
         _ => runtime.block_on(dispatch::run(cli, out)),
     };
-    // The command has awaited everything that matters.
+    // Do not wait for background tasks: the command has awaited everything that matters.
     runtime.shutdown_background();
     ended
 }

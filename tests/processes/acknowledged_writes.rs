@@ -83,7 +83,7 @@ impl Run {
 struct Written {
     all: BTreeSet<usize>,
     /// The writes that were made while all other nodes knew that a node was down. The coordinator sent a hint to a
-    /// fallback and did not die, so only handoff can bring the write to the dead node.
+    /// fallback and did not die, so only handoff can bring the write to that node.
     hinted: BTreeSet<usize>,
 }
 
@@ -159,7 +159,7 @@ async fn wait_for_hints(cluster: &Cluster, run: &Run, client: &Client, victim: u
     cluster.wait_noticed_dead(victim).await;
     run.phase.fetch_add(1, Ordering::SeqCst);
     let target = cluster.id_of(client, victim);
-    // Count from the current number, because writes that timed out on the dead node have already left hints.
+    // Add to the current number of hints, because writes that timed out on the dead node have already left hints.
     let enough = cluster.hints_for(target).await + MIN_HINTS;
     eventually("the fallbacks hold hints", || async {
         let held = cluster.hints_for(target).await;

@@ -78,7 +78,7 @@ fn clients_on_both_sides_of_a_partition_complete_fewer_strict_requests() {
     let report: Value = serde_json::from_slice(&fs::read(report_dir.join("report.json")).unwrap()).unwrap();
     let reads = list(&report["seconds"]).iter().map(|second| second["reads"].as_u64().unwrap());
     let possible = list(&report["forecasts"]).iter().map(|forecast| forecast["reads"].as_u64().unwrap());
-    // Forecasts are per thousand. With two nodes cut off from three, little more than half of all reads are possible.
+    // Forecasts are in thousandths. With two nodes cut off from three, little more than half of all reads are possible.
     let (partitioned, healthy): (Vec<_>, Vec<_>) = reads.zip(possible).partition(|(_, possible)| *possible < 700);
     let mean =
         |seconds: &[(u64, u64)]| seconds.iter().map(|(reads, _)| *reads as f64).sum::<f64>() / seconds.len() as f64;
@@ -212,7 +212,7 @@ async fn an_interrupted_experiment_resumes_the_paused_nodes_of_an_existing_clust
     for signal in [Signal::INT, Signal::TERM] {
         let mut command = starling.command(&[&run[..], &["-o", "json"]].concat());
         let experiment = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        // The verdict needs one complete fault, so the test interrupts the second pause.
+        // The verdict needs one complete fault, so the test interrupts the run during the second pause.
         for wants_pause in [true, false, true] {
             eventually("a node is paused or resumed", || async {
                 let processes = processes();

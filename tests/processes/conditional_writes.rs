@@ -150,7 +150,7 @@ async fn an_overloaded_first_primary_is_not_bypassed() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.patient_client().await;
     let first = cluster.primaries(&client, "names", "alice")[0];
-    // With this limit, the first primary rejects the write below as overload.
+    // With the limit that is set here, the first primary is overloaded and rejects the write below.
     cluster.stop(first);
     cluster.set_flags(&["--max-request-bytes", "1KiB", "--max-value-size", "1000B"]);
     cluster.restart(first).await;

@@ -108,7 +108,7 @@ async fn an_old_copy_of_a_directory_counts_in_no_quorum_and_is_rebuilt() {
 }
 
 /// The old copy was started once without its peers. So the run counter of its next start is higher than the counter
-/// that they know.
+/// that the peers know.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_is_detected_even_after_a_start_without_its_peers() {
     let RecordedCluster { mut cluster, client, recorder, carts } = RecordedCluster::of(Cluster::start(3).await).await;
@@ -129,7 +129,7 @@ async fn an_old_copy_is_detected_even_after_a_start_without_its_peers() {
     recorder.judge(&mut cluster, &[StaleRead, AcknowledgedWriteLost, Resurrected, ReplicasDiffer]).await;
 }
 
-/// All peers that the old copy knows have left. It has to ask the members that have joined since.
+/// All peers that the old copy knows have left. The node has to ask the members that have joined since.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_is_rebuilt_although_all_peers_that_it_knows_have_left() {
     let RecordedCluster { mut cluster, recorder, carts, .. } =

@@ -126,7 +126,7 @@ async fn after_a_forced_removal_the_survivors_serve_all_data_that_any_of_them_ha
     })
     .await;
 
-    // A removed node that comes back is refused, and says what to do.
+    // A removed node that comes back is refused, and its error says what to do.
     cluster.launch(3);
     let reason = cluster.wait_excluded(3).await;
     assert!(reason.contains("was removed") && reason.contains("empty data directory"), "{reason}");

@@ -13,7 +13,7 @@ const DISK: usize = 72 * MIB;
 const ROOM: usize = 52 * MIB;
 const FLAGS: [&str; 6] = ["--disk-reserve", "20MiB", "--write-buffer", "512KiB", "--expiry-margin", "1s"];
 const VALUE: usize = 128 << 10;
-/// The number of values that must fit on a disk, allowing for RocksDB's other files. A refusal before that number only
+/// The number of values that must fit on a disk, allowing for RocksDB's other files. A refusal with fewer values only
 /// means that compactions are behind.
 const MIN_VALUES: usize = (ROOM - 12 * MIB) / VALUE;
 

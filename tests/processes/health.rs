@@ -217,7 +217,7 @@ async fn a_certificate_warns_then_fails_the_doctor_then_takes_its_node_out_of_se
     let renew = || cluster.certs().renew("node-n1", Duration::from_secs(3)).unwrap();
     renew();
     eventually("the certificate has expired", || async {
-        // A slow node may load the certificate only after its three seconds, and then refuses the file. Renew it again.
+        // The certificate lasts three seconds. A slow node may load it too late and refuse it, so renew it again.
         if get("/metrics").await.text().contains("problem=\"certificate_files_unusable\"} 1") {
             renew();
         }

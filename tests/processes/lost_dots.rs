@@ -1,4 +1,4 @@
-//! A coordinator sends a write during its own sync, and may die before the end of that sync.
+//! A coordinator replicates a write while its own sync is still running, and may die before that sync ends.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use starling_tests::{Cluster, eventually, level, put_request, texts};
 async fn a_coordinator_that_is_killed_during_its_sync_keeps_its_directory_and_mints_no_dot_twice() {
     let mut cluster = Cluster::start_with_flags(3, &["--chaos"]).await;
     let directory = cluster.status(1).await.unwrap().run.directory;
-    // After the restart, `alice` gets a new write before the lost write comes back from a peer, and `bob` gets it
-    // afterwards.
+    // After the restart, `alice` gets a new write before the lost write comes back from a peer, and `bob` gets a new
+    // write afterwards.
     for (key, is_written_first) in [("alice", true), ("bob", false)] {
         let put =
             |value, request| PutRequest { w: level("all"), ..put_request("carts", key, value, RequestId(request)) };

@@ -28,7 +28,7 @@ async fn requests_meet_their_latency_bound_while_a_replica_is_paused() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client().await;
     let recorder = Recorder::default();
-    // The paused node is the first, second and third primary of these keys.
+    // One key for each position of the paused node: first, second and third primary.
     let of_place = |place: usize| {
         let mut keys = (0..).map(|number| format!("k{number}"));
         keys.find(|key| cluster.primaries(&client, "carts", key)[place] == PAUSED).unwrap()

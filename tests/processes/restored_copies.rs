@@ -36,7 +36,7 @@ async fn restore_copies_of(mut cluster: Cluster) -> Cluster {
     let mut kept = Vec::new();
     for index in 1..=NODES {
         saved.push(save_directory(&mut cluster, index).await);
-        // A key is certain to be in the backup only if one of its primaries is copied after this write.
+        // A key is certain to be in the backup only if one of its primaries is backed up after this write.
         for n in 0..5 {
             let key = format!("after {index}, {n}");
             carts.put(key.clone(), "pears").w(level("all")).pw(level("all")).await.unwrap();

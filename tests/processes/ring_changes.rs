@@ -92,7 +92,7 @@ async fn a_client_learns_a_new_layout_without_a_failed_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joining_node_that_crashes_repeatedly_resumes_its_copy() {
     const BYTES: usize = 2048;
-    // The handoff rate is so low that only about 0.5 MiB is copied while a killed node restarts.
+    // The handoff rate is so low that only about 0.5 MiB is copied in the time that a killed node takes to restart.
     let (keys, kills) = short_or_soak((1500, 3), (20_000, 20));
     let mut cluster = Cluster::start_with_spares_and_flags(3, 4, &["--handoff-rate", "512KiB"]).await;
     let client = cluster.client().await;

@@ -88,7 +88,7 @@ impl Load {
     }
 }
 
-/// A random number below this one.
+/// A random number that is less than `below`.
 fn random(below: usize) -> usize {
     usize::try_from(RandomState::new().hash_one(below) % below as u64).unwrap()
 }

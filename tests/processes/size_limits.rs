@@ -12,7 +12,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start_with(nodes: usize, flags: &[&str]) -> (Cluster, Client) {
     let cluster = Cluster::start_with_flags(nodes, flags).await;
-    // With shorter timeouts, the client would retry at another node, which could refuse the retry because of the first attempt.
+    // With shorter timeouts, the client would retry at another node, which could refuse the retry because the first
+    // attempt already counts towards the limit.
     let options = ClientOptions { timeout: TIMEOUT, patience: TIMEOUT };
     let client = Client::connect_with(cluster.addresses(), options).await.unwrap();
     (cluster, client)

@@ -285,7 +285,7 @@ async fn get_at(node: DirectClient, get: GetRequest) -> Result<Result<GetReply, 
     node.try_get(get).await
 }
 
-/// Two builds form one cluster until the last node is replaced.
+/// Checks that the two builds form one cluster until the last node is replaced.
 async fn check_mixed_builds(cluster: &Cluster, replaced: usize) {
     let status = Starling::of(cluster).json(0, &["cluster", "status"]);
     let mut builds: Vec<&serde_json::Value> = list(&status["nodes"]).iter().map(|node| &node["build"]).collect();

@@ -10,7 +10,7 @@ use crate::findings::NOTICED;
 use crate::names::natural;
 use crate::units::age;
 
-/// A node that serves, and that another one does not see by gossip.
+/// A serving node that another node does not see by gossip.
 struct Unseen<'a> {
     node: &'a NodeStatus,
     by: &'a NodeStatus,
@@ -55,7 +55,7 @@ pub fn unseen_nodes(probes: &[NodeProbe]) -> Vec<Problem> {
     not_seen_yet(&unseen).into_iter().chain(problems).collect()
 }
 
-/// Nodes that have just started, and nodes that they have not found yet.
+/// The problem for nodes that have just started, and so do not see others or are not seen yet.
 fn not_seen_yet(unseen: &[Unseen]) -> Option<Problem> {
     let by_new_nodes = unseen.iter().filter(|unseen| unseen.why == WhyUnseen::ObserverStarted);
     let by_new_nodes = grouped(by_new_nodes.map(|unseen| (unseen.by, unseen.node)))
@@ -87,7 +87,7 @@ fn grouped_by_node<'a>(unseen: &[Unseen<'a>], why: WhyUnseen) -> Vec<(&'a NodeSt
     grouped(unseen.iter().filter(|unseen| unseen.why == why).map(|unseen| (unseen.node, unseen.by)))
 }
 
-/// Groups pairs by their first node, with the names of the second ones.
+/// Groups pairs of nodes by the first node. Each group has the names of the second nodes.
 fn grouped<'a>(pairs: impl Iterator<Item = (&'a NodeStatus, &'a NodeStatus)>) -> Vec<(&'a NodeStatus, String)> {
     let mut groups: BTreeMap<_, (&NodeStatus, Vec<&str>)> = BTreeMap::new();
     for (first, second) in pairs {

@@ -25,7 +25,8 @@ pub fn clocks(probes: &[NodeProbe]) -> Vec<Problem> {
             )),
         }
     };
-    // Only the node knows its `max_clock_drift`, so its own finding replaces this one.
+    // Skip nodes that report their own clock skew. Their finding is better, because only they know their
+    // `max_clock_drift`.
     let others = probes.iter().filter(|probe| !probe.reports("clock_skew"));
     others.filter_map(|probe| problem(probe.answer.as_ref().ok()?)).collect()
 }

@@ -1,6 +1,7 @@
 //! The diagnosis of a cluster, for `starling doctor`, `/v1/doctor` and the dashboard.
 //!
-//! `probe.rs` asks each node. [`diagnose`] then lists the checks, which need no connection and have a file for each subject.
+//! `probe.rs` asks each node. [`diagnose`] then runs the checks on the answers, without any connection. Each subject
+//! has its own file.
 
 #[cfg(test)]
 mod examples;
@@ -68,7 +69,7 @@ pub struct Examination {
     probes: Vec<NodeProbe>,
     /// The nodes of other clusters that gossip knows.
     strangers: Vec<PeerView>,
-    /// Running nodes that have lost their place to another directory.
+    /// Running nodes whose place as a member was taken by another data directory.
     displaced: Vec<PeerView>,
     layout: Option<Layout>,
     names: Names,
@@ -145,7 +146,7 @@ impl Problem {
     }
 }
 
-/// Runs the checks. Each has a name, its problems, and the finding for the case that it has none.
+/// Runs the checks. Each check has a name, a list of problems, and a finding to show if that list is empty.
 fn diagnose(examination: &Examination) -> Vec<Finding> {
     let (Examination { probes, names, now, .. }, layout) = (examination, examination.layout.as_ref());
     let all_answer = format!("{}, and all members answer", plural(probes.len(), "node"));

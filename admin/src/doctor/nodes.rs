@@ -11,7 +11,7 @@ pub fn unanswering_nodes(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<P
     taken_addresses(probes).into_iter().chain(silent_members(probes, layout)).collect()
 }
 
-/// Nodes that run, but another node answers at the address that they advertise.
+/// Running nodes whose advertised address leads to another node.
 fn taken_addresses(probes: &[NodeProbe]) -> Vec<Problem> {
     let problem = |probe: &NodeProbe| {
         let (PeerView { name, address, .. }, other) = (&probe.peer, probe.answer.as_ref().err()?);

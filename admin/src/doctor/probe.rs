@@ -43,7 +43,8 @@ pub enum LocalProcess {
 }
 
 impl NodeProbe {
-    /// The calls share one connection, because a node that serves `/v1/doctor` takes it from the slots for peers.
+    /// The calls share one connection, because each connection from a node that serves `/v1/doctor` uses up one of the
+    /// slots for peers.
     pub async fn ask(peer: &PeerView, ids: &ClusterIds) -> NodeProbe {
         let control = match connect(&peer.address).await {
             Ok(control) => control,

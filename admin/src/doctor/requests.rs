@@ -11,10 +11,10 @@ use crate::findings::NOTICED;
 use crate::names::natural;
 use crate::units::count;
 
-/// Fewer unanswered requests are normal: a connection broke, or a node stood still for a moment.
+/// Fewer unanswered requests than this are normal: a connection broke, or a node paused for a moment.
 const LEAST_UNANSWERED: u64 = 10;
 
-/// A node that answers too few requests of another one.
+/// A node that answers too few of another node's requests.
 struct Complaint<'a> {
     about: &'a NodeStatus,
     by: &'a NodeStatus,

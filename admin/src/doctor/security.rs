@@ -23,7 +23,7 @@ pub fn security_problems(probes: &[NodeProbe], now: WallTime) -> Vec<Problem> {
     });
     let statuses = statuses(probes);
     let open = open_nodes(&statuses).into_iter().map(|finding| Problem::warning(finding, ADVICE));
-    // A node that reports its own problems includes those of its certificates.
+    // Check only the nodes that do not report their own problems. The others report certificate problems themselves.
     let unreported = statuses.iter().filter(|status| status.problems().is_none());
     let certificates = unreported.flat_map(|status| {
         let unusable = failed_reload(status).map(|finding| Problem::failed(finding, ADVICE));

@@ -118,7 +118,7 @@ fn without_option(members: &[&NodeName]) -> String {
     format!("`{}`", options.join(" "))
 }
 
-/// The member that has the name of an excluded node without a cluster, if that member serves.
+/// If an excluded node belongs to no cluster: the serving member that has the same name.
 fn owner_of_name<'a>(excluded: &NodeStatus, probes: &'a [NodeProbe], layout: Option<&Layout>) -> Option<&'a PeerView> {
     let member = layout?.member_named(&excluded.name).filter(|_| excluded.cluster.is_none())?.node;
     let owner = probes.iter().find(|probe| probe.peer.node == member && probe.serves());

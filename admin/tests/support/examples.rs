@@ -1,4 +1,4 @@
-//! Answers of an imagined cluster, for the unit tests of `admin` and `cli`. Both include this file as a module.
+//! Answers of an imagined cluster, for the unit tests of `admin` and `cli`. Both crates include this file as a module.
 #![allow(dead_code, reason = "each of the two crates uses a part of it")]
 
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ pub fn moves(number: u64, standing: NodeStanding, transfers: Transfers) -> PeerM
     (peer(number, true), Some(moves))
 }
 
-/// It has lost its disk, and one of two sources does not answer.
+/// A node that has lost its disk. One of its two sources does not answer.
 fn rebuilding(number: u64) -> PeerMoves {
     let left = [(NodeId(1), 3), (NodeId(2), 8)].into();
     let stalled = [(NodeId(2), "could not be reached".to_owned())].into();

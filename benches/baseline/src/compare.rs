@@ -144,7 +144,8 @@ impl Systems {
         Ok(runs)
     }
 
-    /// Measures one case on Starling, on the bare cluster, and on the baseline for the operation's essential step.
+    /// Measures one case on Starling, on the bare cluster, and on the operation's baseline (tarpc echo or group
+    /// commit).
     async fn take_turns(&self, case: Case, args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
         let mut runs = vec![run(&self.starling, case, args).await?, run(&self.bare, case, args).await?];
         if case.operation == Operation::Get {

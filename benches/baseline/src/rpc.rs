@@ -56,8 +56,8 @@ pub(crate) fn wire<Item: DeserializeOwned, SinkItem: Serialize>(stream: TcpStrea
     Transport::from((stream, Bincode::default()))
 }
 
-/// Accepts connections until the process ends. `respond` makes the answers to the requests of a connection. The load is
-/// bounded, because a client keeps at most 1,000 requests in flight, the default of tarpc.
+/// Accepts connections until the process ends. `respond` answers the requests of a connection. The load is bounded,
+/// because a client keeps at most 1,000 requests in flight, the default of tarpc.
 pub(crate) async fn serve<R, F>(listen: SocketAddr, respond: impl Fn(TcpStream) -> R) -> anyhow::Result<()>
 where
     R: Stream<Item = F> + Send + 'static,

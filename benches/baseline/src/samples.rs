@@ -45,7 +45,7 @@ impl Sample {
     }
 }
 
-/// A table with the medians for each operation and condition. The ratio is that of the first column to its value under
+/// A table with the medians for each operation and condition. The ratio compares the first column with its value under
 /// the first condition.
 pub fn table(title: &str, [compared, second, third]: [Column; 3], samples: &[Sample]) -> String {
     let mut rows = vec![["", "", compared.0, "ratio", second.0, third.0, "errors"].map(str::to_owned).to_vec()];

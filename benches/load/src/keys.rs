@@ -88,7 +88,7 @@ impl KeySpace {
     /// Draws a popularity rank. Rank 0 is the most popular.
     fn rank(&self, rng: &mut SmallRng) -> u64 {
         let from_one: f64 = rng.sample(self.popularity);
-        // Rounding could exceed the number of keys.
+        // Clamp the rank, because rounding could push it past the last key.
         (from_one as u64 - 1).min(self.initial - 1)
     }
 
@@ -98,8 +98,8 @@ impl KeySpace {
         (u128::from(rank) * u128::from(self.scatter_step) % u128::from(self.initial)) as u64
     }
 
-    /// The key of a rank in order of age: first the key inserted last, then the newest keys of the other clients, then
-    /// the second newest key of each client, and so on.
+    /// The key with this rank, from newest to oldest: first the key inserted last, then the newest keys of the other
+    /// clients, then the second newest key of each client, and so on.
     fn by_age(&self, rank: u64) -> u64 {
         let clients = self.clients();
         let client = (self.last_inserted.load(Ordering::Relaxed) % clients + clients - rank % clients) % clients;
@@ -108,8 +108,8 @@ impl KeySpace {
     }
 }
 
-/// A step length that visits every key exactly once. It is near the golden ratio of `keys`, which spreads any run of
-/// consecutive steps evenly.
+/// A step length that visits every key exactly once. It is near `keys` divided by the golden ratio, which spreads any
+/// run of consecutive steps evenly.
 fn scatter_step(keys: u64) -> u64 {
     let golden = (keys as f64 * 0.618) as u64;
     (golden.max(1)..=keys + 1)

@@ -53,7 +53,7 @@ pub struct Start {
 }
 
 impl Schedule {
-    /// Starts now.
+    /// The schedule starts now.
     pub fn new(pace: Pace, warm_up: Duration, duration: Duration) -> Schedule {
         let start = Instant::now();
         let warmed_up = start + warm_up;
@@ -62,7 +62,7 @@ impl Schedule {
 
     /// Waits until a free client has to start its next operation. Returns `None` at the end of the run.
     pub async fn next(&self) -> Option<Start> {
-        // A store that answers without waiting would keep other tasks from running.
+        // Yield now and then, because a store that answers without waiting would keep other tasks from running.
         coop::consume_budget().await;
         let due = match self.pace {
             Pace::Closed => Instant::now(),

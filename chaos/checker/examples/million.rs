@@ -108,8 +108,8 @@ impl Key {
         acknowledged(Change::Put { value, context: None }, None)
     }
 
-    /// With stubborn values, writers use only contexts of writes, because the context of a read would cover the
-    /// stubborn values.
+    /// If there are stubborn (never superseded) values, writers use only contexts that writes returned, because the
+    /// context of a read would cover the stubborn values.
     fn write(&mut self, key: usize, value: ValueId, age: usize, is_unknown: bool) -> OperationKind {
         let used = self.contexts.get(age).or(self.contexts.back()).copied();
         self.counter += 1;

@@ -50,7 +50,8 @@ impl HistoryNumbers {
     }
 
     /// A short name for a history, because the full ids have 33 digits and are hard to compare. It consists of the
-    /// directory's name, if known, and the first four digits of the birth, which tell a key's few histories apart.
+    /// directory's name, if known, and the first four digits of the history's id (`birth`). These are enough to tell a
+    /// key's few histories apart.
     fn new_name(&self, history: &History, otherwise: &dyn fmt::Display) -> String {
         match self.directories.get(&history.directory) {
             Some(directory) => format!("{directory}/{:04x}", history.birth.0 >> 48),

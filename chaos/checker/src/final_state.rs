@@ -109,8 +109,8 @@ impl FinalState {
         periods.into_values().collect()
     }
 
-    /// Counts the key's primaries that stored an operation, were then rolled back to before it, and still answer reads.
-    /// An empty `stored_by` means that it is unknown which nodes stored the operation.
+    /// Counts the key's primaries that stored an operation, were then rolled back to an earlier time, and still answer
+    /// reads. An empty `stored_by` means that it is unknown which nodes stored the operation.
     pub(crate) fn rolled_back(&self, span: Span, stored_by: &[NodeId], replicas: &[Replica]) -> u8 {
         let is_rolled_back =
             |lost: &&LostDisk| matches!(lost.fate, DiskFate::RolledBack(_)) && lost.may_have_lost(span);
@@ -121,8 +121,8 @@ impl FinalState {
         u8::try_from(count).unwrap_or(u8::MAX)
     }
 
-    /// Whether so many disks were lost that the write is no longer promised to survive. That is the case after losing
-    /// `enough` of the disks that acknowledged the write. It is also the case after losing all primaries of the key,
+    /// Whether so many disks were lost that the write is no longer promised to survive. That is the case if `enough` of
+    /// the disks that acknowledged the write were lost. It is also the case if all primaries of the key were lost,
     /// because fallbacks hand their copies over to the primaries.
     pub(crate) fn lost_with_disks(
         &self,

@@ -156,9 +156,9 @@ impl<'a> KeyIndex<'a> {
         }
     }
 
-    /// Whether a retried write may reappear after it was superseded. A key recognises a late attempt only until
-    /// [`RING_SIZE`] other attempts were superseded. Clients cannot see which attempts were superseded, so this counts
-    /// all other attempts on the key.
+    /// Whether a retried write may reappear after it was superseded. A key remembers only the last [`RING_SIZE`]
+    /// superseded attempts, so it may not recognise a late one. Clients cannot see which attempts were superseded, so
+    /// this counts all other attempts on the key.
     pub fn may_come_back(&self, write: WriteIndex) -> bool {
         let attempts = u64::from(self.writes[write].write.attempts);
         attempts > 1 && self.attempts - attempts >= RING_SIZE as u64
@@ -201,7 +201,8 @@ impl<'a> KeyIndex<'a> {
         read.read.waits_for_repair && strictness.is_met_by(surviving) && !lost()
     }
 
-    /// The quorum without the primaries that were rolled back to a time before the operation and still answer.
+    /// The quorum, reduced by one for each primary that was rolled back to a time before the operation and still
+    /// answers.
     fn surviving_quorum(&self, quorum: RequestedQuorum, entry: &Entry, stored_by: &[NodeId]) -> RequestedQuorum {
         let rolled_back = self.end.rolled_back(entry.span(), stored_by, self.replicas);
         RequestedQuorum { primaries: quorum.primaries.saturating_sub(rolled_back), ..quorum }

@@ -40,8 +40,8 @@ fn merge((first, earlier): (Operation, Write), (last, later): (Operation, Write)
     (operation, Write { change, attempts, ..decisive })
 }
 
-/// Whether the later attempt's outcome becomes the outcome of the whole write. One acknowledgement is enough. A failed
-/// attempt does not override an earlier attempt that may have been applied.
+/// Whether the later attempt's outcome becomes the outcome of the whole write. One acknowledged attempt makes the write
+/// acknowledged. A failed attempt does not override an earlier attempt that may have been applied.
 fn decides(later: &WriteOutcome, earlier: &WriteOutcome) -> bool {
     match later {
         WriteOutcome::Acknowledged(_) => true,

@@ -127,7 +127,7 @@ impl Write {
         Write { condition: Some(Condition::Unchanged), ..self.context(context) }
     }
 
-    /// The level of the read that a conditional write or a delete without a context starts with.
+    /// The level of the initial read of a conditional write, or of a delete without a context.
     pub fn r(mut self, r: Level) -> Write {
         self.r = r;
         self

@@ -45,7 +45,7 @@ impl RecoveryCheck {
             (key, is_complete)
         });
         let checked: Vec<(ObjectKey, bool)> = stream::iter(checks).buffer_unordered(PARALLEL_KEYS).collect().await;
-        // A new layout has other primaries, so this round proves nothing.
+        // If the layout has changed, the primaries may have changed too, so this round proves nothing.
         let is_same_layout = client.layout().version() == version;
         let still_open = checked.into_iter().filter(|(_, is_complete)| !(is_same_layout && *is_complete));
         self.open = still_open.map(|(key, _)| key).collect();

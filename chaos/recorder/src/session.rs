@@ -201,9 +201,9 @@ impl PendingWrite {
     }
 
     /// Sets `attempts` to 1 only if the write was certainly applied once: the client made one attempt, and the node
-    /// that it asked was the coordinator itself. Any other node forwards the write, and may try several primaries if
-    /// they are silent. A primary also forwards the write if it is rebuilding, or if the write is conditional and it is
-    /// not the first primary.
+    /// that it asked was the coordinator itself. A node that does not coordinate the write forwards it, and may try
+    /// several primaries if they are silent. A primary also forwards the write if it is rebuilding, or if the write is
+    /// conditional and it is not the first primary.
     ///
     /// The answer says whether the coordinator was a primary; the client's layout may be outdated.
     fn set_attempts(&mut self, attempts: u32, via: &str, replicas: &[ReplicaReport]) {

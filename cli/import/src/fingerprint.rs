@@ -1,8 +1,8 @@
 //! Recognises the input of an earlier run by its size and a hash of its content.
 //!
-//! During a run, only the modification time, the size, and a hash of the first and last megabyte are compared, because
-//! reading a large file again can take minutes. Between two runs the modification time may differ, because the file may
-//! be a copy.
+//! During a run, a change is detected cheaply: only the modification time, the size, and a hash of the first and last
+//! megabyte are compared, because reading a large file again can take minutes. Between two runs the modification time
+//! may differ, because the file may be a copy.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -55,7 +55,7 @@ impl Fingerprint {
         Ok(Fingerprint { path, size, hash, stamp: Some(stamp) })
     }
 
-    /// Whether it is the same file or a copy of it.
+    /// Whether `other` is the same file or a copy of it.
     pub fn has_content_of(&self, other: &Fingerprint) -> bool {
         (self.size, &self.hash) == (other.size, &other.hash)
     }
@@ -73,7 +73,7 @@ impl Fingerprint {
     }
 }
 
-/// The size and the stamp of an input at one moment.
+/// The size of an input and its `Stamp`, taken at one moment.
 pub struct Snapshot {
     size: u64,
     stamp: Stamp,
@@ -117,7 +117,7 @@ mod tests {
         Fingerprint::new(&input, snapshot, Scan::of(&input, None).unwrap().hash).unwrap()
     }
 
-    /// Writes a file that was last changed at a fixed moment.
+    /// Writes a file with a fixed modification time.
     fn write(path: &Path, content: &[u8]) {
         fs::write(path, content).unwrap();
         File::options().write(true).open(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();

@@ -1,4 +1,4 @@
-//! Detects how the records of a file are written, from its text and its name.
+//! Detects the format of a file from its text and its name.
 
 use serde::de::IgnoredAny;
 
@@ -69,8 +69,8 @@ pub fn find(excerpt: &Excerpt, options: ReadOptions) -> Result<Form, ImportError
     Ok(form)
 }
 
-/// Many programs save HTML or XML under the name of a workbook. Column names may also begin with `<`, so only known
-/// tags count.
+/// Many programs save HTML or XML with the file extension of a spreadsheet. Column names may also begin with `<`, so
+/// only known tags count.
 fn is_markup(start: &str) -> bool {
     let first: String = start.trim_start().chars().take(9).collect();
     ["<?xml", "<!doctype", "<!--", "<html", "<table"].iter().any(|tag| first.to_ascii_lowercase().starts_with(tag))
@@ -138,7 +138,7 @@ fn has_more_behind_object(text: &str) -> bool {
     matches!(values.next(), Some(Ok(_))) && first[values.byte_offset()..].trim_start().starts_with([',', '{'])
 }
 
-/// The key in the last row of a CSV file if that row is a total, which spreadsheets have below their records.
+/// The key in the last row of a CSV file, if that row is the total that spreadsheets put below their records.
 pub fn total(excerpt: &Excerpt, form: &Form) -> Option<String> {
     let Form::Rows(table) = form else { return None };
     let end = String::from_utf8_lossy(&excerpt.end);

@@ -1,4 +1,4 @@
-//! What the user says about a file. Everything that is not given is detected.
+//! The user's options for reading a file. Options that are not given are detected.
 
 use encoding_rs::Encoding;
 

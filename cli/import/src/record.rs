@@ -41,7 +41,7 @@ pub enum Expiry {
     At(WallTime),
 }
 
-/// What the reader of a format returns: the first line of a record, its end in bytes, and its content.
+/// What the reader of a format returns: the line on which a record begins, the byte offset of its end, and its content.
 pub type Found = (u64, u64, Result<Content, String>);
 
 pub fn checked_key(key: impl Into<Bytes>) -> Result<Bytes, String> {

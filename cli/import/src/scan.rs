@@ -32,7 +32,7 @@ pub struct Scan {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Excerpt {
     pub start: String,
-    /// `start` is the whole input.
+    /// Whether `start` holds the whole input.
     pub is_whole: bool,
     pub end: Vec<u8>,
 }

@@ -40,13 +40,13 @@ pub fn encoding_of(start: &[u8], named: Option<&'static Encoding>) -> Result<&'s
     match start {
         [1..=255, 0, 1..=255, 0, ..] => Ok(UTF_16LE),
         [0, 1..=255, 0, 1..=255, ..] => Ok(UTF_16BE),
-        // Text in UTF-8 may contain single zeros. Binary data is hardly ever valid UTF-8.
+        // Text in UTF-8 may contain occasional zero bytes. Binary data is hardly ever valid UTF-8.
         _ if start.contains(&0) && !has_only_utf8(start) => Err(NotText::Binary),
         _ => Ok(UTF_8),
     }
 }
 
-/// The last character may be cut.
+/// Whether the bytes are valid UTF-8, except that the last character may be cut off.
 fn has_only_utf8(start: &[u8]) -> bool {
     str::from_utf8(start).map_or_else(|error| error.error_len().is_none(), |_| true)
 }

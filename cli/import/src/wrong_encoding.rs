@@ -40,7 +40,7 @@ pub fn misnamed(input: &Input, named: &'static Encoding) -> ImportError {
     )
 }
 
-/// Finds a C1 control character. Real text never contains these characters, so the byte is a letter of another
+/// Finds a C1 control character. Real text never contains these characters, so such a byte must be a letter in another
 /// encoding.
 pub fn unassigned(text: &[u8], encoding: &'static Encoding) -> Option<usize> {
     let is_control = |pair: &[u8]| pair[0] == 0xc2 && (0x80..0xa0).contains(&pair[1]);

@@ -12,8 +12,8 @@ const VARIABLE: &str = "STARLING_NODE_BIN";
 /// The `starling-node` to run: `explicit`, else `$STARLING_NODE_BIN`, else the one in this binary's directory or its
 /// parent (where cargo puts it for tests), else the first in `$PATH`.
 ///
-/// If `explicit` or the variable names a file that cannot run, this fails rather than choose another one. Tests use the
-/// binary of the last build, so build it before you run them.
+/// If `explicit` or the variable names a file that cannot run, the search fails and tries no other place. Tests use the
+/// binary of the last build, so build `starling-node` before you run them.
 ///
 /// # Errors
 /// [`LocalError::NoBinary`] lists the places that were searched.

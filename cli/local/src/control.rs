@@ -161,8 +161,8 @@ impl LocalCluster {
     }
 
     /// Records that the nodes are being stopped on purpose. Call this before the signal: if this process dies in
-    /// between, the next command still reports a stopped node and not a crash. A write error is ignored here, so that
-    /// nodes can be stopped on a full disk; `finish` reports the error.
+    /// between, the next command still reports a stopped node and not a crash. An error in writing `cluster.toml` is
+    /// ignored here, so that nodes can be stopped on a full disk; `finish` reports the error.
     fn note_stop_requested<'a>(&mut self, names: impl IntoIterator<Item = &'a NodeName>) {
         for name in names {
             if let Some(started) = &mut self.view.node_mut(name).process {

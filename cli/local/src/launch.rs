@@ -65,8 +65,8 @@ pub(crate) struct Start<'a> {
     pub node: &'a Node,
     /// Addresses of all nodes, separated by commas.
     pub seeds: String,
-    /// The node's working directory. Core dumps go there, and the node does not keep the caller's directory from being
-    /// unmounted.
+    /// The node's working directory. Core dumps go there, and the caller's directory can be unmounted while the node
+    /// runs.
     pub folder: &'a Path,
     pub data_dir: &'a Path,
     /// `None` if the cluster runs without TLS.
@@ -91,7 +91,8 @@ impl Start<'_> {
         if !launch.args.iter().any(|arg| arg == "--seeds") {
             command.args(["--seeds", &self.seeds]);
         }
-        // Pass these flags even to a build that does not know them: it must fail, and not run without TLS.
+        // Pass these flags even to a build that does not know them: such a build must fail instead of running without
+        // TLS.
         if let Some(dir) = &self.certs_dir {
             command.args(["--tls", "require", "--certs-dir"]).arg(dir);
         }
@@ -115,8 +116,8 @@ impl Start<'_> {
     }
 }
 
-/// Detaches the node from this process and puts it into its own session. A process group would also protect it from ctrl-C,
-/// but when the parent ends, the kernel sends SIGHUP to a group that has a paused member.
+/// Detaches the node from this process and puts it into its own session. A process group would also protect it from
+/// ctrl-C, but the kernel sends SIGHUP to an orphaned process group that has a paused member.
 fn detach(command: &mut Command, lifetime: Lifetime) {
     let prepare = move || {
         close_inherited_descriptors_on_exec();
@@ -132,7 +133,8 @@ fn detach(command: &mut Command, lifetime: Lifetime) {
 }
 
 /// Keeps the node from inheriting a pipe or a lock of a calling script. Otherwise the pipe's reader would never see
-/// EOF, and the lock would never be released. Linux before 5.11 lacks the flag, so there the descriptors stay open.
+/// EOF, and the lock would never be released. Linux before 5.11 lacks `CLOSE_RANGE_CLOEXEC`, so there the descriptors
+/// stay open.
 fn close_inherited_descriptors_on_exec() {
     let (first, last) = (3, libc::c_uint::MAX);
     // SAFETY: only marks descriptors to be closed by the `exec` that follows in this process.

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// A larger log is renamed to `log.1` at the next start of its node and replaces the former `log.1`. Without a restart it
-/// grows without limit.
+/// A log above this size is renamed to `log.1` when its node next starts, which replaces the former `log.1`. While the
+/// node runs, its log grows without limit.
 const ROTATE_ABOVE_BYTES: u64 = 16 << 20;
 /// [`tail`] reads at most this much.
 const TAIL_BYTES: u64 = 1 << 20;

@@ -70,7 +70,7 @@ pub(crate) fn require_free(addresses: Vec<SocketAddr>) -> Result<(), LocalError>
     on_forker(move || addresses.into_iter().try_for_each(probe))
 }
 
-/// Where a node is to listen for HTTP. If its usual port is taken, the system chooses one, so that the node still starts.
+/// The HTTP address for a node. If the usual port is taken, the OS chooses a free port, so that the node still starts.
 pub(crate) fn http_address_for(node: SocketAddr) -> SocketAddr {
     let usual = node.port().checked_add(HTTP_PORT_OFFSET);
     let port = on_forker(move || usual.filter(|port| TcpListener::bind((node.ip(), *port)).is_ok()));

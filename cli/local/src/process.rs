@@ -101,7 +101,8 @@ impl Process {
         Ok(has_threads)
     }
 
-    /// Waits until the process is paused, or runs if `paused` is false. Returns false if it ends or `limit` passes first.
+    /// Waits until the process is paused or, if `paused` is false, until it runs. Returns false if the process ends or
+    /// `limit` passes first.
     pub fn wait_paused(&self, paused: bool, limit: Duration) -> io::Result<bool> {
         let deadline = deadline_after(limit);
         while self.is_paused()? != paused {
@@ -155,7 +156,7 @@ impl Stat {
         let (_, after_name) = line.rsplit_once(')')?;
         let mut fields = after_name.split_whitespace();
         let state = fields.next()?.chars().next()?;
-        // Field 3 is read; skip 18 more to reach field 22.
+        // Field 3 has been read. Skip 18 fields to reach field 22.
         let start_ticks = fields.nth(18)?.parse().ok()?;
         Some(Stat { state, start_ticks })
     }

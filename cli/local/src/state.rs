@@ -12,8 +12,8 @@ use crate::error::{LocalError, failed_to};
 use crate::launch::Launch;
 use crate::process::ProcessId;
 
-/// The newest format that this program reads. It is written only for a secure cluster, so that an older program refuses
-/// the file instead of starting the nodes without TLS.
+/// The newest format that this program reads. Only a secure cluster is saved in this format, so that an older program
+/// refuses the file instead of starting the nodes without TLS.
 pub(crate) const FORMAT: u32 = 2;
 const OPEN_FORMAT: u32 = 1;
 const FILE_NAME: &str = "cluster.toml";

@@ -11,7 +11,7 @@ const CONFIG: &str = "STARLING_CONFIG";
 
 pub struct ConfigText {
     pub path: PathBuf,
-    /// For errors: says where the path comes from, if that is not obvious.
+    /// Where the path comes from, for error messages, if that is not obvious.
     origin: String,
     pub text: String,
 }
@@ -42,8 +42,8 @@ impl ConfigText {
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         let ConfigText { path, origin, text } = self;
         toml::from_str(text).map_err(|error| {
-            // The full text of the error quotes the line, which may hold a password by mistake. So only its message is
-            // used.
+            // The full text of the error quotes the line, which may hold a password by mistake. So the quoted line is
+            // left out.
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.map(|before| format!(", line {}", before.matches('\n').count() + 1)).unwrap_or_default();
             Failure::usage(format!("{}{origin}{line}: {}", path.display(), error.message())).hint(

@@ -112,8 +112,8 @@ impl LoginOptions {
 
 /// Reads the table `[login]` of the configuration file, and returns it with the file's path.
 ///
-/// The rest of the file is checked only when the addresses come from it. `starling-node` also reads `STARLING_CONFIG`,
-/// and a command with --node has to work when that variable names a node's file.
+/// The rest of the file is checked only when the node addresses come from it. The reason is that `starling-node` also
+/// reads `STARLING_CONFIG`, and a command with --node has to work even when that variable names a node's file.
 fn read_login(
     config: Option<&Path>,
     variable: impl Fn(&str) -> Option<String>,
@@ -124,13 +124,13 @@ fn read_login(
         login: LoginOptions,
     }
     let text = match ConfigText::read(config, variable) {
-        // The unreadable file may belong to a node, or under `sudo` to another user.
+        // An unreadable file is ignored here: it may belong to a node, or under `sudo` to another user.
         Err(_) if config.is_none() => None,
         read => read?,
     };
     let Some(text) = text.filter(|file| file.text.contains("login")) else { return Ok(None) };
     if text.parse::<toml::Table>()?.get("login").is_some_and(|login| !login.is_table()) {
-        // serde's error would quote the value.
+        // This check comes first, because serde's error would quote the value.
         return Err(Failure::usage(format!("{}: `login` has to be a table, [login]", text.path.display())));
     }
     let OnlyLogin { login } = text.parse()?;

@@ -92,7 +92,7 @@ impl Seeds {
                 addresses: view.addresses().iter().map(ToString::to_string).collect(),
                 source: Source::LocalCluster(view.dir().to_owned()),
             },
-            // `starling local` reports a file that cannot be read.
+            // If `cluster.toml` cannot be read, the default port is used. `starling local` reports the error.
             Err(_) => Seeds { addresses: vec![format!("127.0.0.1:{DEFAULT_BASE_PORT}")], source: Source::Nowhere },
         }
     }

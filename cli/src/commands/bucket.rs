@@ -196,7 +196,7 @@ async fn set(
     Ok((layout, registers, names_of(member).await))
 }
 
-/// Takes the names from the layout log if possible, because the log also names former members and lost disks.
+/// Takes the names of nodes from the layout log if possible, because the log also names former members and lost disks.
 async fn names_of(MemberConnection { control, names, .. }: MemberConnection) -> Names {
     if !may_read_metrics(&control).await {
         return names;

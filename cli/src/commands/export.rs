@@ -2,8 +2,8 @@
 //!
 //! Keys are listed page by page, read concurrently, and written in order. The export goes to `FILE.partial`, which gets
 //! its final name when it is complete and synced. An interrupted export resumes from the partial file, unless that file
-//! is old: a nightly backup must not contain values from the night before. The old data stays in `FILE.partial.old`
-//! until the new export is complete, because it may be the only copy.
+//! is old, because a nightly backup must not contain values from the night before. An old partial file is kept as
+//! `FILE.partial.old` until the new export is complete, because it may be the only copy.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write};
@@ -26,7 +26,7 @@ use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
 
-/// An export holds data that only some users may read.
+/// The file is private, because an export holds data that only some users may read.
 const MODE: u32 = 0o600;
 
 const EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ was read.
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
 starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.";
 
-/// An export that was interrupted longer ago is not continued.
+/// An export that was interrupted longer ago than this is not resumed.
 const RESUME_WITHIN: Duration = Duration::from_hours(1);
 
 /// Write the keys and values of a bucket to a file
@@ -108,7 +108,7 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Exports the keys after the last one in the sink.
+/// Exports the keys that follow the last key already written to the sink.
 async fn export<W: Write>(
     args: &ExportArgs,
     session: &Session,
@@ -194,7 +194,7 @@ impl PartialFile {
         let path = partial_path(named);
         let failed = |error: &io::Error| Failure::io(format_args!("write {}", path.display()), error);
         let mut file = open_locked(&path, named)?;
-        // An export that ended before we got the lock has renamed this file.
+        // Check again: another export may have finished and renamed this file before we got the lock.
         refuse_to_overwrite(named)?;
         let found = file.metadata().map_err(|error| failed(&error))?;
         let is_new = found.len() == 0;
@@ -202,7 +202,7 @@ impl PartialFile {
         let idle = found.modified().ok().and_then(|at| SystemTime::now().duration_since(at).ok()).unwrap_or_default();
         let discarded = Some(idle).filter(|idle| !is_new && !restart && *idle > RESUME_WITHIN);
         if discarded.is_some() {
-            // Without --restart, only an export of the same keys is replaced.
+            // Without --restart, the partial file must be an export of the same keys.
             let reading = file.try_clone().map_err(|error| failed(&error))?;
             let found = Lines::new(reading).header().map_err(|error| cannot_continue(&path, &error))?;
             refuse_other_export(&path, &found, &header)?;

@@ -115,7 +115,7 @@ pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient
     let seeds = log_in(global)?;
     let (control, view) = match network::connect_any(seeds.addresses.clone(), within).await {
         Ok(found) => found,
-        // Authentication works, so only the permission is missing.
+        // If connecting alone succeeds, the credentials are valid and only the permission is missing.
         Err(error) if error.is_denied() && network::connect_first(&seeds.addresses).await.is_ok() => {
             return Err(Failure::denied(error.to_string()));
         }

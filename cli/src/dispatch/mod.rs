@@ -92,7 +92,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Says what continues after an interrupt, for commands that start something in the background.
+    /// A hint that says what keeps running after ctrl-C, for commands that start something in the background.
     pub fn interrupt_hint(&self) -> Option<String> {
         match self {
             Command::Local(args) => args.interrupt_hint(),

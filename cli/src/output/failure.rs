@@ -195,7 +195,7 @@ impl Failure {
                     Kind::QuorumNotMet,
                     match intent {
                         Intent::Read => message,
-                        // A delete without a context, for example, reads first.
+                        // A write can fail in a read too. For example, a delete without a context reads first.
                         Intent::Write(_) => format!("nothing was done: {message}"),
                     },
                 )
@@ -303,8 +303,8 @@ impl From<LocalError> for Failure {
     }
 }
 
-/// A node on the port may belong to another local cluster. Or it was started by hand, and then `starling local` cannot
-/// stop it.
+/// A node on the port may belong to another local cluster. It may also have been started by hand, and then `starling
+/// local` cannot stop it.
 fn port_busy(PortBusy { address, protocol, holder }: &PortBusy) -> Failure {
     let (holder, stop) = match holder {
         Some(PortHolder { pid, program }) if program == "starling-node" => (

@@ -9,7 +9,7 @@ use starling_admin::units::{count, latency, plural, size};
 
 use crate::output::{Kind, Page, Report, Table, Tone};
 
-/// An open loop has kept its rate if this share of the intended operations has ended.
+/// An open-loop run has kept its target rate if at least this share of the scheduled operations has completed.
 const KEPT_RATE: f64 = 0.9;
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
@@ -58,7 +58,7 @@ pub struct BenchReport {
     pub http: Option<HttpComparison>,
 }
 
-/// HTTP beside the native protocol, which has had the same load just before.
+/// Compares HTTP with the native protocol, which was measured under the same load just before.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct HttpComparison {
     /// The version of HTTP.
@@ -111,7 +111,7 @@ pub struct ErrorCount {
     pub example: String,
 }
 
-/// What the processes of all nodes together have used for an operation.
+/// The resources that all node processes together used per operation.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
 pub struct NodesUsage {
     /// CPU time per operation.

@@ -32,7 +32,7 @@ pub struct CertsReport {
 struct Certificate {
     /// The path of the certificate.
     file: String,
-    /// An authority is a CA.
+    /// The kind of certificate. `authority` means a CA.
     #[schemars(extend("enum" = ["nodes-authority", "clients-authority", "node", "nodes-shared", "client"]))]
     kind: &'static str,
     /// The node, user or CA that it names.

@@ -12,7 +12,7 @@ use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Worklo
 
 use crate::output::{Cell, Page, Report, Table, Tone};
 
-/// Reasons for unanswered requests that are shown to people.
+/// How many reasons for unanswered requests the text output shows.
 const REASONS: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
@@ -54,7 +54,7 @@ pub struct ChaosReport {
     pub unanswered: Vec<Unanswered>,
     /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// The number of their keys.
+    /// The number of keys that were checked.
     pub keys: u64,
     /// Acknowledged writes that were lost with all the disks that held them. No promise covers them.
     pub lost_with_disks: u64,
@@ -75,7 +75,7 @@ pub struct ChaosReport {
     pub left_behind: Option<String>,
 }
 
-/// The percentages of answered requests during a fault, and of those that quorums predicted.
+/// The percentage of requests that were answered during a fault, and the percentage that the quorums predicted.
 #[derive(Debug, Clone, PartialEq, Serialize, JsonSchema)]
 pub struct AvailabilityDuring {
     /// The fault; `null` for the time without faults.
@@ -315,7 +315,7 @@ pub struct PlannedFault {
     pub until_ms: u64,
     /// The name of the fault.
     pub fault: &'static str,
-    /// A description.
+    /// A description of the fault.
     pub what: String,
 }
 

@@ -44,7 +44,7 @@ fn show_table(report: &StatusReport, page: &mut Page) {
     }
 }
 
-/// `is_observer_settled` says that the node that was asked has been up long enough to know all other nodes.
+/// `is_observer_settled`: whether the reporting node has been up long enough to know all other nodes.
 fn shown_state(node: &Node, is_observer_settled: bool) -> Cell {
     match node.state {
         _ if node.other_cluster.is_some() => Tone::Warn.cell("other cluster"),

@@ -9,7 +9,7 @@ use starling_admin::units::{count, latency, plural};
 
 use crate::output::{Kind, Page, Report, Tone};
 
-/// Keys, or failures, that are shown to people.
+/// How many keys or failures the text output shows.
 const SHOWN: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

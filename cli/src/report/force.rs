@@ -27,9 +27,9 @@ pub struct ForcePlanReport {
     lost_partitions: u32,
     /// The partition replicas that have to be copied.
     moves: u32,
-    /// Their estimated size, as for a plan.
+    /// The estimated size of these replicas, as in a plan.
     bytes: Option<u64>,
-    /// What to consider first.
+    /// Warnings to read before confirming.
     warnings: Vec<String>,
     #[serde(skip)]
     impact: Impact,
@@ -110,7 +110,7 @@ pub mod tests {
     use crate::report::plan::tests::moves;
     use crate::report::tests::next_layout;
 
-    /// n3 to n5 of five members are removed.
+    /// The plan for removing n3 to n5 from five members.
     pub fn plan() -> ForcePlanReport {
         let after = next_layout(|members| members.truncate(2));
         let plan = Plan { changes: Vec::new(), before: layout(), after, dead: [3, 4, 5].map(NodeId).into() };

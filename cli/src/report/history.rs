@@ -26,7 +26,7 @@ pub struct HistoryEntry {
     pub decree: &'static str,
     /// The version of the layout; `null` for `register` and `emptied`.
     pub version: Option<u64>,
-    /// A description.
+    /// A description of the entry.
     pub what: Vec<String>,
     /// The checksum of the entry. It covers the checksum of the previous entry.
     pub checksum: String,

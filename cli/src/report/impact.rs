@@ -1,4 +1,4 @@
-//! The impact of a planned layout: which members gain and give partitions, how much data moves, and what to consider first.
+//! The impact of a planned layout: which members gain and lose partitions, how much data moves, and warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,12 +28,12 @@ pub struct Impact {
     pub replicas: u32,
     /// How many of them have to be copied.
     pub moves: u32,
-    /// The size of these copies, estimated from the disk space that the nodes use. That includes what RocksDB has yet
-    /// to clean up. `null` if no node reports it.
+    /// The size of these copies, estimated from the disk space that the nodes use. That includes data that RocksDB has
+    /// not compacted yet. `null` if no node reports it.
     pub bytes: Option<u64>,
     /// Roughly how long the copying takes, if every node copies as fast as its `handoff_rate` allows.
     pub estimate_ms: Option<u64>,
-    /// What to consider before the commit.
+    /// Warnings to read before the commit.
     pub warnings: Vec<String>,
     /// Zones that will get a copy of every key, although they have fewer members than other zones.
     pub small_zones: Vec<SmallZone>,
@@ -51,16 +51,16 @@ pub struct MemberImpact {
     /// Its current zone; `null` if it joins.
     #[schemars(with = "Option<String>")]
     pub zone_before: Option<Zone>,
-    /// Its next zone; `null` if it is no member afterwards.
+    /// Its next zone; `null` if it is not a member afterwards.
     #[schemars(with = "Option<String>")]
     pub zone: Option<Zone>,
     /// Its current weight; `null` if it joins.
     pub weight_before: Option<u32>,
-    /// Its next weight; `null` if it is no member afterwards.
+    /// Its next weight; `null` if it is not a member afterwards.
     pub weight: Option<u32>,
-    /// Its current part of all partition replicas.
+    /// Its current share of all partition replicas.
     pub share_before: f64,
-    /// Its next part of all partition replicas.
+    /// Its next share of all partition replicas.
     pub share: f64,
     /// The partition replicas that it has to copy.
     pub gains: u32,
@@ -118,7 +118,7 @@ impl Impact {
         }
     }
 
-    /// Like [`Impact::of`], and warns if no majority serves that could choose the plan.
+    /// Like [`Impact::of`], but also warns if too few members serve to commit the plan.
     pub fn of_commit(plan: &Plan, peers: &[PeerMoves]) -> Impact {
         let mut impact = Impact::of(plan, peers);
         let members = plan.before.members();

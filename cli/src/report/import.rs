@@ -9,7 +9,7 @@ use starling_admin::units::{count, latency, plural, size};
 
 use crate::output::{Kind, Page, Report, Tone, shortened};
 
-/// Failures that are shown to people. JSON lists all that were kept.
+/// How many failures the text output shows. JSON lists all that were kept.
 const SHOWN: usize = 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
@@ -19,7 +19,8 @@ pub struct ImportReport {
     pub file: String,
     /// The whole file was read, and each record is finished. If not, the same command continues.
     pub complete: bool,
-    /// The number of records in this run: `stored`, `repeated`, `unchanged`, `expired`, and `failed` without `carried`.
+    /// The number of records in this run: the sum of `stored`, `repeated`, `unchanged`, `expired`, and `failed`, minus
+    /// `carried`.
     pub records: u64,
     /// Records that an interrupted run had already imported.
     pub skipped: u64,
@@ -31,11 +32,11 @@ pub struct ImportReport {
     pub unchanged: u64,
     /// Values of an export that have expired since, and were left out.
     pub expired: u64,
-    /// The part of `stored` that was added beside other values.
+    /// How many of the `stored` records became siblings of other values.
     pub with_siblings: u64,
     /// Records that failed in this run, and in the interrupted runs that it continued.
     pub failed: u64,
-    /// The part of `failed` that this run did not retry.
+    /// How many of the `failed` records failed in an earlier run and were not retried.
     pub carried: u64,
     /// All failed records. An import ends after 1,000 of them, or if too many in a row get no answer.
     pub failures: Vec<RecordFailure>,
@@ -92,7 +93,7 @@ pub struct RecordFailure {
     pub kind: Problem,
     /// For people.
     pub message: String,
-    /// The same command retries the record.
+    /// Running the same command again retries the record.
     pub again: bool,
 }
 
@@ -109,7 +110,7 @@ pub enum Problem {
 }
 
 impl ImportReport {
-    /// Whether the same command retries any record.
+    /// Whether running the same command again retries any record.
     pub fn again(&self) -> bool {
         self.failures.iter().any(|failure| failure.again)
     }

@@ -11,7 +11,7 @@ pub struct KeysReport {
     pub bucket: String,
     /// In ascending order of their bytes, without deleted and expired keys.
     pub keys: Vec<Blob>,
-    /// For `--after`, if `--limit` ended the list; otherwise `null`.
+    /// The key to pass to `--after` if `--limit` ended the list; otherwise `null`.
     pub next: Option<Blob>,
 }
 

@@ -209,7 +209,8 @@ impl Report for LocalStatusReport {
     }
 }
 
-/// Commands for a new cluster. The key is one that no other guide uses: a second put without a context adds a sibling.
+/// The commands that are suggested for a new cluster. No guide uses their key, because a second put without a context
+/// would add a sibling.
 const NEXT: &[(&str, &str)] = &[
     ("starling put demo greeting 'hello'", "write a value"),
     ("starling get demo greeting", "read it"),

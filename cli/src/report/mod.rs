@@ -3,10 +3,11 @@
 //! The result of a command is a report: data that serde writes as JSON (`-o json`: one line on standard output), and
 //! [`Report`](crate::output::Report) shows to people. Both forms are made without any connection, so tests need no cluster.
 //!
-//! `docs/reference/json.md` promises the JSON: fields are only ever added. `reference/` generates that page from the
-//! doc comments of the reports and from the examples of their tests. So those tests need to check only the text.
+//! The JSON is a stable interface, documented in `docs/reference/json.md`: fields are only ever added. `reference/`
+//! generates that page from the doc comments of the reports and from the examples of their tests. So those tests need
+//! to check only the text.
 //!
-//! A failure goes to standard error. A missing key is no failure: `get` prints `"found": false` and exits with 3.
+//! A failure goes to standard error. A missing key is not a failure: `get` prints `"found": false` and exits with 3.
 
 pub mod access;
 pub mod bench;

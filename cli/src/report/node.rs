@@ -58,7 +58,7 @@ struct NodeInfo {
     hints: u64,
     /// The members to which it has an open connection.
     connected: Vec<String>,
-    /// Numbers since the start, by name, such as `reads`. The names depend on the version.
+    /// Counters since the node started, by name, such as `reads`. The names depend on the version.
     counters: BTreeMap<String, u64>,
     /// As in `cluster status`.
     protection: Option<&'static str>,
@@ -164,7 +164,7 @@ impl NodeInfo {
             facts.push(("protection", protection::described(protection.as_str())));
             facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
         }
-        // The counters of the protection are not counts, and are shown above in words.
+        // The security counters encode states, not counts, and are shown above in words.
         let security = status.security().map(SecurityConditions::counters).unwrap_or_default();
         let counters = status.counters.iter().filter(|(name, _)| !security.contains_key(*name));
         facts.extend(counters.map(|(name, number)| (name.as_str(), count(*number))));

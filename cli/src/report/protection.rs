@@ -22,7 +22,7 @@ pub fn summary<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Optio
     Some(format!("protection: {}", groups.iter().map(describe).collect::<Vec<_>>().join("; ")))
 }
 
-/// Adds its meaning to the name of a protection.
+/// The name of a protection level, followed by its meaning.
 pub fn described(name: &str) -> String {
     let meaning = |protection| match protection {
         Protection::Loopback => "no TLS, only this machine",

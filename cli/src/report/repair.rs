@@ -12,9 +12,9 @@ use crate::report::show_silent;
 
 #[derive(Serialize, JsonSchema)]
 pub struct RepairReport {
-    /// No node compares any more. Without `--wait`, the repair may have only begun.
+    /// The repair has ended on all nodes. Without `--wait`, it may have only just begun.
     pub over: bool,
-    /// All comparisons succeeded. Otherwise the exit code is 1, with `--wait`.
+    /// All comparisons succeeded. If not, the exit code with `--wait` is 1.
     pub complete: bool,
     /// The comparisons that are done.
     compared: u64,

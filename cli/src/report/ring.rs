@@ -93,7 +93,7 @@ fn symbol(index: usize) -> String {
     SYMBOLS.get(index).map_or("#".to_owned(), |symbol| char::from(*symbol).to_string())
 }
 
-/// The circle (0 is the outermost) at a place of the drawing, and the part of a full turn from the top.
+/// For a cell of the drawing: its circle (0 is the outermost), and its angle from the top as a fraction of a full turn.
 fn position(row: i32, column: i32) -> Option<(usize, f64)> {
     let (x, y) = (f64::from(column) / 2.0, f64::from(-row));
     let inward = RADIUS - x.hypot(y);

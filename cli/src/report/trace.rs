@@ -11,7 +11,8 @@ use starling_proto::trace::{Span, SpanKind};
 use crate::output::{Page, Report, Table, Tone};
 use crate::report::show_silent;
 
-/// A request passes a client's node, a coordinator and a replica. Anything deeper is a mistake of a node.
+/// A request passes only through the node that the client contacted, a coordinator and a replica. A deeper tree means a
+/// bug in a node.
 const MAX_DEPTH: usize = 8;
 
 /// A report, and the trace of its request if that was asked for.
@@ -47,7 +48,8 @@ struct Step {
     replica: Option<String>,
     /// How the step ended.
     outcome: String,
-    /// The time since the start at the client. It is wrong by the difference between the clocks of node and client.
+    /// When the step began, counted from the start of the request at the client. It includes the clock skew between
+    /// node and client.
     start_us: i128,
     /// The duration of the step.
     took_us: u128,

@@ -23,7 +23,7 @@ pub struct WriteReport {
     pub done: &'static str,
     /// The number of siblings on the coordinator after the write, including this one.
     pub siblings: usize,
-    /// For the next write, which then needs no read; `null` if the key also has other values.
+    /// The context for the next write, which then needs no read; `null` if the key also has other values.
     pub context: Option<String>,
     /// When the value expires; absent if it does not, or if an earlier attempt had written it.
     #[serde(skip_serializing_if = "Option::is_none")]

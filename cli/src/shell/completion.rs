@@ -80,7 +80,7 @@ impl Completer {
         Ok(accounts(&self.global, LIMIT).await?.roles.iter().map(|role| role.name.to_string()).collect())
     }
 
-    /// Only keys that can be typed.
+    /// Offers only keys that can be typed.
     async fn keys(&self, bucket: &str, word: &str) -> Result<Vec<String>, Failure> {
         let session = Session::open(&self.global, LIMIT).await?;
         let failed = |error| session.failure(error, Intent::Read);

@@ -202,7 +202,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     fn visit_attribute(&mut self, _: &'ast Attribute) {}
 }
 
-/// The value of `matches!`, and the guard of its pattern.
+/// Parses the arguments of `matches!`: the value, and the guard of its pattern.
 fn parse_matches(input: syn::parse::ParseStream) -> syn::Result<(Expr, Option<Expr>)> {
     let value = input.parse()?;
     input.parse::<Token![,]>()?;

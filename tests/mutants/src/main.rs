@@ -35,7 +35,7 @@ struct Arguments {
     /// Files and directories to mutate, relative to the root of the repository, which has to be the current directory
     #[arg(required = true)]
     chosen: Vec<String>,
-    /// Simulate what the tests do not find, with this number of seeds
+    /// Run mutants that the tests miss in the simulator, with this number of seeds
     #[arg(long, default_value_t = 0)]
     seeds: u64,
     /// Judge the survivors of earlier runs again, after tests were added

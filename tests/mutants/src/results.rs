@@ -17,7 +17,8 @@ pub enum Verdict {
     DoesNotCompile,
     FoundByTest(String),
     FoundBySimulation(String),
-    /// The mutant passes the tests that reach it, whose number is given, and has not been simulated yet.
+    /// The mutant passes all tests that reach it, and has not been simulated yet. The field is the number of those
+    /// tests.
     PassesTests(usize),
     PassesAll {
         tests: usize,

@@ -70,7 +70,8 @@ impl Scratch {
         Ok(())
     }
 
-    /// Copies what git does not ignore, except for the chosen files, and removes what is no longer there.
+    /// Copies all files that git does not ignore, except the chosen files. Removes copies of files that no longer
+    /// exist.
     fn copy(&self, root: &Path) -> anyhow::Result<()> {
         fs::create_dir_all(&self.folder)?;
         let files = list(root, &["--cached", "--others", "--exclude-standard"], &[])?;

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The most mutants of a run. The whole repository has fewer.
+/// The maximum number of mutants in a run. The whole repository has fewer.
 pub const MAX_MUTANTS: usize = 1 << 16;
 
 static ON: LazyLock<Option<usize>> = LazyLock::new(|| std::env::var("MUTANT").ok()?.parse().ok());

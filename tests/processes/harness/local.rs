@@ -21,7 +21,8 @@ impl Local<'_> {
     pub fn up_with<'a>(starling: &'a Starling, args: &[&str]) -> Local<'a> {
         let dir = starling.home().join("cluster").to_str().unwrap().to_owned();
         let local = Local { starling, dir };
-        // Below the ports that other clusters reserve. Other tests of `starling local` may use some of them.
+        // These ports lie below the range that other clusters reserve. Try several, because other tests of `starling
+        // local` may use some of them.
         let ports = (0..20).map(|attempt| 10_000 + (std::process::id() + attempt * 7) % 75 * 128);
         let is_up = |port: u32| local.run(&[&["up", "--base-port", &port.to_string()], args].concat()).code == Some(0);
         assert!(ports.into_iter().any(is_up), "found no free ports");

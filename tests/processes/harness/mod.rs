@@ -49,7 +49,7 @@ pub fn put_request(bucket: &str, key: &str, value: &str, request: RequestId) -> 
     starling_recorder::put_request(object_key(bucket, key), value, request)
 }
 
-/// The node of the previous release, 5c3b54d, which `scripts/older` builds. None if it was not built.
+/// The node binary of the previous release, 5c3b54d, which `scripts/older` builds. None if it was not built.
 pub fn previous_release() -> Option<PathBuf> {
     let found = std::env::var_os("STARLING_OLDER_NODE").filter(|path| !path.is_empty()).map(PathBuf::from);
     if found.is_none() {

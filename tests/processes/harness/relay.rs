@@ -2,9 +2,9 @@
 //! connections.
 //!
 //! Each node advertises a port of the relay, which forwards TCP and UDP to the node. The relay knows the sender: nodes
-//! identify themselves in the handshake, and gossip from their own port. During a partition, the relay holds back bytes of
-//! TCP connections and drops datagrams, as a real network does. Clients do not identify themselves, and are always
-//! connected.
+//! identify themselves in the handshake, and send gossip from their own port. During a partition, the relay holds back
+//! bytes of TCP connections and drops datagrams, as a real network does. Clients do not identify themselves, and are
+//! always connected.
 //!
 //! A forgotten connection stays open at both ends, and nothing arrives any more: a firewall or a NAT device does that when
 //! it restarts. New connections work.
@@ -31,7 +31,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// How many ports are tried to find one that is free for both TCP and UDP.
 const TRIES: usize = 100;
 
-/// One in this many requests to a lossy node arrives.
+/// One of every this many requests to a lossy node is delivered.
 const ARRIVES: usize = 10;
 
 /// The nodes on one side of the partition; all others are on the other side. Empty if there is no partition.
@@ -214,7 +214,7 @@ async fn accept(listener: TcpListener, node: SocketAddr, link: Link) {
 }
 
 async fn pass_connection(mut dialler: TcpStream, node: SocketAddr, mut link: Link) -> io::Result<()> {
-    // Only later orders to forget connections apply to this new connection.
+    // A new connection is affected only by later calls of `forget`.
     link.forgotten.mark_unchanged();
     let mut copied = Copied { stream: &mut dialler, bytes: Vec::new() };
     let Ok(hello) = hello::accept(&mut copied).await else { return Ok(()) };

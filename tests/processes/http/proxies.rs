@@ -1,4 +1,4 @@
-//! What a node does about requests that a proxy has changed. `tests/interop` has the clients behind a real proxy.
+//! What a node does about requests that a proxy has changed. `tests/interop` tests the clients behind a real proxy.
 
 use starling_tests::{Cluster, Reply};
 

@@ -25,7 +25,7 @@ fn attribute_of(request: &Received, key: &str) -> String {
     text(&attributes.iter().find(|attribute| attribute["key"] == key).unwrap()["value"]["stringValue"]).to_owned()
 }
 
-/// One node that samples only what its clients ask for.
+/// Starts one node, which traces only the requests for which clients ask for a trace.
 async fn node_with(variables: &[(&str, String)]) -> Cluster {
     let sampler = [("OTEL_TRACES_SAMPLER", "parentbased_always_off".to_owned())];
     Cluster::builder(1).variables(&[&sampler[..], variables].concat()).start().await

@@ -141,7 +141,7 @@ async fn an_expiring_certificate_is_warned_of_until_it_is_renewed() {
     let cluster = Cluster::start_secure(3).await;
     let starling = Starling::of(&cluster);
     let reports = || [&["doctor"][..], &["cluster", "status"]].map(|command| words(&starling.run(command).text()));
-    // A new certificate is backdated by an hour, so 15 minutes are less than a quarter of its lifetime.
+    // A new certificate is backdated by an hour, so the remaining 15 minutes are less than a quarter of its lifetime.
     let overdue = Duration::from_secs(15 * 60);
 
     let expires = cluster.certs().renew("node-n2", overdue).unwrap().expires;

@@ -27,8 +27,8 @@ async fn a_context_that_covers_unseen_writes_is_refused_with_and_without_a_signa
     let read = carts.get("alice").await.unwrap();
     let signed = read.context().unwrap();
 
-    // Forge a counter that is too high. If it were accepted, the counter's node would mistake its own directory for an
-    // old copy.
+    // Forge a counter that is too high. If it were accepted, the node that owns the counter would mistake its own
+    // directory for an old copy.
     let clock = read.clock().entries().map(|(history, counter)| (*history, counter + 1000)).collect();
     let key = put_request("carts", "alice", "", RequestId(1)).key;
     let seen = CausalContext { clock, ..CausalContext::default() };

@@ -46,7 +46,8 @@ async fn replayed_gossip_is_counted_and_changes_nothing_even_after_a_restart() {
     let recorded = spreads(&cluster, &mut guest, "ghost").await;
     is_rejected(&cluster, &guest, &recorded, "replayed").await;
 
-    // After a restart of all nodes, no node remembers the ghost, or which datagrams it has already received.
+    // After a restart of all nodes, no node remembers the fake node (the ghost), or which datagrams it has already
+    // received.
     cluster.kill_all();
     cluster.restart_all().await;
     is_rejected(&cluster, &guest, &introduction, "replayed").await;

@@ -40,7 +40,7 @@ async fn https_shows_a_public_certificate_and_reloads_it_apart_from_the_nodes() 
     // Clients that know only the private CA still work: curl with a host of the node certificate, and the Rust client.
     whoami("n1", cluster.certs().client_files(None).authority).unwrap();
     assert_eq!(cluster.http(1).get("/metrics").await.status, 200);
-    // The certificates of `Openssl` last 90 days, and the node's own a year.
+    // The certificates of `Openssl` last 90 days, and the node's own certificate lasts a year.
     let first_end = cluster.status(1).await.unwrap().security().unwrap().certificate_expires.unwrap();
     let day = Duration::from_secs(86_400);
     assert!(first_end < cluster.certs().renew("node-n1", 91 * day).unwrap().expires);

@@ -1,4 +1,4 @@
-//! A certificate proves a name, so members have to know each name that belongs to an id.
+//! A certificate proves only a name, so members have to know all names that belong to a node id.
 
 use starling_core::change::Change;
 use starling_security::CERTIFICATE_LIFETIME;

@@ -160,8 +160,8 @@ async fn a_connection_for_administration_outlives_its_certificate() {
     open.assert_works().await;
 }
 
-/// A node closes a connection whose login has ended. That can happen while a command waits for the user to confirm a
-/// plan.
+/// A node closes a connection whose credentials are no longer valid. That can happen while a command waits for the user
+/// to confirm a plan.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_connection_for_administration_is_opened_again_but_not_to_a_restarted_node() {
     let mut setup = Setup::start().await;

@@ -14,7 +14,7 @@ use starling_tests::{Admission, Cluster, eventually, password_login};
 use crate::security::WITHIN;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// A pause that a node notices. It considers itself paused after 5 s without a timer tick.
+/// A pause that is long enough for a node to notice. A node considers itself paused after 5 s without a timer tick.
 const LONG_PAUSE: Duration = Duration::from_secs(6);
 const PASSWORD: &str = "correct horse battery";
 
@@ -115,7 +115,7 @@ async fn a_node_that_restarts_alone_serves_only_root_until_it_has_heard_another_
     cluster.launch(3);
     assert_never_served(&cluster, 3, &alice, DeniedKind::NotReady).await;
     assert_served(&cluster, 3, &[cluster.tls_of("root")]).await;
-    // Any member that knows the change will do: n2 is not the node that took it.
+    // A stale node can catch up from any member that knows the change. n2 is not the node that accepted it.
     cluster.launch(2);
     assert_never_served(&cluster, 3, &alice, DeniedKind::Unauthenticated).await;
     assert_served(&cluster, 3, &bob).await;

@@ -24,8 +24,8 @@ const FAILOVER: Duration = Duration::from_secs(2);
 /// The time within which nodes replace connections that were reset or fell silent.
 const RECONNECT: Duration = Duration::from_secs(3);
 
-/// How long a silenced client connection can go unnoticed. The client notices it at its next request; without a
-/// request, TCP closes it after this time.
+/// How long a silenced client connection can go unnoticed. The client notices at its next request. Without a request,
+/// TCP closes the connection after this time.
 const SILENT_FOR: Duration = Duration::from_secs(20);
 
 /// The required result of a request.

@@ -32,7 +32,7 @@ impl NameOutage {
     }
 }
 
-/// Clones are the same service.
+/// Clones share the same service.
 #[derive(Clone, Default)]
 pub struct NameService(Arc<Mutex<Vec<NameOutage>>>);
 

@@ -103,7 +103,8 @@ pub enum InjectedFault {
     /// connections work.
     SilentConnections {
         links: BTreeSet<Link>,
-        /// If set, only one connection is affected. The value, from 0 to 1, is its position in the list.
+        /// If set, only one connection is affected. The value, from 0 to 1, is its relative position among the open
+        /// connections.
         only: Option<f64>,
     },
     /// A DNS outage: nodes cannot resolve names.

@@ -38,7 +38,7 @@ const ZONES: usize = 3;
 /// A fixed gossip key. Real nodes exchange their key over TLS, which simulated nodes do not use.
 const GOSSIP_KEY: SecretKey = SecretKey([0x5e; 32]);
 
-/// Clones are the same disk.
+/// Clones share the same disk.
 #[derive(Clone)]
 pub struct Disk {
     pub memory: MemoryDisk,
@@ -116,7 +116,7 @@ impl Blocking for Disk {
     }
 }
 
-/// A wall clock with an error. Clones are the same clock.
+/// A wall clock with an error. Clones share the same clock.
 #[derive(Clone, Default)]
 pub struct SkewedClock(Arc<ClockError>);
 

@@ -99,8 +99,8 @@ pub struct ClockErrors {
     pub max_skew: Duration,
     /// How far any clock can be behind the true time.
     pub behind: Duration,
-    /// How far the common time that decides expiry can be ahead of the true time. A single wrong clock does not move it
-    /// (R12).
+    /// How far the median time, which decides expiry, can be ahead of the true time. A single wrong clock does not move
+    /// it (R12).
     pub common_time_ahead: Duration,
     /// Nodes whose clocks are ahead of the true time at some point.
     pub ahead: BTreeSet<usize>,

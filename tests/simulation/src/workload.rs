@@ -124,7 +124,8 @@ impl WorkloadClient {
     fn draw_parameters(&self, number: usize, rng: &mut SimRng) -> Parameters {
         let key = self.scenario.keys.choose(rng).expect("not empty").clone();
         let timeout = Duration::from_secs(rng.random_range(1..=3));
-        // Do not rename this stream: its name seeds the random numbers, so every seed would give a different run.
+        // Do not rename this stream: its name seeds the random numbers, so a new name would change the run of every
+        // seed.
         let (seed, client) = (self.scenario.seed, self.number);
         let mut of_ttl = rng_for(seed, &format!("how long what client {client} puts as {number} lives"));
         let ttl = of_ttl

@@ -98,7 +98,7 @@ fn clocks_held_by_quorums<'a>(
 }
 
 /// For each write, a clock that its context covers. If a read returned the context, this is the read's clock. If an
-/// earlier write returned the context, it is that write's entry in this list.
+/// earlier write returned the context, the clock is that write's entry in this list.
 fn clocks_of_contexts<'a>(index: &KeyIndex<'a>) -> Vec<Option<&'a CompactClock>> {
     let mut clocks: Vec<Option<&CompactClock>> = Vec::with_capacity(index.writes.len());
     for at in 0..index.writes.len() {

@@ -37,7 +37,7 @@ pub fn check_reads(index: &KeyIndex<'_>, report: &mut Report<'_>) {
 }
 
 /// The writes that are covered by a delete whose quorum overlaps every read of this strictness. Each is stored with the
-/// earliest-ending such delete.
+/// covering delete that ended first.
 fn strictly_deleted(index: &KeyIndex<'_>, strictness: Strictness) -> Covered {
     let is_delete = |at: &WriteIndex| index.writes[*at].write.change.is_delete();
     let mut deletes: Vec<WriteIndex> = (0..index.writes.len()).filter(is_delete).collect();

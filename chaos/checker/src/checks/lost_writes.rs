@@ -1,10 +1,10 @@
 //! `AcknowledgedWriteLost`: at the end, each acknowledged write is either present or covered by a later write.
 //!
 //! The check starts from the values that the final replicas hold, from every delete that may have been applied, and
-//! from every value that has expired, and marks everything that these cover. A marked write was read by a later one, so
-//! it was applied whatever its outcome was, and the writes that it covers may be gone. Reads do not show tombstones, so
-//! every delete counts as applied. If a delete was not applied, the check may miss a violation, but it never reports a
-//! false one.
+//! from every value that has expired, and marks everything that these cover. A later writer has read each marked write.
+//! So a marked write was applied, whatever its outcome, and the writes that it covers may be gone. Reads do not show
+//! tombstones, so every delete counts as applied. If a delete was not applied, the check may miss a violation, but it
+//! never reports a false one.
 
 use crate::ancestry::Covered;
 use crate::assertion::Assertion::AcknowledgedWriteLost;

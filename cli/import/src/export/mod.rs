@@ -81,7 +81,7 @@ pub struct PartialExport {
     pub totals: Totals,
     /// The last complete key.
     pub after: Option<Bytes>,
-    /// The end of that key, in bytes.
+    /// The byte offset at which the lines of that key end.
     pub end: u64,
 }
 
@@ -90,7 +90,7 @@ pub struct Lines<R> {
     file: BufReader<R>,
     /// The number of the line that was read last, counted from 1.
     pub number: u64,
-    /// The end of the last line, in bytes.
+    /// The byte offset at which the last line that was read ends.
     pub end: u64,
 }
 

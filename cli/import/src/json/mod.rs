@@ -1,4 +1,4 @@
-//! JSON files: an object on each line, or objects that `objects.rs` splits.
+//! JSON files: either one object on each line, or arrays and multi-line objects, which `objects.rs` splits.
 
 mod mistakes;
 pub mod objects;
@@ -43,7 +43,7 @@ fn too_long() -> String {
     format!("longer than {}", ByteSize(MAX_LINE_BYTES as u64))
 }
 
-/// The error never contains the data.
+/// Parses a JSON object. The error never contains the data.
 fn parse_object(text: &[u8]) -> Result<HashMap<Cow<'_, str>, &RawValue>, String> {
     if !text.starts_with(b"{") {
         return Err(mistakes::not_an_object(text));

@@ -25,7 +25,7 @@ struct Extent {
 enum Place {
     Within,
     Last,
-    /// The byte does not belong to the value any more.
+    /// The byte comes after the end of the value.
     Behind,
 }
 
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// The lines and texts of all records. The buffer is small, so that records cross it.
+    /// The lines and texts of all records. The buffer is small, so that records span several refills.
     fn split(text: &str) -> Vec<(u64, String)> {
         let mut objects = Objects::new(BufReader::with_capacity(3, text.as_bytes()));
         let next = || objects.next().unwrap();

@@ -1,6 +1,6 @@
-//! What spreadsheets and editors do to the values of a CSV file.
+//! Recognises the changes that spreadsheets and editors make to the values of a CSV file.
 
-/// A space, or an invisible character, such as a byte-order mark from joined files, or the end mark of DOS.
+/// A space, or an invisible character, such as a byte-order mark from joined files, or the DOS end-of-file mark.
 pub fn is_blank(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\u{feff}' | '\u{200b}' | '\u{1a}')
 }
@@ -14,7 +14,7 @@ pub fn is_numeric(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit()) && text.chars().all(|c| c.is_ascii_digit() || "+-.,:/".contains(c))
 }
 
-/// The text that a spreadsheet shows. Programs write `="007"` so that the spreadsheet does not read a number.
+/// The text that a spreadsheet shows. Programs write `="007"` so that the spreadsheet keeps the value as text.
 pub fn shown(cell: &str) -> &str {
     let text = cell.strip_prefix("=\"").and_then(|text| text.strip_suffix('"'));
     text.filter(|text| !text.contains('"')).unwrap_or(cell)

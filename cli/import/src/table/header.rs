@@ -77,7 +77,7 @@ fn header_row(rows: &[Row], options: ReadOptions) -> Result<Option<usize>, Impor
             return Ok(None);
         }
         let (names, values) = (trimmed(&row.fields), row.values());
-        // A title may also be the header of a file with one column.
+        // A row with one value is the header only if no title precedes it. Otherwise it may be another title.
         if column(&names, options.key).is_some() && (titles == 0 || values > 1) {
             return Ok(Some(number));
         }

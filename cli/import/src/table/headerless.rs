@@ -65,8 +65,7 @@ fn records(rows: &[Row]) -> Vec<&Row> {
     rows.iter().filter(|row| row.values() > 0 && !is_declaration(&row.fields)).collect()
 }
 
-/// Picks the separator that gives the most columns. A separator that gives each row the same number of columns is
-/// preferred.
+/// Picks the separator that gives the most columns, preferring those that give every row the same number of columns.
 fn likely_reading<'a>(readings: &'a [(u8, Vec<Row>)], file: &str) -> Result<(u8, &'a [Row]), ImportError> {
     let best = readings.iter().map(|(_, rows)| regularity(rows)).max().unwrap_or_default();
     let mut likely = readings.iter().filter(|(_, rows)| regularity(rows) == best);

@@ -1,7 +1,7 @@
 //! CSV files.
 //!
-//! `preview.rs` parses the first rows with each possible separator. From those rows, `header.rs` or `headerless.rs` determines the
-//! [`Table`], and `no_key_column.rs` explains why there is none. `rows.rs` then reads the records.
+//! `preview.rs` parses the first rows with each possible separator. From those rows, `header.rs` or `headerless.rs`
+//! determines the [`Table`]. If that fails, `no_key_column.rs` explains why. `rows.rs` then reads the records.
 
 pub mod cells;
 pub mod header;
@@ -25,7 +25,7 @@ pub struct Table {
     pub key_column: usize,
     /// The maximum number of fields in a row. The fields beyond the header have to be empty.
     pub width: usize,
-    /// A space follows each separator, and belongs to it.
+    /// A space follows each separator, and is not part of the next value.
     pub is_spaced: bool,
 }
 

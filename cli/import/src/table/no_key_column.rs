@@ -5,10 +5,10 @@ use crate::options::ReadOptions;
 use crate::table::preview::{Row, SEPARATORS, column, first_row, names, trimmed};
 use crate::table::{UNCLOSED, headerless};
 
-/// Ends a hint that lists names. If the file has no header, these names are the values of a record.
+/// The end of a hint that lists column names. If the file has no header, those names are really the values of a record.
 const OR_COLUMNS: &str = "; or, if these are values, name the columns with --columns";
 
-/// The hint lists the columns as the separator that fits most rows would split them.
+/// The hint lists the column names, split by the separator that fits the most rows.
 pub fn explain(readings: Vec<(u8, Vec<Row>)>, options: ReadOptions) -> ImportError {
     let fit = |rows: &Vec<Row>| {
         let columns = names(rows).len();

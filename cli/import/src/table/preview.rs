@@ -91,7 +91,7 @@ pub fn column(names: &[String], key: &str) -> Option<usize> {
 }
 
 /// The maximum number of fields in a row. `named` is the number of fields in the header. Extra fields are allowed only
-/// if all rows have them; otherwise a value probably contains the separator.
+/// if all rows have them. If only some rows do, a value probably contains the separator.
 pub fn width(named: usize, below: &[Row]) -> usize {
     let fewest = below.iter().filter(|row| row.values() > 0).map(|row| row.fields.len()).min();
     fewest.unwrap_or_default().max(named)

@@ -11,7 +11,8 @@ use crate::lines::LineCounter;
 pub const SPACED_QUOTE: &str = "there is a space between a separator and a quote";
 pub const TEXT_AFTER_QUOTE: &str = "text follows a closing quote: a quote in a value has to be doubled";
 
-/// Follows the text of a CSV file. The CSV reader reads ahead, so the result of each row is kept until it is taken.
+/// Tracks the quotes in the text of a CSV file. The CSV reader reads ahead, so the result of each row is kept until it
+/// is taken.
 pub struct Quotes {
     separator: u8,
     place: Place,

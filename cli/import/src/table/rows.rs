@@ -13,7 +13,7 @@ use crate::table::quotes::{FoundRow, Quotes, SPACED_QUOTE};
 use crate::table::{END_ROW, Table, UNCLOSED, cells, is_end_row, is_unclosed, reader};
 use crate::text::Text;
 
-/// Nodes store no larger values.
+/// The maximum size of a row. Nodes do not store larger values.
 const MAX_ROW_BYTES: usize = MAX_OBJECT_BYTES;
 pub const SHORT_ROW: &str = "a value that contains a line break needs quotes, and an empty column its separator";
 
@@ -42,12 +42,12 @@ impl RepeatedHeader {
     }
 }
 
-/// The text of a CSV file, with checks that the CSV reader does not make. Reading fails in a row that is too long.
-/// Otherwise an unclosed quote would load the rest of the file into memory.
+/// The text of a CSV file, with checks that the CSV reader does not make. Reading fails if a row is too long, because
+/// an unclosed quote would load the rest of the file into memory.
 struct CheckedRows<R> {
     from: R,
     quotes: Quotes,
-    /// Bytes that the current row may still have.
+    /// The number of bytes left before the current row is too long.
     left: usize,
 }
 
@@ -128,8 +128,8 @@ fn is_header(row: &csv::StringRecord, Table { header, .. }: &Table) -> bool {
 
 /// A row may have more fields than the header, up to `width`, if the extra fields are empty.
 ///
-/// Excel leaves out empty columns at the end of some groups of rows. These rows are refused, because unquoted values
-/// with a separator or a line break look the same, even in several consecutive rows.
+/// Rows with too few fields are refused, although Excel sometimes leaves out empty columns at the end. Such rows cannot
+/// be told from rows that an unquoted separator or line break has damaged, even if several follow each other.
 fn row_record(row: &csv::StringRecord, table: &Table) -> Result<Content, String> {
     let Table { header, width, key_column, is_spaced, .. } = table;
     let fields = || format!("{}, where the header has {}", plural(row.len(), "field"), header.len());

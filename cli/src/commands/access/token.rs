@@ -92,7 +92,7 @@ pub async fn run(args: TokenArgs, global: &Global, out: &Out) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Standard output gets only the token, so that a script can take it.
+/// Standard output gets only the token, so that a script can capture it.
 async fn show(request: AccessCommand, global: &Global, out: &Out) -> Result<(), Failure> {
     let reply = change(request, global).await?;
     if out.is_json() {
@@ -109,7 +109,7 @@ async fn show(request: AccessCommand, global: &Global, out: &Out) -> Result<(), 
     Ok(())
 }
 
-/// Creates the file first: a token that cannot be stored would be lost.
+/// Creates the file before the token, because a token that cannot be saved would be lost.
 async fn save(request: AccessCommand, path: &Path, global: &Global) -> Result<SavedToken, Failure> {
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::usage(format!("{} exists already", path.display()))

@@ -16,8 +16,7 @@ use crate::output::{Failure, Intent, Kind};
 pub struct Client {
     requests: Arc<Requests>,
     keys: Arc<KeySet>,
-    /// The number of clients. Each client writes the keys whose indices leave one remainder when divided by this
-    /// number.
+    /// The number of clients. Client `i` writes the keys with `index % clients == i`.
     clients: u64,
     /// The context for the next put of each key of this client. None if the last put failed or left siblings.
     contexts: Vec<Option<Context>>,
@@ -28,7 +27,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client for each list of contexts.
+    /// Creates one client for each list of contexts.
     pub fn all(
         requests: &Arc<Requests>,
         Preloaded { keys, contexts, .. }: Preloaded,

@@ -49,7 +49,7 @@ pub struct HttpCluster {
     layout: Arc<Layout>,
     nodes: BTreeMap<NodeId, HttpNode>,
     bucket: BucketName,
-    /// The part of a URL before the key. The next two fields follow the key, in a read and in a write.
+    /// The part of a URL before the key. The next two fields are the part after the key, for a read and for a write.
     path: String,
     read_query: String,
     write_query: String,
@@ -229,7 +229,7 @@ impl HttpClient {
         let primary = cluster.layout.primaries_of(&ObjectKey::new(cluster.bucket.clone(), key.clone())?)[0];
         let (node, query) =
             (&cluster.nodes[&primary], if method == Method::GET { &cluster.read_query } else { &cluster.write_query });
-        // The keys of a benchmark need no encoding.
+        // The keys of a benchmark need no percent-encoding.
         let path = [&cluster.path, std::str::from_utf8(key)?, query].concat();
         let scheme = if cluster.tls.is_some() { "https://" } else { "http://" };
         let mut request = match cluster.version {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub struct KeySet {
     prefix: String,
     count: u64,
-    /// For each number that has no key, the count of keys with lower numbers. Ascending.
+    /// One entry for each skipped number: how many keys come before it. In ascending order.
     gaps: Vec<u64>,
 }
 
@@ -26,7 +26,7 @@ impl KeySet {
         self.count
     }
 
-    /// How many numbers have no key.
+    /// How many numbers were skipped.
     pub fn left_out(&self) -> usize {
         self.gaps.len()
     }
@@ -41,7 +41,8 @@ impl KeySet {
         self.gaps.push(self.count);
     }
 
-    /// Indices from [`KeySet::count`] upward are those of inserted keys, whose numbers follow the last one.
+    /// The name of the key with this index. Indices from [`KeySet::count`] upward belong to keys that the run inserts.
+    /// Their numbers continue after the last preloaded key.
     pub fn name(&self, index: u64) -> Bytes {
         let skipped = self.gaps.partition_point(|keys_before| *keys_before <= index);
         name(&self.prefix, index + skipped as u64)

@@ -20,7 +20,7 @@ pub async fn find(requests: &Requests, keys: u64, value_size: u64) -> Option<Key
     let read = requests.get(KEY).await.ok()?;
     let marker = read.values().filter_map(|value| Marker::parse(value)).find(|marker| marker.has(keys, value_size))?;
     let found = KeySet::new(marker.prefix, keys);
-    // If values have expired, or `delete-all` was interrupted, the first key disappears before the marker.
+    // Check the first key too: after expiry or an interrupted `delete-all`, it may be gone while the marker is not.
     let first = requests.get(found.name(0)).await.ok()?;
     first.is_found().then_some(found)
 }

@@ -146,7 +146,8 @@ pub async fn run(args: BenchArgs, global: &Global, out: &Out) -> Result<ExitCode
     Ok(if has_failed { FAILED.into() } else { ExitCode::SUCCESS })
 }
 
-/// Measures the native protocol and then HTTP. Returns the result of HTTP, unless the first run was interrupted.
+/// Measures the native protocol and then HTTP. Returns the HTTP result, or the native result if the native run was
+/// interrupted.
 async fn compare(
     args: &BenchArgs,
     session: &Session,

@@ -82,7 +82,7 @@ impl Preload {
         self.preloaded.keys.count() + self.preloaded.keys.left_out() as u64
     }
 
-    /// Takes the outcomes in the order of the keys.
+    /// Adds the outcome for the next key. Outcomes must be added in the order of the keys.
     fn add(&mut self, outcome: Result<Option<Context>, Failure>) -> Result<(), Failure> {
         let Preloaded { keys, contexts, last_failure } = &mut self.preloaded;
         match outcome {

@@ -135,7 +135,7 @@ pub async fn run(args: ChaosArgs, global: &Global, out: &Out) -> Result<ExitCode
             .hint("use --local or --containers, or let the experiment start its own nodes"));
     }
     run_command(args, out).await.map_err(|failure| match failure.kind {
-        // Exit code 1 would mean a broken promise.
+        // A local failure gets another exit code than 1, because here 1 means a broken promise.
         Kind::Failed => Failure { kind: Kind::Incomplete, ..failure },
         _ => failure,
     })
@@ -316,7 +316,7 @@ async fn wait_for_interrupts(
     if !out.can_redraw() {
         out.note(remark);
     }
-    // Without a receiver the faults are already over.
+    // If the receiver is gone, the faults have already ended.
     let _ = stop.send(());
     interrupts.next().await;
 }

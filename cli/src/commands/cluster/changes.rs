@@ -1,7 +1,7 @@
 //! Staged changes of the ring: `join`, `leave` and the like, `plan`, `unstage` and `commit`.
 //!
-//! Changes are staged only on the node that was asked. So a command that finds no staged changes there asks the other
-//! nodes.
+//! Changes are staged only on the node that received the command. So a command that finds no staged changes there asks
+//! the other nodes.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};

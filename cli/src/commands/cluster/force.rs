@@ -78,7 +78,7 @@ pub async fn run(args: ForceArgs, global: &Global, out: &Out) -> Result<(), Fail
     })
 }
 
-/// The user has to type the cluster's id. `command` is the one to confirm.
+/// Asks the user to confirm `command` by typing the cluster's id.
 ///
 /// # Errors
 /// The user has typed something else, or there is no terminal.

@@ -77,7 +77,7 @@ pub async fn run(args: InitArgs, global: &Global, out: &Out) -> Result<(), Failu
     Ok(())
 }
 
-/// Waits until the node sees all these members or the time is over, and returns the node's view.
+/// Waits until the node sees all these members or the timeout passes, and returns the node's view.
 async fn wait_for_members(
     control: &ControlClient,
     mut view: ClusterView,

@@ -34,8 +34,8 @@ impl WaitArgs {
     }
 }
 
-/// Waits until a layout is the only one in use, and the members that leave hold no data. Unlike the client's
-/// `wait_settled`, this function asks every node, to show how much data each still has to copy.
+/// Waits until only the new layout is in use and the leaving members hold no data. Unlike the client's `wait_settled`,
+/// this function asks every node, to show how much data each still has to copy.
 ///
 /// # Errors
 /// [`Kind::Incomplete`] after `limit`. The message names the nodes that are not done.

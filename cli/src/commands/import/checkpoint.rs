@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report::import::RecordFailure;
 
-/// An import ends after this many failed records. No more are kept or listed.
+/// An import ends after this many failed records. It is also the most failures that are kept or listed.
 pub const MOST_FAILED: usize = 1000;
 
 /// All records up to `done` are finished. Failed records are kept for the report, and for a retry if that may help.
@@ -12,7 +12,7 @@ pub const MOST_FAILED: usize = 1000;
 pub struct Checkpoint {
     pub done: u64,
     pub failures: BTreeMap<u64, RecordFailure>,
-    /// Finished records after a gap in the numbers.
+    /// Records that finished out of order, while an earlier record is still unfinished.
     ahead: BTreeSet<u64>,
 }
 

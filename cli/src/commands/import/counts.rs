@@ -19,7 +19,7 @@ pub struct Counts {
     pub different: u64,
     pub missing: u64,
     pub failed: u64,
-    /// Records without an answer since the last answer of the cluster.
+    /// The number of records in a row for which the cluster has not answered.
     pub unanswered: u64,
     /// The kind of the first failure after which a record may or may not have been written.
     undecided: Option<Kind>,

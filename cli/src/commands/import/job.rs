@@ -83,7 +83,7 @@ impl IntoFuture for Job {
     }
 }
 
-/// A malformed record is never retried, because a corrected file starts a new import.
+/// A malformed record is never retried, because it would fail again. A corrected file starts a new import.
 fn malformed(record: u64, line: u64, message: String) -> Outcome {
     Outcome::Failed(RecordFailure { record, line, key: None, kind: Problem::Malformed, message, again: false }, None)
 }
@@ -176,8 +176,8 @@ impl Worker {
                     return Ok(Attempt::Done(Outcome::Repeated));
                 }
                 let stored = self.write(content, None, None, w, pw).await?;
-                // After a retry, "repeated" may refer to this import's own first attempt, and the key may have changed
-                // since.
+                // Trust "repeated" only on the first attempt. After a retry, it may refer to this import's own earlier
+                // attempt.
                 let was_before = stored.was_repeated() && is_first && stored.attempts() == 1;
                 match was_before {
                     true => self.restore(content, w, pw).await.map(Attempt::Done),
@@ -196,7 +196,8 @@ impl Worker {
     }
 
     /// Handles a record that was imported before. The record is written again if it was deleted since, so that deleted
-    /// data can be restored. An exported value is also written as a sibling of a value that has replaced it.
+    /// data can be restored. If an exported value has since been replaced, it is written again as a sibling of the new
+    /// value.
     async fn restore(&self, content: &Content, w: Level, pw: Level) -> Result<Outcome, Failure> {
         let read = self.read(content).await?;
         if holds(&read, content) || !(content.is_exported() || read.is_deleted()) {
@@ -249,7 +250,7 @@ fn outcome(stored: &Stored, content: &Content) -> Outcome {
 
 /// Whether the record is one of the siblings.
 fn holds(read: &Fetched, content: &Content) -> bool {
-    // Only an export says which metadata a value has.
+    // Metadata is compared only for exports, because other formats have none.
     let has_metadata = |number| !content.is_exported() || read.metadata(number) == content.metadata;
     read.siblings().iter().enumerate().any(|(number, sibling)| sibling.value == content.value && has_metadata(number))
 }

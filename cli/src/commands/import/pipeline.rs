@@ -24,8 +24,8 @@ use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
 
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// A run ends after this many records in a row without an answer. If `--concurrency` is higher, that number applies, so
-/// that none of the records in flight has succeeded either.
+/// A run ends after this many records in a row get no answer, or after `--concurrency` records if that is more. The
+/// higher limit ensures that a whole batch of concurrent records has failed.
 const FEWEST_UNANSWERED: u64 = 5;
 /// Records that are read in advance.
 const READ_AHEAD: usize = 64;
@@ -244,13 +244,14 @@ impl Import {
         }
     }
 
-    /// Whether another failure is kept. A verification keeps only the first failures, and continues. An import needs
-    /// all failures for its checkpoint, and ends if there are too many.
+    /// Whether there is room to record another failure. A verification keeps only the first failures, and continues. An
+    /// import needs all failures for its checkpoint, and ends if there are too many.
     fn keeps_more(&self) -> bool {
         self.state.is_some() || self.checkpoint.failures.len() < MOST_FAILED
     }
 
-    /// If a report is printed, the report already says what to do next.
+    /// The failure for an interrupted run. It gives no advice if a report is printed, because the report says what to
+    /// do next.
     fn interruption(&self, is_reported: bool) -> Failure {
         let failure = Failure::failed("interrupted");
         if is_reported { failure } else { failure.hint(self.next()) }

@@ -2,7 +2,7 @@
 //!
 //! There is a small TOML file for each cluster, bucket and input. It is in `$XDG_CACHE_HOME/starling/import`, else
 //! below `~/.cache`, else beside the input. If that directory cannot be written, as in a container with a read-only
-//! root, the file is in a private directory in `$TMPDIR` or `/dev/shm`.
+//! root, the file goes into a private directory in `$TMPDIR` or `/dev/shm`.
 //!
 //! The file has the fingerprint of the input and the options. With another input or other options, the number of
 //! finished records means nothing, so the import is refused. The file also has all failures so far, so that the last
@@ -98,7 +98,7 @@ impl StateFile {
             outdated,
             input: self.input.clone(),
             options: self.options.clone(),
-            // Later records are read again.
+            // Failures after `done` are not saved, because the next run reads those records again.
             failures: checkpoint.failures.range(..=checkpoint.done).map(|(_, failure)| failure.clone()).collect(),
         };
         let text = toml::to_string(&saved).expect("strings, numbers and tables can be written as TOML");

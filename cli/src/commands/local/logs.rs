@@ -43,8 +43,8 @@ pub async fn run(args: LogsArgs, view: &ClusterView, out: &Out) -> Result<(), Fa
     }
     let name = view.resolve(args.node)?;
     let path = view.log_path(&name)?;
-    // Reads the file's length before its last lines. A line that is added in between is then printed twice, and not
-    // lost.
+    // Reads the file's length before its last lines. A line that is added in between is then printed twice instead of
+    // being lost.
     let mut follower =
         Follower::at_end(&path).map_err(|error| Failure::io(format_args!("read {}", path.display()), &error))?;
     let lines = view.log_tail(&name, args.lines)?;

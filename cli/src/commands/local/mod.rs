@@ -137,7 +137,7 @@ pub async fn run(args: LocalArgs, global: &Global, out: &Out) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Blocking calls would keep the shell from handling ctrl-C.
+/// Runs blocking work on its own thread, so that the shell can still handle ctrl-C.
 async fn on_a_thread<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -146,8 +146,8 @@ async fn on_a_thread<T: Send + 'static>(
 }
 
 impl LocalArgs {
-    /// Says what continues after an interrupt. The nodes are not in this command's process group, so ctrl-C does not
-    /// reach them.
+    /// A hint that says what keeps running after ctrl-C. The nodes are not in this command's process group, so ctrl-C
+    /// does not reach them.
     pub fn interrupt_hint(&self) -> Option<String> {
         let dir = self.dir.as_ref().map(|dir| format!(" --dir {}", dir.display())).unwrap_or_default();
         match self.command {

@@ -32,7 +32,7 @@ pub async fn start(cluster: &mut LocalCluster, which: &[NodeRef], out: &Out) -> 
     let is_named = |name: &NodeName| layout.as_ref().is_some_and(|layout| layout.member_named(name).is_some());
     let ready = |status: &NodeStatus| match status.standing {
         NodeStanding::Serving => true,
-        // A member without data finds out soon that it has to recover.
+        // A member without data is not ready yet: it soon finds out that it has to rebuild.
         NodeStanding::Uninitialised => !is_named(&status.name),
         // A node that has left only delivers the copies that it still holds.
         NodeStanding::Left => true,

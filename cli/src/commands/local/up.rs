@@ -156,8 +156,8 @@ fn check_flags(flags: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Starts all nodes that do not run, and waits until they answer. Returns the nodes that were started, the nodes that
-/// are not paused, and the status of each node that is not paused.
+/// Starts all nodes that do not run, and waits until they answer. Returns the nodes that it started, all nodes that are
+/// not paused, and the statuses of the latter.
 async fn start_all(
     cluster: &mut LocalCluster,
     limit: Duration,
@@ -177,7 +177,7 @@ async fn start_all(
             Ok(statuses) => return Ok((started, awake, statuses)),
             Err(failure) => failure,
         };
-        // After an interrupted `down`, some nodes are still stopping. Each is started once more.
+        // After an interrupted `down`, some nodes were still stopping. Start those that have exited since.
         let mut has_stopped = false;
         for name in awake.iter().filter(|name| !started.contains(name)).cloned().collect::<Vec<_>>() {
             if cluster.exited(&name)?.is_some() {
@@ -192,7 +192,8 @@ async fn start_all(
     }
 }
 
-/// Removes the last nodes from the list if --nodes is lower, they are not members, and they have no data.
+/// Shrinks the list of nodes towards --nodes, from its end. Only nodes that are not members and have no data are
+/// removed.
 async fn forget_last_nodes(dir: &Path, nodes: usize, global: &Global) -> Result<(), Failure> {
     // The caller opens the cluster again, and reports errors.
     let Ok(mut cluster) = LocalCluster::open(dir) else { return Ok(()) };
@@ -306,7 +307,7 @@ async fn has_copies(address: &str) -> bool {
     asked.await.map_or(true, |transfers: Transfers| transfers.held > 0)
 }
 
-/// The nodes without a cluster that can join the cluster of the others.
+/// The nodes that belong to no cluster yet and can join the existing cluster.
 async fn new_nodes(cluster: &LocalCluster, statuses: &[NodeStatus]) -> Result<Vec<NodeName>, Failure> {
     let Some(member) = statuses.iter().find(|status| status.cluster.is_some()) else { return Ok(Vec::new()) };
     let (_, view) = control_of(cluster, &member.name).await?;

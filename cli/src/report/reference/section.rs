@@ -102,7 +102,7 @@ impl Schemas {
         self.links.get(schema["$ref"].as_str()?)
     }
 
-    /// The simple schemas of which a value has to fit one. A type with a link counts as simple.
+    /// The simple schemas that a value may match. A type with a link counts as simple.
     fn alternatives<'a>(&'a self, schema: &'a Value) -> Vec<&'a Value> {
         let schema = if self.link(schema).is_some() { schema } else { self.resolve(schema) };
         match schema["oneOf"].as_array().or(schema["anyOf"].as_array()) {
@@ -150,7 +150,7 @@ impl Schemas {
         self.alternatives(schema).into_iter().flat_map(names).collect()
     }
 
-    /// The doc comment of a field, and those of its values. Only a field whose type explains it may have none.
+    /// The doc comment of a field, and those of its values. It may be missing only if the type explains the field.
     fn meaning(&self, name: &str, field: &Value) -> String {
         let alternatives = self.alternatives(field);
         let common = COMMON_FIELDS.iter().find(|(common, _)| *common == name).map(|(_, text)| (*text).to_owned());

@@ -116,7 +116,8 @@ impl Builder {
     }
 }
 
-/// The copies are private to their owner. A node requires that of `security.json`, and git does not keep file modes.
+/// Makes the copies private to their owner, because a node requires this for `security.json` and git does not keep file
+/// modes.
 fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {

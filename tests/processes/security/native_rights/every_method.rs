@@ -1,7 +1,7 @@
-//! Calls every method of every service, with and without its right.
+//! Calls every method of every service, with and without the permission that it needs.
 //!
-//! A new method cannot be forgotten: the matches here name each one, and the requests are those of `wire.golden`, which are
-//! checked against the number of methods.
+//! A new method cannot be forgotten: the `match` expressions here name every method. The requests come from
+//! `wire.golden`, and their number is checked against the number of methods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const DATA_GOLDEN: &str = include_str!("../../../../proto/tests/data.golden");
 const PEER_GOLDEN: &str = include_str!("../../../../proto/tests/peer.golden");
 const CONTROL_GOLDEN: &str = include_str!("../../../../proto/tests/control.golden");
 
-/// The bucket of all examples is `carts`.
+/// The permission that a method needs. All examples use the bucket `carts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Right {
     Login,
@@ -48,7 +48,7 @@ enum Right {
     Node,
 }
 
-/// Each right has a user with nothing else, and one with everything else.
+/// For each permission, one user has only that permission, and another user has all the others.
 const USERS: [(&str, &[&str]); 16] = [
     ("nothing", &[]),
     ("only-read", &["read:carts"]),
@@ -67,13 +67,13 @@ const USERS: [(&str, &[&str]); 16] = [
     ("no-operate", &["read", "write", "list", "settings", "metrics"]),
     ("no-admin", &["read", "write", "list", "settings", "operate"]),
 ];
-/// Was an administrator when it connected.
+/// A removed user, who was an administrator when it connected.
 const REMOVED: &str = "removed";
-/// Has the certificate of a node.
+/// A caller with the certificate of a node.
 const NODE: &str = "node";
 
 impl Right {
-    /// A caller that has it, and those that lack it.
+    /// A caller that has this permission, and the callers that lack it.
     fn callers(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Right::Login => ("nothing", &[]),
@@ -180,7 +180,7 @@ async fn the_peer_service_answers_a_member_and_not_even_root() {
     for class in [Class::Peer, Class::Bulk] {
         let as_client = Hello::of_client(class, n2.cluster);
         let as_member = Hello { from: Some(identity.clone()), ..as_client.clone() };
-        // No method is reached without a connection.
+        // The node refuses the hellos of root, so root cannot call any method.
         for hello in [&as_client, &as_member] {
             let refused = dial(&cluster.tls_of("root"), cluster.address(1), hello, WITHIN).await.err();
             assert!(matches!(refused, Some(HelloError::NotWelcome(HelloRefused::NotAMember))), "{refused:?}");
@@ -207,7 +207,7 @@ where
     let protocols = ProtocolRange { oldest: protocol, newest: protocol };
     let hello = Hello { protocols, ..Hello::of_client(class, None) };
     let callers = connect_all::<Req, Resp>(&cluster, &hello).await;
-    // All refusals first: an admitted call may drain the node, or change its ring.
+    // Test all refusals first, because an admitted call may drain the node, or change its ring.
     for example in examples {
         let request = decode::<Req>(example);
         let refused = call(&callers[REMOVED], example).await;

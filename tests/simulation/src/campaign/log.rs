@@ -36,7 +36,8 @@ impl Log {
         let entries = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());
         let entries = entries.filter(|entry| entry.build == log.build && entry.fault == log.fault);
         let seeds = arguments.first..arguments.first + arguments.seeds;
-        // Run failed seeds again: the machine may have caused the failure, and otherwise their report is needed.
+        // Run failed seeds again: the machine may have caused the failure, and if the failure is real, its report is
+        // needed.
         let is_valid = |summary: &Summary| summary.passed && seeds.contains(&summary.seed);
         log.done = entries.map(|entry| entry.summary).filter(is_valid).collect();
         let file = OpenOptions::new().create(true).append(true).open(path);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::wall::WallTime;
 
-/// `CLOCK_MONOTONIC` at the start. It is not zero, as on a machine that has been up for a while.
+/// `CLOCK_MONOTONIC` at the start. It is above zero, like on a machine that has been up for a while.
 pub const MONOTONIC_AT_START: Duration = Duration::from_secs(1_000_000);
 /// `CLOCK_REALTIME` at the start: 2026-01-01.
 pub const REALTIME_AT_START: Duration = Duration::from_secs(1_767_225_600);
@@ -95,7 +95,7 @@ pub(super) fn tokio_instant(at: SimTime) -> tokio::time::Instant {
     (*origin + Duration::from_nanos(at.0)).into()
 }
 
-/// While `run` is called, [`now`] is the time of the tokio runtime that it enters.
+/// During `run`, [`now`] returns the time of the tokio runtime that `run` enters.
 pub(super) fn with_runtime_clock<T>(run: impl FnOnce() -> T) -> T {
     USE_RUNTIME_CLOCK.set(true);
     let result = run();

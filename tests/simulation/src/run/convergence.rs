@@ -40,7 +40,7 @@ impl Simulation {
         let limit = self.now + CONVERGENCE_LIMIT;
         while self.now < limit {
             self.run_until(self.now + CHECK_INTERVAL);
-            // Returns as soon as nothing is found.
+            // The `?` returns as soon as `find` reports no problem.
             find(self)?;
         }
         find(self).map(|found| format!("{found}, although all faults are healed"))

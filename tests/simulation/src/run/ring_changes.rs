@@ -113,8 +113,8 @@ impl Simulation {
         Some(self.ring_mismatch().unwrap_or_else(|| "a change of the ring does not finish".to_owned()))
     }
 
-    /// Drops all queued ring changes except removals of dead members, without which the ring cannot settle. The ring is
-    /// asked who is still a member, because a removal may have been chosen without the operator getting an answer.
+    /// Drops all queued ring changes except removals of dead members, without which the ring cannot settle. Membership
+    /// is read from the ring, because a removal may have been committed although the operator got no answer.
     fn drop_optional_ring_changes(&self) {
         let ring = lock(&self.witness).ring().cloned();
         let is_member = |name: &NodeName| ring.as_ref().is_some_and(|ring| ring.newest().member_named(name).is_some());

@@ -16,7 +16,7 @@ use crate::name_service::NameOutage;
 use crate::workload;
 
 const SETUP: Duration = Duration::from_secs(4);
-/// The setup time of a run with early faults, which occur during its first [`EARLY_FAULTS`].
+/// The setup time of a run with early faults. These faults occur during the first [`EARLY_FAULTS`] of the setup.
 const SETUP_WITH_FAULTS: Duration = Duration::from_secs(45);
 const EARLY_FAULTS: Duration = Duration::from_secs(8);
 /// The ring never shrinks below this size, so that each key keeps three replicas.
@@ -66,8 +66,8 @@ impl Scenario {
         scenario.faults.extend(scenario.setting_changes(&mut rng_for(seed, "settings")));
         let mut silence = rng_for(seed, "silence");
         let silent = scenario.silent_connections(&mut silence);
-        // Requests must succeed despite these faults. So sometimes drop all other faults, which would excuse failed
-        // requests.
+        // Requests must succeed despite these faults. Other faults would excuse failed requests, so some runs drop
+        // them.
         let must_succeed = !silent.is_empty() || has_wrong_clock || early_outage.is_some() || has_late_outage;
         if must_succeed && silence.random_bool(0.4) {
             scenario.faults.clear();
@@ -119,7 +119,8 @@ impl Scenario {
         (ScheduledFault { number: 0, start, duration, fault }, companion)
     }
 
-    /// A fault while the cluster is created. It must not lose a disk: before the first layout, no peer can notice that.
+    /// A fault while the cluster is created. It must not lose a disk: before the first layout, no peer could notice the
+    /// loss.
     fn early_fault(&self, rng: &mut SimRng) -> ScheduledFault {
         let half = EARLY_FAULTS.as_millis() as u64 / 2;
         let start = SimTime::from_start(Duration::from_millis(rng.random_range(0..half)));
@@ -383,7 +384,7 @@ impl Scenario {
         nodes.into_iter().take(count).collect()
     }
 
-    /// All links, all links of one node, or only those from this node.
+    /// Draws all links, all links of one node, or only the outgoing links of one node.
     fn some_links(&self, rng: &mut SimRng) -> BTreeSet<Link> {
         let hosts: Vec<HostId> = (0..self.nodes + self.clients).map(HostId).collect();
         let node = HostId(rng.random_range(0..self.nodes));

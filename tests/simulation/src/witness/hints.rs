@@ -36,9 +36,9 @@ impl Witness {
         }
     }
 
-    /// Finds a missing hint. For each layout in which the holder is not a primary, the holder needs a confirmation
-    /// from, or a hint for, one of that layout's primaries. A holder that is a primary in no layout needs a
-    /// confirmation or a hint for every primary.
+    /// Finds a missing hint. In each layout in which the holder is not a primary, at least one primary must have
+    /// confirmed the copy or be the target of a hint. A holder that is a primary in no layout needs a confirmation or a
+    /// hint for every primary.
     fn missing_hint(&self, host: HostId, key: &ObjectKey, record: &HeldRecord, ring: &Ring) -> Option<String> {
         let holder = self.names.identity(host).node;
         // A former primary holds its copy without hints until the ring change retargets it.
@@ -96,9 +96,10 @@ impl Witness {
         self.check_acknowledged_writes(key);
     }
 
-    /// Whether a node can rightly have confirmed this clock. It can if it covers the clock now, or if it covered the
-    /// clock before it lost a disk, removed the tombstone, or handed off its copy as a former primary. The last case
-    /// counts because nodes that have not heard of the ring change still rely on that copy.
+    /// Whether a node can rightly have confirmed this clock. That is so if the node covers the clock now. It is also so
+    /// if the node covered the clock earlier, and then lost a disk, removed the tombstone, or handed off its copy as a
+    /// former primary. The last case counts because nodes that have not heard of the ring change still rely on that
+    /// copy.
     fn can_have_confirmed(&self, index: usize, key: &ObjectKey, clock: &Clock) -> bool {
         let has_removed = self.ledger.has_removed_tombstone(index, key) && self.is_removed_tombstone(key, clock);
         let is_former_primary = !self.primaries(key).contains(&index);

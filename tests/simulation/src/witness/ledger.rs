@@ -112,8 +112,8 @@ impl Ledger {
             Value::Live(_) => names::value(value),
             Value::Tombstone => format!("a delete ({})", names::request(request)),
         };
-        // Keep what the first attempt may supersede. A delete without a context has gained a context by the time it is
-        // forwarded.
+        // Keep the `Supersedes` of the first attempt, because a delete without a context has gained one by the time it
+        // is forwarded.
         let request =
             self.requests.entry(request).or_insert_with(|| Request { supersedes, label: label(), attempts: 0 });
         request.attempts += 1;

@@ -194,8 +194,8 @@ impl Witness {
         }
     }
 
-    /// Checks that the context that a write returns covers only this write and what it superseded, because the writer
-    /// has seen nothing else.
+    /// Checks the context that a write returns. It may cover only this write and what the write superseded, because the
+    /// writer has seen nothing else.
     fn check_write_context(&mut self, key: &ObjectKey, request: RequestId, reply: &PutReply, at: &str) {
         let Some(clock) = reply.context.as_ref().and_then(|context| self.decode_context(key, context)) else { return };
         self.check_clock(key, &clock, at);
@@ -238,8 +238,8 @@ impl Witness {
         }
     }
 
-    /// Checks that a read that waited for its repair returned only what a quorum has stored. Disks that were lost after
-    /// the read was `sent` still count towards that quorum.
+    /// Checks a read that waited for its repair: it may return only what a quorum has stored. Disks that were lost
+    /// after the read was `sent` still count towards that quorum.
     fn check_repair(&mut self, quorum: &QuorumRequest, reply: &GetReply, sent: SimTime) {
         let key = &quorum.key;
         if reply.clock.is_empty() || self.is_removed_tombstone(key, &reply.clock) {
@@ -261,7 +261,7 @@ impl Witness {
         }
     }
 
-    /// Checks that the nodes that a coordinator reports do form a quorum.
+    /// Checks that the nodes in a coordinator's report really form a quorum.
     fn check_reported_quorum(
         &mut self,
         quorum: &QuorumRequest,

@@ -26,8 +26,8 @@ impl Witness {
         }
     }
 
-    /// Checks, when reads switch to a new layout, that each new primary has everything that each old primary held when
-    /// it began to write to both layouts.
+    /// Runs when reads switch to a new layout. Each new primary must have everything that the old primaries held when
+    /// they began to write to both layouts.
     fn check_new_primaries(&mut self, before: &Ring, after: &Ring) {
         self.count_check(Invariant::NewPrimariesComplete);
         let mut problems = Vec::new();

@@ -34,7 +34,7 @@ pub struct SeenRuns {
     latest: BTreeMap<DirectoryId, u64>,
     /// Runs in handshakes that the acceptor has not answered yet, by connection.
     unanswered: BTreeMap<u64, Run>,
-    /// The hosts that have stored a run. A host stores it before they answer the handshake.
+    /// The hosts that have stored each run. A host stores the run before it answers the handshake.
     stored_by: BTreeMap<(DirectoryId, u64), BTreeSet<HostId>>,
 }
 

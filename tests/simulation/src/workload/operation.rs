@@ -18,7 +18,7 @@ pub struct ClientOperation {
     /// The number of the client.
     pub session: usize,
     pub key: ObjectKey,
-    /// In nanoseconds since the start of the run, like the two times below.
+    /// In nanoseconds since the start of the run, like the next two fields.
     pub invoked: u64,
     pub ended: u64,
     pub deadline: u64,

@@ -1,8 +1,7 @@
 //! The simulated UDP transport for sealed gossip.
 //!
-//! Only chitchat's real UDP socket can serialise an envelope. So an envelope stays in the network's [`Envelopes`], and
-//! the message that is sealed and sent is a ticket for it. A node gets the envelope only if the seal lets the ticket
-//! through.
+//! Only chitchat's real UDP socket can serialise an envelope. So the envelope stays in the network's [`Envelopes`], and
+//! a ticket for it is sealed and sent instead. A node gets the envelope only if the seal lets the ticket through.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -135,8 +135,8 @@ impl Network {
     }
 
     /// Makes open connections silently lose what is sent over these links, like a firewall that has forgotten them.
-    /// With `only`, just one connection is affected; the value, from 0 to 1, is its position in the list. Returns
-    /// whether any connection was affected.
+    /// With `only`, just one connection is affected; the value, from 0 to 1, is its relative position among the open
+    /// connections. Returns whether any connection was affected.
     pub fn silence_connections(&self, links: &BTreeSet<Link>, only: Option<f64>) -> bool {
         self.lock().silence_connections(links, only)
     }

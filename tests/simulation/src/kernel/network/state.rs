@@ -308,7 +308,7 @@ impl State {
             return;
         }
         self.cuts.remove(&link);
-        // The senders notice the repair at their next retransmission.
+        // Senders notice that the link works again at their next retransmission.
         let at = time::now() + RETRANSMISSION_TIMEOUT.mul_f64(self.rng.random_range(0.1..1.5));
         for packet in self.held.remove(&link).unwrap_or_default() {
             self.schedule(at, link, packet);
