@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
 use starling_client::{Context, Metadata};
 use starling_core::change::Change;
@@ -21,8 +22,8 @@ use starling_proto::hello::{
 };
 use starling_proto::network::{Tcp, dial};
 use starling_tests::{
-    Cluster, DirectClient, Load, Recorder, Starling, blocking, eventually, level, list, password_login,
-    previous_release, put_request, texts,
+    Cluster, DirectClient, Load, Recorder, Starling, blocking, eventually, level, list, previous_release, put_request,
+    texts,
 };
 
 const ALICE: &str = "/buckets/carts/keys/alice";
@@ -151,20 +152,20 @@ async fn replace_builds(mut cluster: Cluster, program: Option<PathBuf>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_the_previous_release_opens_with_its_users_metadata_and_contexts() {
     let cluster = Cluster::builder(1).secure().start_on_fixture("5c3b54d").await;
-    let login = cluster.tls_with(password_login("bob", "the password of bob"));
-    let as_bob = cluster.client_with(login).await.unwrap().bucket("carts").unwrap();
-    let alice = as_bob.get("alice").await.unwrap();
-    assert_eq!(texts(&alice), ["2 apples"]);
-    assert_eq!(alice.metadata(0), Metadata::new([("content-type", "text/plain"), ("meta-shop", "north")]).unwrap());
-    assert_eq!(texts(&as_bob.get("bob").await.unwrap()), ["beans", "broccoli"]);
-    assert!(!as_bob.get("carol").await.unwrap().is_found());
-    assert!(as_bob.put("alice", "figs").await.unwrap_err().is_denied());
+    let login = format!("Basic {}", BASE64_STANDARD.encode("bob:the password of bob"));
+    let (https, as_bob) = (cluster.https_without_certificate(1), [("Authorization", login.as_str())]);
+    assert_eq!(https.send("GET", ALICE, &as_bob, "").await.expect(200).text(), "2 apples");
+    https.send("PUT", ALICE, &as_bob, "figs").await.expect(403);
 
     let client = cluster.client().await;
+    let carts = client.bucket("carts").unwrap();
+    let metadata = Metadata::new([("content-type", "text/plain"), ("meta-shop", "north")]).unwrap();
+    assert_eq!(carts.get("alice").await.unwrap().metadata(0), metadata);
+    assert_eq!(texts(&carts.get("bob").await.unwrap()), ["beans", "broccoli"]);
+    assert!(!carts.get("carol").await.unwrap().is_found());
     let session = client.bucket("sessions").unwrap().get("alice").await.unwrap();
     assert_eq!((session.metadata(0).get("meta-device"), session.expires(0).is_some()), (Some("phone"), true));
     let signed: Context = include_str!("../fixtures/5c3b54d/context.txt").trim().parse().unwrap();
-    let carts = client.bucket("carts").unwrap();
     carts.put("alice", "3 apples").context(signed).await.unwrap();
     assert_eq!(texts(&carts.get("alice").await.unwrap()), ["3 apples"]);
     let props = cluster.http(1).get("/buckets/carts/props").await.expect(200).json();
