@@ -1,4 +1,4 @@
-//! Bakes the git hash into an optimised build, if there is a git checkout to ask.
+//! Bakes the git hash into an optimised build, if it is built from a git checkout.
 
 use std::env;
 use std::process::Command;
@@ -16,7 +16,7 @@ fn main() {
     };
     let hash = git(&["rev-parse", "--short=12", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo:rustc-env=STARLING_GIT_HASH={hash}");
-    // The head's log changes with every commit and checkout.
+    // The reflog of HEAD changes with every commit and checkout.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
         println!("cargo:rerun-if-changed={log}");
     }

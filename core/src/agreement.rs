@@ -28,8 +28,9 @@ pub struct PrimaryReply {
     pub took: Duration,
 }
 
-/// Returns the answer of the read if the replies meet the quorum and all have the clock of `object`. Returns none if a
-/// full read is needed. Each reply comes from a different primary, and `object` is the copy of one of these primaries.
+/// Returns the answer of the read if the replies meet the quorum and all have the clock of `object`. Returns `None` if
+/// a full read is needed. Each reply comes from a different primary, and `object` is the copy of one of these
+/// primaries.
 pub fn agreed(object: Option<Object>, replies: Vec<PrimaryReply>, quorum: Quorum, wall: WallTime) -> Option<Answer> {
     let counted = Tally { primaries: replies.len(), fallbacks: 0 };
     let is_same = replies.iter().all(|reply| reply.clock.as_ref() == object.as_ref().map(Object::clock));

@@ -21,7 +21,7 @@ pub enum Change {
     },
     /// The member hands its data off and leaves.
     Leave(NodeName),
-    /// The member is dead and its disk is lost. Nobody waits for it, and it cannot come back.
+    /// The member is dead and its disk is lost. The cluster does not wait for the member, and the member cannot rejoin.
     Remove(NodeName),
     Weigh {
         name: NodeName,
@@ -116,7 +116,7 @@ impl Ring {
     /// with the id `cluster`.
     ///
     /// # Errors
-    /// [`ChangeError`] if this contradicts the ring.
+    /// [`ChangeError`] if the exclusion contradicts the ring.
     pub fn force_of(&self, dead: &BTreeSet<NodeName>, cluster: ClusterId) -> Result<LogDecree, ChangeError> {
         let changes: Vec<Change> = dead.iter().cloned().map(Change::Remove).collect();
         let decree = match self.decree_of(&changes, &BTreeMap::new())? {

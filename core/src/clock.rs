@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::codec;
 use crate::ids::{Birth, DirectoryId};
 
-/// The writes that one directory coordinated for one key without interruption.
+/// An unbroken sequence of writes that one data directory coordinated for one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct History {
     pub directory: DirectoryId,

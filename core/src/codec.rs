@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn no_memory_is_reserved_for_the_announced_length_of_a_clock_or_of_siblings() {
-        // A reservation of this length would fail with another error.
+        // If the decoder allocated memory for this length, it would fail with a different error.
         let (clock, siblings) = (encode(&(u64::MAX / 2)), encode(&(Clock::default(), u64::MAX / 2)));
         let errors = [
             decode::<Clock>(&clock, 1024, "a clock").err(),

@@ -1,7 +1,8 @@
-//! What only programs of earlier releases need: former names, and frozen views of types that can now grow.
+//! Items that only code written for earlier releases needs: former names, and frozen views of types that can now grow.
 //!
-//! An item is here only if a signature of a released client reaches it. Each item is re-exported under the path that it
-//! had in the release. The views are exhaustive and must never change. A view leaves out what it cannot express.
+//! An item is here only if it appears, directly or indirectly, in the API of a released client. Each item is
+//! re-exported under the path that it had in the release. The views are exhaustive and must never change. A view leaves
+//! out what it cannot express.
 
 use std::collections::BTreeSet;
 use std::fmt;

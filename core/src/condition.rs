@@ -51,8 +51,8 @@ pub struct RequestIdentity {
 
 impl Condition {
     /// Checks the condition on `found`, the result of the read before the write. Returns the condition that the
-    /// coordinator then has to check on its own copy. Returns none for a retry of a write that was already carried out.
-    /// A second check could wrongly fail then, because the coordinator's copy may lack that write and contain other
+    /// coordinator then has to check on its own copy. Returns `None` for a retry of a write that was already carried
+    /// out: a second check could wrongly fail, because the coordinator's copy may lack that write and contain other
     /// writes.
     ///
     /// # Errors

@@ -11,8 +11,8 @@
 //!    last-write-wins write replaces all siblings that the coordinator holds (R6).
 //! 6. The limits on siblings and object size are checked (R14).
 //!
-//! The function is pure. So a batch is a fold: the store applies one write after another to the record in memory, and
-//! makes the result durable once (R4).
+//! The function is pure. The store can therefore apply the writes of a batch one after another to the record in memory,
+//! and make the result durable once (R4).
 
 use crate::condition::{Condition, ConditionNotMet};
 use crate::dot_generator::{DirectoryCopied, DotGenerator, OwnCounter};
@@ -34,7 +34,7 @@ pub struct Mutation {
     pub kind: ValueKind,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
-    /// A random birth, used if a new history has to begin.
+    /// A random id for the new history, if one has to begin.
     pub fresh_birth: Birth,
 }
 

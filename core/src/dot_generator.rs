@@ -5,12 +5,12 @@
 //! its first dot still exists elsewhere. So a replica stores its own counter in the record of the key ([`OwnCounter`]),
 //! and deletes it with the record. Without a counter it starts a new history, under a new random birth.
 //!
-//! The counter is local. It is never sent, and never learnt from a merged clock: that could bring back the counter of a
-//! copy that was deleted.
+//! The counter is local. It is never sent, and never derived from a merged clock, because a clock could bring back the
+//! counter of a deleted copy.
 //!
-//! A coordinator sends a write while it syncs it. After a crash, peers can therefore know one dot more than its
-//! counter: a *lost dot*. A lost dot is never minted again, because no history is continued after a crash. If the disk
-//! refuses the commit, the store drops the counter.
+//! A coordinator replicates a write while its own sync is still running. After a crash, peers can therefore know one
+//! dot beyond the coordinator's counter: a *lost dot*. A lost dot is never minted again, because no history is
+//! continued after a crash. If the disk refuses the commit, the store drops the counter.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,8 +38,8 @@ pub enum TrustedCounters {
     Since(u64),
 }
 
-/// A clock is further ahead of this replica's own counter than one lost dot can explain. So another copy of this
-/// directory is minting dots too, and this node has to stop.
+/// A clock covers dots of this replica that the replica has not minted, and a lost dot cannot explain them. Another
+/// copy of this directory must be minting dots too, so this node has to stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("directory {directory} was copied: it has minted {minted} dots of birth {birth}, and a peer knows dot {seen}")]
 pub struct DirectoryCopied {

@@ -14,18 +14,18 @@
 //!   clocks the lower median counts, because showing a value for too long loses no data. A node uses its own clock as
 //!   long as it is within [`CLOCK_PRECISION`] of the common time, because the comparison is no more exact than that.
 //! - **Contexts.** The reader's context covers the values that have expired by the common time, so a key that is
-//!   written again after each expiry does not collect siblings. A value can thus be replaced [`CLOCK_PRECISION`] before
-//!   its expiry time, or earlier by as much as the correct clocks differ.
+//!   written again after each expiry does not collect siblings. As a result, a write can replace a value slightly
+//!   before its expiry time: by up to [`CLOCK_PRECISION`] plus the skew between the correct clocks.
 //! - **Alone.** A node that has not reached any peer since its start has only its own clock, which may be wrong. The
 //!   node hides values that have expired by this clock, but its contexts do not cover them ([`ExpiryTime::doubts`]):
 //!   the next write adds a sibling, and other nodes still show the hidden value. Values that were written since the
-//!   start are covered once they have expired, because the node has measured their whole life. These values belong to
-//!   new histories (R3), so leaving older values out of the context does not affect them, and they do not pile up as
-//!   siblings.
+//!   node started are an exception. The node has measured their whole TTL, so its contexts cover them once they have
+//!   expired, and they do not pile up as siblings. They belong to new histories (R3), so a context can cover them
+//!   without covering the older values.
 //! - **New values.** A value can be lost if a wrong clock sets its expiry time. So a node sets an expiry time only if
 //!   its own clock agrees with the common time ([`ExpiryTime::own_error`]). If only two clocks are known and they
-//!   differ, neither node knows which one is right. A node that is alone uses its own clock for this too, because it
-//!   would have to refuse these writes otherwise.
+//!   differ, neither node knows which one is right. A node that is alone sets expiry times by its own clock, because it
+//!   would otherwise have to refuse all writes with a TTL.
 //!
 //! The deletion of expired values has stricter rules ([`crate::tombstone_gc`]).
 
@@ -54,7 +54,7 @@ pub struct KnownClocks {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExpiryTime {
-    /// Values have expired if their expiry time is not later than this.
+    /// A value has expired if its expiry time is at or before this time.
     pub now: WallTime,
     /// How far this node's own clock may be from the common time.
     pub own_error: Duration,

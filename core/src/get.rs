@@ -2,20 +2,20 @@
 //! section 4.5).
 //!
 //! 1. The coordinator asks all primaries at once ([`Action::Ask`]). If a nearby fallback holds hints for a primary,
-//!    this primary lacks writes (R8). Then the fallback is asked as well, and the primary counts only when the other
-//!    nodes have replied or are overdue.
+//!    that primary lacks writes (R8). The fallback is then asked as well, and the primary's reply counts only when the
+//!    other nodes have replied or are overdue.
 //! 2. If a primary is considered dead, fails or is slow, the next fallback is asked. A "not found" counts only from a
 //!    primary. The reply of a rebuilding replica is merged but does not count. A fallback is asked in place of that
 //!    replica if the quorum needs it.
 //! 3. The client gets the merged object when the read quorum is met ([`Action::Answer`]). If the quorum becomes
 //!    impossible, the read still waits for the nodes that are not yet slow, so that its report can show what they hold.
 //!    Then it fails, at the deadline at the latest.
-//! 4. Read repair: when every attempt has ended, each replica that replied with less than the merged object is sent
-//!    this object ([`Action::Repair`]). A fallback without a copy is not repaired.
+//! 4. Read repair: when every attempt has ended, the merged object is sent to each replica whose reply lacked part of
+//!    it ([`Action::Repair`]). A fallback without a copy is not repaired.
 //! 5. A read with `wait_for_repair` is answered only when a quorum holds the result, so a later read with the same
-//!    quorum cannot return less. While the ring changes, a quorum of each layout that is written has to hold it. Such a
-//!    read starts its repairs after twice the time that its quorum took to reply. Replicas that reply or are repaired
-//!    after that still count.
+//!    quorum cannot return an older result. While the ring changes, the result has to reach a quorum in each layout
+//!    that receives writes. This kind of read starts its repairs after twice the time that its quorum took to reply.
+//!    Replicas that reply or are repaired after that still count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,8 +42,8 @@ const FALLBACKS_PER_PRIMARY: usize = 2;
 /// What the coordinator knows at the start of a read. All durations count from that start.
 #[derive(Debug, Clone)]
 pub struct GetPlan {
-    /// The primaries of all layouts that are written. A node that is not a primary in the layout for reads replies as
-    /// [`ReplicaState::Rebuilding`].
+    /// The primaries of all layouts that receive writes. A node that is not a primary in the layout for reads replies
+    /// as [`ReplicaState::Rebuilding`].
     pub primaries: Vec<Candidate>,
     pub fallbacks: Vec<Candidate>,
     /// Primaries for which another node holds hints.
@@ -51,7 +51,7 @@ pub struct GetPlan {
     /// The quorum in the layout that reads use.
     pub quorum: Quorum,
     pub wait_for_repair: bool,
-    /// The quorums in the other layouts, which a read that waits for its repair also needs. Empty unless the ring is
+    /// The quorums in the other layouts. Only a read with `wait_for_repair` needs them. Empty unless the ring is
     /// changing (R16).
     pub repair_quorums: Vec<LayoutQuorum>,
     pub deadline: Duration,
@@ -317,8 +317,8 @@ impl GetMachine {
             && self.can_be_held_in_other_layouts(more)
     }
 
-    /// Whether the quorum is met, and waiting would not improve it. Waiting can improve a quorum that relies on a
-    /// replica that is known to lack writes.
+    /// Whether the quorum is met and there is no reason to wait longer. The read waits if the quorum relies on a
+    /// replica that is known to lack writes and other replies are still due.
     fn may_answer(&self, now: Duration) -> bool {
         let known_stale: BTreeSet<NodeId> = self.plan.hinted.iter().map(|hinted| hinted.primary).collect();
         let others_ended = self.attempts.iter().all(|a| known_stale.contains(&a.node) || !self.is_awaited(a, now));
@@ -443,8 +443,9 @@ impl GetMachine {
         tally(self.counting().filter(|attempt| self.is_holder(attempt)))
     }
 
-    /// Whether a quorum of each other layout can still hold the result if `more` nodes are asked. Only a read that waits
-    /// for its repair needs that. The nodes left to ask are fallbacks in every layout, so `more` is the same in each.
+    /// Whether a quorum of each other layout can still hold the result if `more` nodes are asked. Only a read with
+    /// `wait_for_repair` needs these quorums. The nodes left to ask are fallbacks in every layout, so `more` is the
+    /// same in each.
     fn can_be_held_in_other_layouts(&self, more: Tally) -> bool {
         let may_hold = |attempt: &&Attempt| {
             let replied = self.replies.iter().find(|r| r.from == attempt.node);

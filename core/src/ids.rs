@@ -1,4 +1,4 @@
-//! Identifiers: random numbers, drawn outside of this crate and shown as 16 or 32 hexadecimal digits.
+//! Identifiers: random numbers, generated outside of this crate and shown as 16 or 32 hexadecimal digits.
 
 use std::fmt;
 use std::str::FromStr;
@@ -46,21 +46,20 @@ hex_id! {
     NodeId, u64, "16"
 }
 hex_id! {
-    /// Identifies a data directory for as long as its contents are unbroken. A wiped or repaired directory gets a new
-    /// id.
+    /// Identifies a data directory for as long as it has lost no data. A wiped or repaired directory gets a new id.
     DirectoryId, u64, "16"
 }
 hex_id! {
-    /// Identifies a cluster. `cluster init` draws it. Nodes of different clusters never exchange data.
+    /// Identifies a cluster. `cluster init` generates it. Nodes of different clusters never exchange data.
     ClusterId, u64, "16"
 }
 hex_id! {
     /// Tells apart the histories that one directory has coordinated for one key. A replica that has lost its record of
-    /// the key draws a new birth, so it never mints a dot twice.
+    /// the key generates a new random birth, so it never mints a dot twice.
     Birth, u64, "16"
 }
 hex_id! {
-    /// Identifies a write. The client draws it, and retries carry the same id.
+    /// Identifies a write. The client generates it, and retries carry the same id.
     RequestId, u128, "32"
 }
 hex_id! {
@@ -68,12 +67,12 @@ hex_id! {
     TokenId, u64, "16"
 }
 hex_id! {
-    /// Identifies a change of users or roles. The node that makes the change draws it.
+    /// Identifies a change of users or roles. The node that makes the change generates it.
     ChangeId, u64, "16"
 }
 
-/// One start of a node on a data directory. Peers remember the latest run of each directory, and so detect an old copy
-/// of it.
+/// One start of a node on a data directory. Peers remember the latest run of each directory, so they can detect a node
+/// that starts on an old copy of the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Run {
     pub directory: DirectoryId,

@@ -80,7 +80,7 @@ pub struct Keyring {
     keys: BTreeMap<Generation, DatedKey>,
 }
 
-/// Of two keys with the same generation, the smaller `DatedKey` wins a merge.
+/// A key and its creation time. If two keys have the same generation, the smaller `DatedKey` wins the merge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct DatedKey {
     made: WallTime,

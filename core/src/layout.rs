@@ -1,7 +1,7 @@
 //! The layout: the members of the cluster, and the primaries of each partition. It is an immutable, versioned value
 //! that every node stores and serves.
 //!
-//! Failures never change the layout, only commits of an operator do. `cluster init` creates version 1. Each later
+//! Only an operator's commit changes the layout. Failures never do. `cluster init` creates version 1. Each later
 //! version contains the checksum of its parent, so the chain can be verified.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,7 +223,7 @@ impl Layout {
     }
 
     /// The first layout of another cluster, with the same members and primaries. `directory_of` returns the directory
-    /// of a member, if it has another one by now.
+    /// of a member, if that directory has changed.
     #[must_use]
     pub fn refounded(&self, cluster: ClusterId, directory_of: impl Fn(NodeId) -> Option<DirectoryId>) -> Layout {
         let member = |member: &Member| Member {

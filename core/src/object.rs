@@ -9,9 +9,9 @@
 //! 2. If only one object has a sibling, the other object's clock decides. If that clock covers the sibling's dot, the
 //!    sibling was superseded and is dropped. Otherwise it stays.
 //!
-//! A sibling can have an expiry time (R12). Readers compare it with the time of day ([`crate::expiry`]), and nothing that
-//! is stored changes, so replicas whose wall clocks differ hold the same objects. Once all siblings have expired, the
-//! object is deleted like a tombstone ([`crate::tombstone_gc`]).
+//! A sibling can have an expiry time (R12). Readers compare it with the time of day ([`crate::expiry`]). Expiry does
+//! not change the stored object, so replicas whose wall clocks differ hold the same objects. Once all siblings have
+//! expired, the object is deleted like a tombstone ([`crate::tombstone_gc`]).
 
 mod encoding;
 mod value;
@@ -180,8 +180,8 @@ impl Object {
         siblings.extend(other.siblings().iter().filter(|s| !clock.covers(&s.dot)).cloned());
         siblings.sort_by_key(|sibling| sibling.dot);
         clock.merge(other.clock());
-        // A sibling that was dropped above needs no new trace: the object that superseded it already has the trace in
-        // its ring.
+        // A sibling that was dropped above needs no new request trace: the object that superseded the sibling already
+        // has the trace in its request ring.
         requests.merge(&other.0.requests);
     }
 
@@ -274,7 +274,7 @@ impl Object {
         &self.0.requests
     }
 
-    /// Of all siblings that are attempts of the same write as `of`, the sibling that expires last.
+    /// Among the siblings that are attempts of the same write as `of`, returns the one that expires last.
     pub(crate) fn longest_lived_attempt<'a>(&'a self, of: &'a Sibling) -> &'a Sibling {
         let is_attempt = |s: &&Sibling| (s.request, s.value_hash) == (of.request, of.value_hash);
         let lifetime = |s: &Sibling| (s.value.until().is_none(), s.value.until());

@@ -107,13 +107,14 @@ pub trait Options: Default + PartialEq {
 }
 
 options! {
-    /// The options of a message that has none yet. Replace it with a struct of the message's own to add the first one.
+    /// Placeholder options for a message that has none yet. To add the first option, replace this type with a struct
+    /// for that message.
     #[derive(Copy)]
     pub struct NoOptions {}
 }
 
-/// Options that are not decoded yet. Unlike a serde error, the error of [`EncodedOptions::decode`] tells an unknown required
-/// field from damage.
+/// Options that are not decoded yet. Unlike a serde error, the error of [`EncodedOptions::decode`] distinguishes an
+/// unknown required field from corruption.
 #[derive(Default)]
 pub struct EncodedOptions<'a>(Vec<(u32, &'a [u8])>);
 

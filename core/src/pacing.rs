@@ -1,7 +1,7 @@
-//! The rate of background work, which gives way to requests.
+//! Throttling of background work, so that client requests take priority.
 //!
-//! Handoff and copies use the capacity that requests leave over, without anybody having to measure the disk or the CPU.
-//! The method is that of LEDBAT (RFC 6817):
+//! Handoff and data transfers use the capacity that requests leave over. Nobody has to measure the disk or the CPU for
+//! this. The method is that of LEDBAT (RFC 6817):
 //!
 //! 1. The node measures how long its own part of each read and write takes ([`Pacing::note`]).
 //! 2. At the end of each [`WINDOW`] it compares the mean with the base: the lowest mean of a window in the last ten
@@ -24,7 +24,7 @@ pub const WINDOW: Duration = Duration::from_millis(200);
 const MIN_DELAYS: u32 = 5;
 /// Background work may double the time that requests take, or add this much time, whichever is more.
 const MIN_ALLOWANCE: Duration = Duration::from_millis(2);
-/// The minimum number of windows from a rate of zero to the maximum.
+/// The rate takes at least this many windows to rise from zero to the maximum.
 const WINDOWS_TO_RISE: f64 = 25.0;
 /// The length of a period. The base is the lowest mean of the last `PERIODS` periods.
 const PERIOD: Duration = Duration::from_secs(60);

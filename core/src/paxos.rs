@@ -10,8 +10,8 @@
 //!    them, or with its own value if there is none. An acceptor accepts the value unless it has promised a later ballot
 //!    ([`Vote::accept`]).
 //! 3. **Chosen.** A value that a majority has accepted is chosen for good: every later proposer meets an acceptor that
-//!    knows it, and continues with it. So one operator's commit can end up applying another operator's plan, and the
-//!    commit then says so.
+//!    knows the value, and proposes that value. So one operator's commit can end up applying another operator's plan,
+//!    and the commit then says so.
 //!
 //! An acceptor makes its [`Vote`] durable before it replies. An acceptor that has lost its vote must not reply again,
 //! since a majority relies on its promises. The caller ensures this: only the registered directory of a member votes,
@@ -29,9 +29,9 @@
 //! - An acceptor that has promised a forced ballot takes part in no regular ballot any more. An acceptor that has
 //!   accepted a forced value adopts no other value ([`Vote::may_adopt`]). So once a forced value is chosen, no survivor
 //!   follows a value that the excluded members choose among themselves.
-//! - If two forced values can both be adopted, the later one excludes a member that agreed to the earlier one. A
-//!   proposer may find an earlier forced value that may have been chosen and that excludes more members than the
-//!   proposer's own value. The proposer then gives up and reports the earlier value, which has to be finished first
+//! - If two forced values can both be adopted, the later value excludes a member that agreed to the earlier value. A
+//!   proposer may find an earlier forced value that was possibly chosen and that excludes more members than its own
+//!   value. The proposer then gives up and reports the earlier value, whose ballot has to be completed first
 //!   ([`Action::Bound`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,8 +66,8 @@ pub trait Exclusion {
     fn excluded(&self) -> Option<&BTreeSet<NodeId>>;
 }
 
-/// What one acceptor has promised and accepted for one entry. The default is that of an acceptor that was not asked
-/// yet.
+/// What one acceptor has promised and accepted for one entry. The default value describes an acceptor that was not
+/// asked yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote<V> {
     promised: Option<Ballot>,
@@ -126,7 +126,8 @@ impl<V: Clone> Vote<V> {
 
     /// Whether this acceptor may adopt a value that is reported as chosen. `adopted_by` is a member that has already
     /// adopted the value, if one is known. An acceptor that has accepted a forced value adopts no other value, with one
-    /// exception: if the forced value needs the agreement of `adopted_by`, it was not chosen and never will be.
+    /// exception: if the forced value needs the agreement of `adopted_by`, the forced value was not chosen and never
+    /// will be.
     pub fn may_adopt(&self, value: &V, adopted_by: Option<NodeId>) -> bool
     where
         V: PartialEq + Exclusion,
@@ -300,9 +301,9 @@ impl<V: Clone + Exclusion> Proposer<V> {
     }
 }
 
-/// The latest forced value among the promises that excludes at least the members in `excluded` and may be chosen. A
-/// forced value may have been chosen only if every member that it needs was asked and has accepted this value or a
-/// later value. Any other forced value needs a member that is now excluded.
+/// The latest forced value among the promises that excludes at least the members in `excluded` and may have been
+/// chosen. That is possible only if every member that it needs was asked and has accepted this value or a later value.
+/// Any other forced value needs a member that is now excluded.
 fn latest_forced_without<'a, V: Exclusion>(
     excluded: &BTreeSet<NodeId>,
     promises: &'a BTreeMap<NodeId, Option<(Ballot, V)>>,

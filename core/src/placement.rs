@@ -5,12 +5,13 @@
 //! 1. The replicas of a partition are on different nodes.
 //! 2. The replicas of a partition are in different zones if there are enough zones. Otherwise every zone has at least
 //!    one replica.
-//! 3. The number of replicas of each node is its share by weight, rounded up or down, as far as 1 and 2 allow.
+//! 3. The number of replicas of each node is its share by weight, rounded up or down, as far as guarantees 1 and 2
+//!    allow.
 //!
 //! The algorithm has two steps:
 //!
-//! 1. [`quotas`] computes the number of replicas of each node: its share by weight, within the bounds that 1 and 2 set
-//!    for its zone.
+//! 1. [`quotas`] computes the number of replicas of each node: its share by weight, within the bounds that guarantees 1
+//!    and 2 set for its zone.
 //! 2. [`deal`] assigns the partitions one after another. With `left` partitions to go, a zone that still has to take
 //!    `rest` replicas takes `rest / left` of them now, rounded down or up. So the average that remains stays between
 //!    the same two whole numbers until the end, and the algorithm never gets stuck. The same holds for the nodes of a
@@ -236,8 +237,8 @@ fn shares(bounds: &[Bounds], total: u128) -> Vec<u128> {
 }
 
 /// Rounds the shares to whole numbers with the sum `total`. All shares are rounded down first. The remaining replicas
-/// go first to zones that rounding has put below their lower bound, then to shares whose members already hold more, and
-/// then to the shares with the largest fractions.
+/// go first to zones that rounding has put below their lower bound, then to shares whose members already hold more than
+/// the rounded share, and then to the shares with the largest fractions.
 fn round(
     zones: &[Vec<(u16, u64)>],
     shares: &[Vec<u128>],

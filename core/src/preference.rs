@@ -80,7 +80,7 @@ impl LayoutQuorum {
 /// ([`Primaries::confirmers_of`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primaries {
-    /// The primaries in each layout that is written, oldest layout first.
+    /// The primaries in each layout that receives writes, oldest layout first.
     written: Vec<Vec<NodeId>>,
     /// The index of the layout that reads use.
     read: usize,
@@ -91,7 +91,7 @@ impl Primaries {
         Primaries { written, read }
     }
 
-    /// The primaries in each layout that is written, oldest first.
+    /// The primaries in each layout that receives writes, oldest first.
     pub fn written(&self) -> &[Vec<NodeId>] {
         &self.written
     }
@@ -112,7 +112,7 @@ impl Primaries {
         all
     }
 
-    /// Whether the node is a primary in any layout that is written.
+    /// Whether the node is a primary in any layout that receives writes.
     pub fn contains(&self, node: NodeId) -> bool {
         self.written.iter().any(|primaries| primaries.contains(&node))
     }
@@ -137,7 +137,7 @@ impl Primaries {
     /// replicas.
     ///
     /// # Errors
-    /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
+    /// [`InvalidQuorum`] if the layout that reads use can never satisfy the quorum.
     pub fn write_quorums(&self, w: Level, pw: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
         Quorum::of_write(w, pw, copies_in(self.read()))?;
         let of = |primaries: &Vec<NodeId>| {
@@ -197,10 +197,10 @@ impl Preference {
         self.primaries.write_quorums(w, pw)
     }
 
-    /// The quorums that a read needs in the layouts that are written but not read, if it waits for its repair.
+    /// The quorums that a read with `wait_for_repair` needs in the layouts that receive writes but serve no reads.
     ///
     /// # Errors
-    /// [`InvalidQuorum`] if the layout that reads use can never satisfy it.
+    /// [`InvalidQuorum`] if the layout that reads use can never satisfy the quorum.
     pub fn repair_quorums(&self, r: Level, pr: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
         let mut all = self.write_quorums(r, pr)?;
         all.retain(|layout| layout.primaries != self.reads.primaries);

@@ -1,14 +1,14 @@
 //! The put machine replicates a client's write until it can be acknowledged (Dynamo, sections 4.5 and 4.6).
 //!
 //! 1. The coordinator applies the write to its own copy and syncs it ([`Action::Coordinate`]).
-//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]). If its store allows it
-//!    ([`Event::Minted`]), this happens during the sync, and otherwise after the sync. Primaries that gossip considers
-//!    dead are included: gossip can be wrong, and a connection to a dead node fails quickly.
+//! 2. It sends the merged object to all other primaries at once ([`Action::Store`]). The object is sent during the
+//!    coordinator's sync if the store allows that ([`Event::Minted`]), and otherwise after the sync. Primaries that
+//!    gossip considers dead are included: gossip can be wrong, and a connection to a dead node fails quickly.
 //! 3. If a primary is considered dead, fails or is slow, the next fallback stores the object with a hint for this
 //!    primary. Each node is asked once.
 //! 4. The client gets its answer ([`Action::Answer`]) when the write quorum is met. While the ring changes, the quorum
-//!    has to be met in each layout that is written. Until the deadline the answer also waits for the coordinator's
-//!    sync, because the client's next read goes there first.
+//!    has to be met in each layout that receives writes. Until the deadline the answer also waits for the coordinator's
+//!    sync, because the client's next read goes to the coordinator first.
 //! 5. If the quorum becomes impossible, or the deadline passes, the result is [`Verdict::Unknown`], because the copies
 //!    that exist may survive. Even if the quorum is impossible, the machine first waits for nodes that are not yet
 //!    slow, so that the answer can say how many copies there are.
@@ -32,12 +32,12 @@ pub use crate::attempt::Candidate;
 #[derive(Debug, Clone)]
 pub struct PutPlan {
     pub coordinator: NodeId,
-    /// The primaries in all layouts that are written, in order of preference. Includes the coordinator if it is a
+    /// The primaries in all layouts that receive writes, in order of preference. Includes the coordinator if it is a
     /// primary.
     pub primaries: Vec<Candidate>,
     /// The fallbacks in order of preference. Includes the coordinator if it is a fallback.
     pub fallbacks: Vec<Candidate>,
-    /// One quorum for each layout that is written. There are several only while the ring changes (R16).
+    /// One quorum for each layout that receives writes. There are several only while the ring changes (R16).
     pub quorums: Vec<LayoutQuorum>,
     pub deadline: Duration,
     /// A node that is silent for this long has failed.
@@ -226,13 +226,13 @@ impl PutMachine {
         }
     }
 
-    /// `node` was asked on behalf of some primary. Whether that primary, or a fallback in its place, has stored the
-    /// write.
+    /// Whether the write is stored for the primary on whose behalf `node` was asked, either by that primary or by a
+    /// fallback.
     fn is_stored_for_same_primary(&self, node: NodeId) -> bool {
         self.attempts_for_same_primary(node).any(|attempt| attempt.outcome == Outcome::Stored)
     }
 
-    /// `node` was asked on behalf of some primary. Whether a fallback was asked in place of that primary.
+    /// Whether a fallback was asked in place of the primary on whose behalf `node` was asked.
     fn has_fallback(&self, node: NodeId) -> bool {
         self.attempts_for_same_primary(node).any(|attempt| !attempt.is_primary())
     }

@@ -158,7 +158,7 @@ impl Quorum {
     /// The read quorum for `r` and `pr`. By default `r` is a majority and `pr` is 0.
     ///
     /// # Errors
-    /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy it.
+    /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy the quorum.
     pub fn of_read(r: Level, pr: Level, copies: ReplicaCount) -> Result<Quorum, InvalidQuorum> {
         Quorum::of(("r", r), ("pr", pr), copies)
     }
@@ -166,7 +166,7 @@ impl Quorum {
     /// The write quorum for `w` and `pw`. By default `w` is a majority and `pw` is 0.
     ///
     /// # Errors
-    /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy it.
+    /// [`InvalidQuorum`] if an object of `copies` copies can never satisfy the quorum.
     pub fn of_write(w: Level, pw: Level, copies: ReplicaCount) -> Result<Quorum, InvalidQuorum> {
         Quorum::of(("w", w), ("pw", pw), copies)
     }

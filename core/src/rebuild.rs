@@ -10,12 +10,12 @@
 //!    complete replicas.
 //!
 //! A comparison counts only if the peer has adopted the epoch in which the new directory was registered. From then on
-//! the peer accepts no write that counted the lost disk, so nothing can be missed. Copies for a new layout rely on the
-//! same fence (R16).
+//! the peer accepts no write that counted the lost disk, so nothing can be missed. Data transfers for a new layout rely
+//! on the same fence (R16).
 //!
 //! The other primaries are those of the layout that reads use. The primaries of later layouts copy their data from
-//! them. Members that were declared dead are not waited for. Members that are themselves rebuilding are compared too,
-//! because they may have accepted writes.
+//! these primaries. Members that were declared dead are not waited for. Members that are themselves rebuilding are
+//! compared too, because they may have accepted writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

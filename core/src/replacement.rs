@@ -1,15 +1,15 @@
 //! Decides when a new data directory may replace a member's registered directory (R3, R15).
 //!
 //! The cluster knows a member by its name, and its data directory by an id. A member that has lost its disk comes back
-//! with a new directory. But a new directory can also belong to a stranger that was started with a copy of the member's
-//! configuration, or to the member itself while its disk is not mounted. The cluster cannot tell these cases apart. If
-//! such a directory were registered at once, the member would be excluded with all its data when it returns from a
-//! restart.
+//! with a new directory. But a new directory can also belong to an unrelated node that was started with a copy of the
+//! member's configuration, or to the member itself while its disk is not mounted. The cluster cannot tell these cases
+//! apart. If such a directory were registered at once, the member would be excluded with all its data when it returns
+//! from a restart.
 //!
 //! So a new directory waits until the registered directory has been away for longer than maintenance takes, or until an
-//! operator confirms the replacement ([`Claim`]). If a stranger was registered by mistake, an operator can give the
-//! place back to the old directory. The old directory returns under a new id with its data, except for partitions in
-//! which tombstone GC continued without it ([`replaced_in`]).
+//! operator confirms the replacement ([`Claim`]). If the wrong directory was registered, an operator can register the
+//! old directory again. The old directory returns under a new id with its data, except for partitions in which
+//! tombstone GC continued without it ([`replaced_in`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::layout::Member;
 use crate::name::Zone;
 use crate::ring::{Epoch, LogDecree, LogEntry, Ring};
 
-/// Why a directory asks for a member's place.
+/// Why a directory asks to be registered for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
     /// The member itself asks, because its registered directory must not serve any more.
@@ -41,7 +41,7 @@ pub struct Holder {
     pub away: Duration,
 }
 
-/// Why a directory does not get the place.
+/// Why a directory is not registered for the member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotNow {
     /// The registered directory may be in use. Two nodes with one identity would lose each other's writes.
@@ -52,7 +52,8 @@ pub enum NotNow {
 
 impl Claim {
     /// # Errors
-    /// [`NotNow`]. `replace_after` is how long a registered directory has to be away before a newcomer replaces it.
+    /// [`NotNow`] if the claim is refused. `replace_after` is how long a registered directory has to be away before a
+    /// newcomer replaces it.
     pub fn check(self, holder: Holder, replace_after: Duration) -> Result<(), NotNow> {
         match self {
             Claim::TakenBack => Ok(()),

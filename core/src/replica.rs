@@ -98,7 +98,7 @@ pub struct Ownership {
 impl Ownership {
     pub fn of(ring: &Ring, key: &ObjectKey, node: NodeId) -> Ownership {
         let is_primary_in = |layout: &Arc<Layout>| layout.is_primary_of(key, node);
-        // This is the usual case, and needs no list of the primaries.
+        // The usual case is that this node is a primary in all layouts. That case needs no list of the primaries.
         let is_primary_in_all = ring.written().all(is_primary_in);
         Ownership {
             epoch: ring.epoch(),
@@ -114,8 +114,8 @@ impl Ownership {
 #[derive(Debug)]
 pub struct BatchContext<'a> {
     pub minter: DotGenerator,
-    /// False once this node has left the cluster. The node then accepts nothing, because nobody would look for a copy
-    /// there after it has reported that it is empty.
+    /// False once this node has left the cluster. The node then accepts nothing, because nobody looks for copies on a
+    /// node that has reported itself empty.
     pub is_member: bool,
     pub room: DiskRoom,
     /// Bytes of stored values that [`Replica::maintain`] may still rewrite. The last record may exceed the budget.
@@ -228,7 +228,7 @@ pub struct IndexEntries {
     pub gc_reason: Option<GcReason>,
 }
 
-/// What a batch has made of a record.
+/// The state of a record after a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finished {
     /// None if the record has to be deleted.
@@ -426,7 +426,7 @@ impl Replica {
         let Record { hinted_in, class, .. } = self.record;
         let keeps_old_ones = hinted_in.is_some() && fault::is_on(Fault::ConfirmByOldRing);
         let is_outdated = hinted_in != Some(self.owners.epoch) && !keeps_old_ones;
-        // A primary's copy without hints was never counted anywhere else.
+        // A primary's copy without hints needs no retargeting, because it was never counted for another node.
         if is_outdated && self.holds_something() && (hinted_in.is_some() || !self.owners.is_primary) {
             let moved_to = self.missing_hints();
             self.renew_hints(batch);

@@ -8,9 +8,9 @@
 //!    sibling, and loses nothing.
 //!
 //! A write can supersede siblings that its coordinator never had, because its context comes from another replica. So
-//! contexts carry traces too ([`crate::object::CausalContext`]). Thus the ring depends on the clock alone: it contains
-//! the newest traces among the dots that the clock covers and that belong to no sibling. So replicas with equal clocks
-//! hold equal objects.
+//! contexts carry traces too ([`crate::object::CausalContext`]). The ring buffer therefore depends on the clock alone:
+//! it contains the newest traces of the superseded dots that the clock covers. This keeps objects with equal clocks
+//! equal.
 
 use std::collections::BTreeSet;
 

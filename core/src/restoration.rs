@@ -92,9 +92,9 @@ pub fn check_copies(
     Ok(copied.iter().map(|member| member.node).collect())
 }
 
-/// The layout log of the new cluster. It begins with the layout that the copied cluster reads, and registers the new
-/// directory of each copy. Members without a copy are removed as dead. Otherwise the copies would wait for the data and
-/// the votes of these members.
+/// The layout log of the new cluster. It begins with the layout that the copied cluster uses for reads, and registers
+/// the new directory of each copy. Members without a copy are removed as dead. Otherwise the copies would wait for the
+/// data and the votes of these members.
 ///
 /// # Errors
 /// [`ChangeError`] if a node is no member, or a directory is not new.

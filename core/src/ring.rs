@@ -11,19 +11,19 @@
 //!    new epoch, because from then on it accepts no write that goes to the old layout alone.
 //! 2. [`LogDecree::Switch`] starts phase **switch**, once all copies are complete. Writes still need a quorum in both
 //!    layouts, and reads use the new one.
-//! 3. [`LogDecree::End`] removes the old layout, once no old primary serves reads of it.
+//! 3. [`LogDecree::End`] removes the old layout, once no old primary serves reads from that layout.
 //!
 //! [`crate::transition`] checks the conditions of steps 2 and 3.
 //!
 //! # A commit during a change
 //!
 //! If a member dies during a change, a further commit can remove it. In phase dual, the layout of this commit replaces
-//! the layout that was being prepared. In phase switch it becomes the next layout, and writes include the oldest layout
-//! until both changes have ended. Which of the two applies depends on the order of the commit and the switch. That is
-//! why phases are entries of the log, and not a decision of each node.
+//! the layout that was being prepared. In phase switch, the commit's layout is added as the next layout, and writes
+//! include the oldest layout until both changes have ended. The outcome thus depends on whether the commit or the
+//! switch comes first. That is why phases are entries of the log, and not a decision of each node.
 //!
-//! The acceptors are the members of the oldest layout that is still written, without those declared dead. So a joining
-//! node that dies cannot block the choice of what to do about it.
+//! The acceptors are the members of the oldest layout that still receives writes, except members declared dead. So if a
+//! joining node dies, it cannot block the vote on its own removal.
 //!
 //! # Without a majority
 //!
@@ -74,7 +74,7 @@ impl fmt::Display for EntryChecksum {
 pub enum LogDecree {
     /// Starts the change to a new layout. The members in `dead` are lost with their disks, and nobody waits for them.
     Begin { layout: Layout, dead: BTreeSet<NodeId> },
-    /// The new layout has all its copies, and reads use it.
+    /// The new primaries have copied all their data, and reads now use the new layout.
     Switch(LayoutVersion),
     /// The layouts before this one are gone.
     End(LayoutVersion),
@@ -156,7 +156,7 @@ pub enum Departure {
     Removed,
 }
 
-/// What a node with a certain directory is to the cluster.
+/// How a node with a given directory relates to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Membership {
     Member,
@@ -217,8 +217,8 @@ pub struct Ring {
     tip: EntryChecksum,
     /// Earlier ids of the cluster, oldest first. The cluster gets a new id when it continues without a majority.
     former: Vec<ClusterId>,
-    /// Layouts that are still written but not read, because an old primary may not have adopted the switch. Oldest
-    /// first.
+    /// Layouts that serve no reads but still receive writes, because an old primary may not have adopted the switch.
+    /// Oldest first.
     left: Vec<Arc<Layout>>,
     read: Arc<Layout>,
     read_since: Epoch,
@@ -356,7 +356,7 @@ impl Ring {
         self.coming.as_ref()
     }
 
-    /// Layouts that are written but no longer read, oldest first.
+    /// Layouts that still receive writes but no longer serve reads, oldest first.
     pub fn left(&self) -> &[Arc<Layout>] {
         &self.left
     }
@@ -401,8 +401,9 @@ impl Ring {
 
     /// Whether the node with this id may run under this name.
     ///
-    /// A renamed member keeps its former name until its restart, so that name fits until another member gets it. A node that
-    /// has departed may have any name that it had. A node that was never a member may have any name.
+    /// A renamed member keeps its former name until its restart, so the former name is allowed until another member
+    /// takes it. A node that has departed may have any name that it had. A node that was never a member may have any
+    /// name.
     pub fn allows_name(&self, node: NodeId, name: &NodeName) -> bool {
         let holders = self.name_holders.get(name).map_or(&[][..], Vec::as_slice);
         match self.members().get(&node) {

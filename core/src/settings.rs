@@ -250,8 +250,8 @@ fn read_limit(setting: Setting, text: &str, most: usize) -> Result<usize, Invali
 /// Orders the changes of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// The time of the change by its node's clock, or just after the previous change that the node knew, if that is
-    /// later.
+    /// The time of the change, by the clock of the node that made it. If that node knew a change with a later time, the
+    /// time is just after that change.
     pub at: WallTime,
     /// The directory of the node that made the change.
     pub by: DirectoryId,

@@ -23,14 +23,14 @@
 //! before it read the objects. A receiver that knows a later round rejects the message. A finished round has bound all
 //! members, so a sender that already knew of the round cannot have read an older version.
 //!
-//! A cancelled round raises no fence. Otherwise rounds that are cancelled again and again would keep replicas from
-//! converging, and later rounds need converged replicas.
+//! A cancelled round raises no fence. Otherwise repeatedly cancelled rounds would keep rejecting messages. The replicas
+//! would then never converge, and no later round could succeed.
 //!
 //! # Changes of the ring
 //!
-//! A round belongs to an epoch and ends with it, because nodes reject requests of other epochs. The numbers start again
-//! in the next epoch. Tombstones that are marked and not deleted by then are unmarked and stay. It does no harm if
-//! other members have already deleted these tombstones, because all members had agreed.
+//! A round belongs to an epoch and ends with it, because nodes reject requests of other epochs. Round numbers start
+//! again in the next epoch. Tombstones that are marked but not deleted when the epoch ends are unmarked and stay. It
+//! does no harm if other members have already deleted these tombstones, because all members had agreed.
 //!
 //! A node that has left may hold copies until it has handed them off, and no round can bind it. So there are no rounds
 //! until that node is known to be empty, or declared dead ([`crate::ring::Ring::allows_tombstone_gc`]).
@@ -147,8 +147,8 @@ impl GcPromise {
         GcPromise { round, ending: None }
     }
 
-    /// The guard of a key: the object that a member without a record has to act as if it held. None if the promise is
-    /// not valid in that epoch.
+    /// The guard of a key: a member without a record has to act as if it held this object. None if the promise is not
+    /// valid in `epoch`.
     pub fn guard(&self, epoch: Epoch, key: &ObjectKey) -> Option<&Object> {
         let binds = self.round.id.epoch == epoch && !fault::is_on(Fault::ForgetBindingAnswer);
         self.round.tombstones.get(key).filter(|_| binds)
@@ -229,8 +229,8 @@ pub fn is_guarded(guard: &Object, is_primary: bool) -> bool {
     guard.is_tombstone() || !is_primary
 }
 
-/// What a node without a record stores when it is bound by `guard` and receives an object; none if it has to reject the
-/// object.
+/// The object to store when a node that has only `guard` and no record receives `coming`. None if the node has to
+/// reject `coming`.
 pub fn takes_in(guard: &Object, coming: &Object) -> Option<Object> {
     if guard.is_tombstone() || fault::is_on(Fault::MergeWithoutValues) {
         let mut merged = guard.clone();
@@ -329,7 +329,7 @@ impl GcLeader {
         left
     }
 
-    /// A member has done what the stage asks for, for the keys in `with`.
+    /// Records that member `by` has completed the stage for the keys in `with`.
     pub fn heard(&mut self, stage: Stage, by: NodeId, with: &BTreeSet<ObjectKey>) {
         if stage != self.stage || !self.waits_for().contains(&by) {
             return;

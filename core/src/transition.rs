@@ -1,10 +1,10 @@
 //! When a change of the ring may proceed to its next phase (R16).
 //!
 //! 1. **Dual → switch.** Every new primary must have copied the data of the old primaries ([`Ring::pulls_of`]). A page
-//!    of a copy counts only if the source read it in the new epoch. From this epoch on the source accepts only writes
-//!    that are also sent to the new primary, so the new primary receives every write that the page lacks. The new
-//!    primary copies from all old primaries except those declared dead, because an acknowledged write may be on any of
-//!    them.
+//!    of copied data counts only if the source read it in the new epoch. From this epoch on the source accepts only
+//!    writes that are also sent to the new primary, so the new primary receives every write that the page lacks. The
+//!    new primary copies from all old primaries except those declared dead, because an acknowledged write may be on any
+//!    of them.
 //! 2. **Switch → settled.** Every old primary, except those declared dead, must have adopted the switch. Then none of
 //!    them serves reads of the old layout, and writes no longer need a quorum in that layout.
 //!
@@ -92,7 +92,7 @@ impl Ring {
         needed.collect()
     }
 
-    /// Whether a node with this ring may serve pages of a copy that was requested in `epoch`.
+    /// Whether a node with this ring may serve pages of a data transfer that was requested in `epoch`.
     pub fn may_be_copied_in(&self, epoch: Epoch) -> bool {
         self.epoch() == epoch || fault::is_on(Fault::PullTooEarly)
     }

@@ -114,7 +114,7 @@ fn free_bits(level: u8) -> u64 {
     u64::MAX.checked_shr(u32::from(level) * BITS_A_LEVEL).unwrap_or(0)
 }
 
-/// Stands for the state of an object in comparisons: XXH3-64 of its encoded clock.
+/// Represents the state of an object in comparisons: XXH3-64 of its encoded clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
@@ -186,7 +186,7 @@ pub type Pairs = BTreeMap<NodeId, Vec<(Partition, ReplicationClass)>>;
 
 impl Layout {
     /// The comparisons that this node starts with the other primaries of its partitions. In each pair of primaries only
-    /// one node starts the comparison, and each node starts about half of its comparisons.
+    /// one node starts the comparison, and each node is the starter in about half of its pairs.
     pub fn compared_by(&self, node: NodeId) -> Pairs {
         let mut pairs = Pairs::new();
         for partition in self.partitions().all() {
@@ -250,7 +250,7 @@ pub fn answer<T: Tree>(tree: &T, branch: Branch, asked: Sum) -> Result<Answer, T
     Ok(Answer::Below(tree.sums_below(branch)?))
 }
 
-/// A key of which two nodes hold different states.
+/// A key whose state differs between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub key: ObjectKey,

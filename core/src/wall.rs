@@ -120,7 +120,8 @@ impl ClockStepDetector {
         }
     }
 
-    /// Whether the clock can be trusted. It is not trusted while it is more than `most` ahead of the `others`.
+    /// Whether the clock can be trusted. It is not trusted while it is more than `most` ahead of the clocks of its
+    /// peers (`others`).
     ///
     /// A clock that was set is trusted again after `margin`, which leaves time to notice a mistake. A clock that was
     /// never set is trusted at once if the clocks of peers are known. Otherwise it also has to wait for `margin`.

@@ -109,8 +109,8 @@ pub enum Action {
 pub enum Answer {
     /// What the last coordinator said.
     AsSaid,
-    /// The write is acknowledged. The last coordinator may have reported a repeated request, but only because this node
-    /// retried the write. The client did not.
+    /// The write is acknowledged. The last coordinator may have reported a repeated request, but the retry came from
+    /// this node and not from the client.
     AcknowledgedAfterRetry,
     /// The write may have been carried out.
     Unknown,

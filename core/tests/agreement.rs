@@ -67,7 +67,7 @@ proptest! {
         let quorum = read_quorum(&r.to_string(), "default", 3);
         if replies.len() == usize::from(r) && let Some(answer) = agreement_of(replies.clone(), quorum) {
             let mut expected = answer_of_machine(&replies, quorum).expect("the quorum is met by these replies");
-            // The machine has asked the others too.
+            // The get machine has also asked the other replicas, so drop them from its report.
             expected.replicas.truncate(replies.len());
             prop_assert_eq!(answer, expected);
         }

@@ -99,7 +99,7 @@ fn run(steps: &[Step]) -> CausalityModel {
     CausalityModel::run(steps, ValueKind::Siblings, None).unwrap_or_else(|violation| panic!("{violation}"))
 }
 
-/// Checks that the steps pass with the rule, and that the checks notice when it is broken.
+/// Checks that the steps pass while the rule holds, and that the model reports a violation when the rule is broken.
 #[track_caller]
 fn needs_the_rule(steps: &[Step], broken: Sabotage, noticed: &str) {
     run(steps);

@@ -1,4 +1,4 @@
-//! The models notice deliberate faults: a machine with a fault does not pass them.
+//! The models notice deliberate faults: a state machine with a fault fails their checks.
 #![cfg(debug_assertions)]
 
 mod support;

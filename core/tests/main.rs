@@ -1,4 +1,4 @@
-//! The tests of the core's modules. They are one program, so the models that they share are compiled once.
+//! The tests of the core's modules. They are one binary, so the models that they share are compiled once.
 
 mod access;
 mod agreement;

@@ -272,7 +272,7 @@ fn after_the_deadline_a_failed_fallback_is_not_replaced() {
     write.at(10, unreachable(4), "");
     assert!(write.0.is_done());
 
-    // A primary that is given up after the deadline still gets its first hint.
+    // A primary that times out after the deadline still gets its first hint.
     impatient.at(GIVEN_UP, Event::Tick, "hint n4 for n3");
     impatient.at(GIVEN_UP + 1, unreachable(4), "");
     assert!(impatient.0.is_done());

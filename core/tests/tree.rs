@@ -55,7 +55,7 @@ fn object(number: u32) -> ObjectKey {
 struct Outcome {
     found: Vec<Difference>,
     exchanges: usize,
-    /// On the wire, both ways.
+    /// The bytes on the wire, in both directions.
     bytes: usize,
 }
 

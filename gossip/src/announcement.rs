@@ -62,8 +62,9 @@ pub enum Standing {
     Leaving,
 }
 
-/// The nodes for which a node holds hints. These targets may lack writes, so naming too many is safe and naming too few
-/// is not. With more than [`MAX_HINT_TARGETS`] targets, the set therefore stands for all nodes.
+/// The nodes for which a node holds hints. Readers use the set to find nodes that may lack writes, so listing too many
+/// targets is safe and listing too few is not. With more than [`MAX_HINT_TARGETS`] targets, the set therefore stands
+/// for all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HintTargets(Targets);
 

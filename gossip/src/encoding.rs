@@ -17,8 +17,8 @@
 //! | `v1.filling`  | `filling` or `-`                                                            |
 //! | `v1.settings` | checksum of the plain settings, in hexadecimal; optional                    |
 //!
-//! Later versions may add keys, which earlier ones ignore, but never change these. A node always writes all of them, so
-//! an announcement without one of the required keys has not arrived completely.
+//! Later versions may add keys, which earlier versions ignore. The keys above never change. A node always writes all
+//! required keys, so an announcement that lacks one has not arrived completely.
 
 use std::ops::RangeInclusive;
 

@@ -11,7 +11,8 @@
 //!
 //! Where to read next: [`announcement`] for what a node publishes, `encoding.rs` for its format, `view_builder.rs` for
 //! how a [`view`] is made, [`settings`] for how soon a silent node counts as dead, and `gossip.rs` for the task that
-//! runs it all. `seed_contacts.rs` decides which seeds it contacts. A network other than UDP implements [`transport`].
+//! runs it all. `seed_contacts.rs` decides which seeds the task contacts. A network other than UDP implements
+//! [`transport`].
 //!
 //! Not in this crate:
 //!

@@ -135,12 +135,12 @@ const PRIOR_WEIGHT: u32 = 5;
 ///
 /// The measured mean alone is not enough. Heartbeats of a peer arrive through every node: several times per round in a
 /// small cluster, less often in a large one. Eight times the mean can then be less than a second, and a machine that is
-/// busy for a second is not dead. So the window is short, and chitchat's prior has much weight in it:
+/// busy for a second is not dead. So the window is short, and chitchat's prior weighs heavily in the mean:
 ///
 /// mean = (sum of 10 intervals + 5 × prior) / 15. With a prior of 3 rounds this is 1 round + ⅔ of the measured mean.
 ///
-/// With `threshold` = patience / round, a peer is called dead after the patience, plus ⅔ of the patience for each round
-/// between its heartbeats. By default that is 1.6 s + 0.2 to 0.5 s, because a heartbeat arrives two to six times per
+/// With `threshold` = patience / round, a peer is marked dead after patience × (1 + ⅔ × the mean interval between its
+/// heartbeats, in rounds). By default that is 1.6 s + 0.2 to 0.5 s, because a heartbeat arrives two to six times per
 /// round. A peer gets more time if its heartbeats arrive less often, because it is slow or datagrams are lost. The next
 /// update adds up to one round, and in large clusters the last heartbeats take some more rounds to reach every node.
 ///

@@ -18,8 +18,8 @@ pub struct View {
     pub peers: BTreeMap<NodeId, Peer>,
     /// Live nodes without a readable announcement: it has not arrived yet, or it is malformed.
     pub unreadable: BTreeMap<NodeId, Unreadable>,
-    /// Live runs that are retired and have been replaced: another data directory runs under the same node id at another
-    /// address.
+    /// Live runs that are retired and have been replaced: a process with another data directory runs under the same
+    /// node id at another address.
     pub displaced: Vec<Peer>,
     /// Contradictions that a healthy cluster does not have.
     pub conflicts: Vec<Conflict>,

@@ -24,7 +24,7 @@ pub struct WhoamiReply {
     pub grants: Vec<Permission>,
 }
 
-/// How a node has read the JWT with which the caller has logged in.
+/// How a node interpreted the JWT that the caller authenticated with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OidcLogin {
@@ -83,7 +83,7 @@ pub enum AccessCommand {
     RetireKeys(KeyPurpose),
 }
 
-/// The act for the audit log, without secrets.
+/// Describes the command for the audit log, without secrets.
 impl fmt::Display for AccessCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -32,8 +32,8 @@ const MAX_UNSENT: usize = 1 << 20;
 /// A larger buffer is freed when it is empty.
 const MAX_IDLE_BUFFER: usize = 256 << 10;
 
-/// The prefix of the detail of a [`ServerError`] for a request that the other side cannot decode. The kind of the error
-/// cannot serve for this, because tarpc does not preserve it on the wire.
+/// The prefix of the detail of a [`ServerError`] for a request that the other side cannot decode. The error's kind
+/// cannot carry this information, because tarpc does not preserve it on the wire.
 const NOT_UNDERSTOOD: &str = "[not understood] ";
 
 /// The explanation, if the call failed because the other side cannot decode it: the method or a required option is
@@ -62,14 +62,15 @@ pub fn undecodable_answer(error: &RpcError) -> Option<String> {
     Some(format!("cannot decode the answer: {reason}; if the node runs a newer build, upgrade this program"))
 }
 
-/// The error that [`undecodable_answer`] recognises. Other callers take it for a broken connection, whose outcome is unknown too.
+/// The error that [`undecodable_answer`] recognises. Callers that do not check for it see a broken connection, which
+/// also means that the outcome is unknown.
 pub(crate) fn undecodable(error: DecodeError) -> RpcError {
     RpcError::Channel(ChannelError::Read(Arc::new(error)))
 }
 
 /// Frees an empty buffer that has carried a large message.
 fn shrink(buffer: &mut BytesMut) {
-    // `capacity` leaves out the room of bytes that were sent; `try_reclaim` counts it.
+    // `capacity` excludes the space of bytes that were already sent; `try_reclaim` includes it.
     if buffer.is_empty() && buffer.try_reclaim(MAX_IDLE_BUFFER + 1) {
         *buffer = BytesMut::new();
     }

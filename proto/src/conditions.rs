@@ -1,4 +1,4 @@
-//! The conditions that change how a node behaves. They travel among the counters of [`NodeStatus`].
+//! The conditions that change how a node behaves. They are sent among the counters of [`NodeStatus`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,11 +45,12 @@ pub struct SecurityConditions {
     /// The certificate files have changed and cannot be used. The node runs on the previous certificates, and would not
     /// start again.
     pub has_failed_reload: bool,
-    /// The node has never caught up on users and roles, or has lost them. So it may lack changes that it has confirmed.
+    /// The node has never caught up on users and roles, or has lost them. The node may therefore lack changes that it
+    /// once confirmed.
     pub has_incomplete_accounts: bool,
 }
 
-/// Who can use a node. The numbers travel in the counters.
+/// Who can use a node. The discriminant is sent as a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protection {
     /// Anybody on the node's machine. The node has no TLS, and listens on loopback only.
@@ -75,7 +76,7 @@ const TIME: &str = "time_ms";
 const PROTECTION: &str = "protection";
 /// In milliseconds since the Unix epoch.
 const CERTIFICATE_EXPIRES: &str = "certificate_expires_ms";
-/// These two are present only when true.
+/// These two counters are present only when true.
 const FAILED_RELOAD: &str = "certificate_reload_failed";
 const INCOMPLETE_ACCOUNTS: &str = "accounts_incomplete";
 

@@ -98,8 +98,8 @@ impl GetRequest {
 pub struct GetReply {
     /// The live siblings; empty if the key is absent or deleted.
     pub siblings: Vec<SiblingView>,
-    /// Covers everything that was read, except values that have expired only by an unconfirmed clock. None if the key was never
-    /// written.
+    /// Covers everything that was read, except values that have expired only according to a wall clock that was not yet
+    /// compared with peers. None if the key was never written.
     pub context: Option<Bytes>,
     /// The key has no value because it was deleted or has expired.
     pub deleted: bool,
@@ -157,8 +157,8 @@ pub struct PutRequest {
 
 starling_core::options! {
     pub struct PutOptions {
-        /// The expiry time that the writer has read. With [`Ttl::Keep`], the new value gets this time if the key has no value
-        /// any more, so that an expired value does not come back.
+        /// The expiry time of the value that the writer has read. With [`Ttl::Keep`], the new value gets this expiry
+        /// time if the key no longer has a value. Otherwise the write would bring an expired value back.
         optional 1 => pub read_expiry: Option<WallTime>,
     }
 }
@@ -304,7 +304,7 @@ pub enum ReplicaContent {
     Unknown(String),
 }
 
-/// A message whose body cannot gain fields, because programs construct it or protocol 1 shares it.
+/// A message whose body cannot gain fields, because users of the released API construct it or protocol 1 shares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WithOptions<T, O = NoOptions> {
     pub body: T,

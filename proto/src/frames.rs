@@ -2,9 +2,9 @@
 //!
 //! The other side could announce any length, so memory is allocated for bytes that have arrived, never for the
 //! announced length. A server also shares one [`ReceiveBudget`] between its connections: together, the large messages
-//! that it is receiving stay within the budget, and a message that does not fit waits. A sender that holds a part of
-//! the budget loses its connection if it is slower than [`MIN_RATE`] or pauses for [`MAX_PAUSE`], because other
-//! connections wait for that memory.
+//! that it is receiving stay within the budget, and a message that does not fit waits. Other connections may be waiting
+//! for that memory, so a sender that holds part of the budget is disconnected if it is slower than [`MIN_RATE`] or
+//! pauses for [`MAX_PAUSE`].
 
 use std::io;
 use std::pin::Pin;
@@ -105,7 +105,8 @@ pub(crate) fn append<T: Serialize>(message: &T, limit: usize, buffer: &mut Bytes
     }
 }
 
-/// A faster writer than the one in `bytes`, which runs a loop and checks its limit for each field that bincode writes.
+/// Replaces the writer of the `bytes` crate, which is slower because it runs a loop and checks its limit for each field
+/// that bincode writes.
 struct Appender<'a>(&'a mut BytesMut);
 
 impl io::Write for Appender<'_> {
@@ -263,7 +264,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for Frames<S> {
                     }
                 }
             }
-            // Read before checking the timeout: if this process was the slow one, the bytes are already here.
+            // Read before checking the timeout: if this process was delayed and the sender was not, the bytes have
+            // already arrived.
             match (Pin::new(&mut *chunks).poll_next(cx), &mut *incoming) {
                 (Poll::Pending, Some(message)) => {
                     return message.poll_timeout(has_budget && message.length > SMALL, cx);

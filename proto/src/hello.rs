@@ -112,7 +112,8 @@ pub struct ServerHello {
 const UNRECORDED_RUN: u64 = 1 << 63;
 
 impl ServerHello {
-    /// Whether the acceptor has durably stored the dialer's run (R3). An acceptor with a full disk may not have.
+    /// Whether the acceptor has durably stored the dialer's run (R3). An acceptor with a full disk may not have stored
+    /// it.
     pub fn has_recorded_run(&self) -> bool {
         self.features.0 & UNRECORDED_RUN == 0
     }
@@ -133,8 +134,8 @@ pub enum HelloRefused {
     OtherCluster(Option<ClusterId>),
     /// The layout does not contain the dialer's node with this directory.
     NotAMember,
-    /// The dialer runs on an old copy of its directory (R3): the acceptor has already seen this later run of it, or the
-    /// directory is known to have been copied.
+    /// The dialer runs on an old copy of its directory (R3): the acceptor has already seen this later run of the
+    /// directory, or the directory is known to have been copied.
     OldCopy { remembered: Run },
     /// The acceptor's own directory is retired, so it serves nothing.
     Retired,
@@ -144,7 +145,7 @@ pub enum HelloRefused {
     Stopping,
     /// The hello came in plain text, and the acceptor requires TLS.
     NeedsTls,
-    /// The dialer's hello names another node than its certificate.
+    /// The node name in the dialer's hello differs from the name in its certificate.
     WrongName { certified: NodeName },
 }
 
@@ -249,7 +250,7 @@ pub async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, reply: &Reply) -> Res
     HELLO.send(stream, reply).await
 }
 
-/// The frames of a handshake. A [login](crate::login) has the same ones as a hello, with other first bytes.
+/// The frames of a handshake. A [login](crate::login) uses the same frames as a hello, with different magic bytes.
 pub(crate) struct Format {
     pub(crate) magic: &'static [u8; 8],
     /// Longest body that is received.

@@ -74,7 +74,8 @@ pub fn call_within(within: Duration) -> CallContext {
 /// The context of a call that ends `within` from now and belongs to a trace. All nodes that take part in a request log
 /// it under the same trace id.
 pub fn call_for(trace: TraceId, within: Duration) -> CallContext {
-    // tarpc looks for a span of OpenTelemetry, which costs more than the rest of the call.
+    // Create the context only once. tarpc looks up the current OpenTelemetry span for each new context, which costs
+    // more than the rest of the call.
     static NO_SPAN: LazyLock<CallContext> = LazyLock::new(tarpc::context::current);
     let mut context = *NO_SPAN;
     context.deadline = deadline_in(within);

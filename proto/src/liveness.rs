@@ -5,9 +5,9 @@
 //! sent, the caller opens a second connection, and uses the connection that answers first. A peer that is paused or
 //! overloaded does not complete a handshake either, so its first connection stays in use.
 //!
-//! Received bytes are a sign of life. So is a write that continues after waiting for buffer space, because the peer has
-//! acknowledged the buffered bytes. A long upload therefore does not count as silence. Neither does a slow call,
-//! because the peer answers a ping in the meantime.
+//! Received bytes are a sign of life. A write that continues after waiting for buffer space is a sign of life too,
+//! because the peer has acknowledged the buffered bytes. A long upload therefore does not count as silence. Neither
+//! does a slow call, because the peer answers a ping in the meantime.
 //!
 //! `Signs` makes the decisions. [`Liveness`] reads the clock and waits. Nodes and clients use it in the same way.
 
@@ -29,7 +29,7 @@ pub const SILENCE: Duration = Duration::from_secs(1);
 /// Replaces [`SILENCE`] while a message does not fit into the send buffer. A peer that has too much to receive stops
 /// reading for some time, and another connection would not help.
 const SILENCE_WHILE_BLOCKED: Duration = Duration::from_secs(5);
-/// If a message has no answer after this time, a ping is sent too, because the message may ask for something slow.
+/// If a message has no answer after this time, a ping is sent too, because the call itself may just be slow.
 const PING_AFTER: Duration = Duration::from_millis(500);
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time between two pings of an idle connection, with [`WhenIdle::Ping`].
@@ -61,7 +61,7 @@ struct Signs {
     heard: Instant,
     /// When the first message since the last sign of life was sent.
     asked: Option<Instant>,
-    /// When a ping was sent since the last sign of life.
+    /// When a ping was sent, if one was sent since the last sign of life.
     pinged: Option<Instant>,
     /// A write waits for buffer space.
     is_blocked: bool,
@@ -128,7 +128,7 @@ impl Liveness {
         self.transfers().total()
     }
 
-    /// Whether the connection has not answered for [`SILENCE`] although it was asked.
+    /// Whether the peer has not answered for [`SILENCE`] after a message was sent.
     pub fn is_silent(&self) -> bool {
         self.signs().check(Instant::now()) == Check::Silent
     }
@@ -273,7 +273,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         written
     }
 
-    /// TLS takes the end of a message into its own buffer, so with TLS the flush waits for buffer space, not the write.
+    /// TLS keeps the end of a message in its own buffer. With TLS it is therefore the flush that waits for buffer
+    /// space, and not the write.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let was_flushing = std::mem::replace(&mut self.is_flushing, flushed.is_pending());

@@ -22,7 +22,7 @@ const LOGIN: Format = Format { magic: b"STLLOGIN", max_bytes: MAX_LOGIN_BYTES, w
 /// How the dialer proves who it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Login {
-    /// With the certificate that the dialer has shown in the TLS handshake.
+    /// With the certificate that the dialer has presented in the TLS handshake.
     Certificate,
     Password {
         user: UserName,

@@ -150,7 +150,7 @@ impl Names {
             if let Some(failure) = self.failure_of(address) {
                 return Err(io::Error::new(io::ErrorKind::NotFound, failure));
             }
-            // The sender, which is borrowed here, cannot be dropped.
+            // This cannot fail: `self` holds the sender, so the channel stays open.
             drop(results.changed().await);
         }
     }
@@ -187,7 +187,7 @@ impl Names {
         let mut known = self.known();
         let name = entry(&mut known, address);
         name.looked_up = Some(Instant::now());
-        // This runs on the task of the lookup.
+        // This code runs on the lookup's own task, so the task must be detached and not aborted.
         name.lookup.take().map(AbortOnDropHandle::detach);
         drop(known);
         self.results.send_replace(());
@@ -266,7 +266,7 @@ impl Network for NamedNetwork {
 mod tests {
     use super::*;
 
-    /// Gives these answers, the last one first.
+    /// A resolver that returns these answers in reverse order.
     struct Answers(Mutex<Vec<Option<SocketAddr>>>);
 
     impl Resolver for Answers {

@@ -44,8 +44,8 @@ pub trait Network: Send + Sync + 'static {
     /// Connects to an address (`host:port`). There is no timeout here: the caller sets one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
 
-    /// Connects and performs the handshake. A network with TLS also logs in, and compares the answer with the other
-    /// side's certificate. A wrapper around another network must therefore delegate this method.
+    /// Connects and performs the handshake. A network with TLS also logs in, and checks the hello reply against the
+    /// other side's certificate. A wrapper around another network must therefore delegate this method.
     fn open<'a>(
         &'a self,
         address: &'a str,

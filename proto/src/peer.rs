@@ -141,9 +141,9 @@ pub struct Store {
 pub enum GcStep {
     /// Asks whether these tombstones may be deleted. Agreeing is binding.
     Ask(Round),
-    /// Marks them.
+    /// Marks these tombstones for deletion.
     Mark { id: RoundId, keys: BTreeSet<ObjectKey> },
-    /// Ends the round and deletes them. Without keys, the round is cancelled.
+    /// Ends the round and deletes these tombstones. Without keys, the round is cancelled.
     End { id: RoundId, keys: BTreeSet<ObjectKey> },
 }
 

@@ -1,7 +1,7 @@
 //! The problems that a node finds in itself: why it cannot serve, will soon stop serving, or would not start again.
 //!
-//! The node names and describes each problem, so a tool also reports problems that are newer than the tool. The names travel
-//! among the counters of [`NodeStatus`], and the control call `problems` returns the descriptions.
+//! The node names and describes each problem, so an older tool can report kinds of problems that it does not know. The
+//! names are sent among the counters of [`NodeStatus`], and the control call `problems` returns the descriptions.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const PREFIX: &str = "problem_";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProblem {
-    /// As in the label `problem` of the metric `starling_problem`.
+    /// The value of the label `problem` in the metric `starling_problem`.
     pub name: String,
     /// The check of `starling doctor` that shows the problem.
     pub check: String,

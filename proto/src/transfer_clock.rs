@@ -1,8 +1,8 @@
 //! Measures how long a connection has been busy with long messages, so that a caller does not mistake a slow link for a
 //! silent node.
 //!
-//! Time counts while a message has partly arrived, and while a write waits for buffer space. It is added only when further
-//! bytes have moved, so a transfer that stops adds nothing.
+//! Time counts while a message has partly arrived, and while a write waits for buffer space. The time is added only
+//! when more bytes are transferred, so a stalled transfer adds nothing.
 
 use std::time::Duration;
 

@@ -49,7 +49,7 @@ impl Server {
     }
 
     fn waiting(&self) -> usize {
-        // The test, and the task of the connection, hold one each.
+        // The test and the task of the connection each hold one reference.
         Arc::strong_count(&self.waiting) - 2
     }
 
@@ -197,7 +197,7 @@ async fn the_task_of_a_connection_ends_with_the_last_caller() {
     calls.await.unwrap();
 }
 
-/// Otherwise the requests of impatient callers would fill the memory.
+/// Without this backpressure, the requests of callers that have given up would fill the memory.
 #[tokio::test]
 async fn further_calls_wait_while_the_other_side_reads_nothing() {
     let (near, far) = tokio::io::duplex(1000);
@@ -207,7 +207,8 @@ async fn further_calls_wait_while_the_other_side_reads_nothing() {
         let unread = client.echo(call_within(Duration::from_millis(20)), text.clone()).await;
         assert!(matches!(unread, Err(RpcError::DeadlineExceeded)), "{unread:?}");
     }
-    // Two buffers of one message each are full: one is being sent. What was never buffered does not arrive later.
+    // Two buffers are full, with one message each, and one of them is being sent. Requests that were never buffered do
+    // not arrive later.
     let (mut reader, mut received) = (far, Vec::new());
     let read = tokio::io::AsyncReadExt::read_to_end(&mut reader, &mut received);
     drop(client);
@@ -224,7 +225,7 @@ async fn messages_that_fill_all_buffers_arrive() {
     assert!(answers.iter().all(|answer| answer.as_ref().is_ok_and(|echo| echo.len() == text.len())));
 }
 
-/// One call at a time, so that no later message pushes out an earlier one.
+/// One call at a time, so that a later message cannot flush an earlier one.
 async fn echoes_one_by_one(client: &Client) {
     for length in [0, 10, 999, 5000, 100_000] {
         let text = "x".repeat(length);

@@ -1,5 +1,5 @@
-//! What exists only because of earlier releases: record formats that are no longer written, and the mark that keeps a
-//! release out of a store that it cannot read.
+//! What exists only because of earlier releases: record formats that are no longer written, and the format marker that
+//! stops an older release from opening a store that it cannot read.
 
 use starling_core::codec::DecodeError;
 
@@ -7,9 +7,9 @@ use crate::record::{Body, decode_body};
 
 /// The format byte of the store's `identity` entry.
 ///
-/// A release would take a record in an unknown format for damage, and a salvage would drop that record. But every
-/// release reads the `identity` entry first, and refuses to start if the entry has an unknown format. So this format is
-/// raised before or together with the first record that needs it, and it is never lowered.
+/// An older release would mistake a record in an unknown format for damage, and a salvage would drop that record. But
+/// every release reads the `identity` entry first, and refuses to start if the entry has an unknown format. So this
+/// format is raised before or together with the first record that needs it, and it is never lowered.
 ///
 /// | format | records in the store | read by |
 /// | --- | --- | --- |

@@ -190,7 +190,7 @@ impl DataDirectory {
     /// Requests a reset of the directory. The next start then gives the directory this identity and a new store.
     ///
     /// # Errors
-    /// [`DirectoryError::Io`]; the next start may reset the directory all the same.
+    /// [`DirectoryError::Io`]; the next start may reset the directory despite the error.
     pub fn request_reset(path: &Path, identity: &Identity, inherits: Inheritance) -> Result<(), DirectoryError> {
         let failed = |source| DirectoryError::Io { path: path.to_owned(), source };
         remove_store(path, STORE_OLD).map_err(failed)?;
@@ -303,7 +303,7 @@ fn check_contents(path: &Path) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// The draft of a secret file is named `.`, 16 hexadecimal digits, and `.tmp`.
+/// The temporary file from which a secret file is written is named `.`, 16 hexadecimal digits, and `.tmp`.
 fn is_beside_store(file: &str) -> bool {
     let digits = file.strip_prefix('.').and_then(|name| name.strip_suffix(".tmp"));
     let is_draft = digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|c| c.is_ascii_hexdigit()));

@@ -8,10 +8,10 @@
 
 use starling_core::replica::DiskRoom;
 
-/// At least the configured reserve divided by this number is kept for deletes.
+/// The space that is kept for deletes is at least the configured reserve divided by this number.
 const DELETES_DIVISOR: u64 = 4;
-/// A batch may rewrite the spare bytes divided by this number. There are two writers, and each byte goes to the WAL and
-/// to an SST file.
+/// The rewrite budget of a batch is the spare space divided by this number. There are two writers, and each byte goes
+/// to the WAL and to an SST file.
 const REWRITE_DIVISOR: u64 = 4;
 
 /// Sizes in bytes, at one moment.

@@ -49,8 +49,8 @@ pub struct HintBacklog {
     pub count: u64,
     /// The total size of the objects' values.
     pub bytes: u64,
-    /// An upper bound on the number of moved hints. No write was acknowledged because of a moved hint, so moved hints
-    /// do not count towards the limit of hints.
+    /// An upper bound on the number of moved hints. No write quorum has counted a moved hint, so moved hints do not
+    /// count towards the limit of hints.
     pub moved: u64,
     /// Since when this process has continuously held hints for this primary.
     pub since: Instant,

@@ -84,7 +84,7 @@ impl MemoryDisk {
         self.lock().free_bytes = Some(bytes);
     }
 
-    /// Makes commits fail for lack of space, whatever the number of free bytes, as at a quota.
+    /// Makes commits fail for lack of space, even if bytes are free, as when a disk quota is reached.
     pub fn refuse_writes(&self, refuses: bool) {
         self.lock().refuses_writes = refuses;
     }
@@ -183,8 +183,8 @@ impl State {
         self.tail[before..self.synced].iter().map(|logged| Arc::clone(&logged.batch)).collect()
     }
 
-    /// Makes a batch of the tail visible to reads. Later batches may have been committed first. They are applied again,
-    /// because the order of the WAL decides the result.
+    /// Makes a batch of the tail visible to reads. Later batches may have been committed first. Those batches are
+    /// applied again, because the order of the WAL decides the result.
     fn show(&mut self, at: usize) {
         self.tail[at].committed = true;
         let committed = self.tail[at..].iter().filter(|logged| logged.committed);

@@ -76,7 +76,8 @@ pub(crate) struct OwnRun {
     pub counter: u64,
     pub nonce: u64,
     pub stopped_cleanly: bool,
-    /// Every earlier run since this run number has stopped cleanly, so the counters of these runs can be continued.
+    /// All runs from this run number up to the previous run have stopped cleanly, so the counters of these runs can be
+    /// continued.
     pub clean_since: u64,
 }
 

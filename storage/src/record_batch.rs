@@ -130,7 +130,7 @@ impl<'a> RecordBatch<'a> {
             has_options |= record.as_ref().is_some_and(Record::has_options);
             let encoded = record.as_ref().map(record::encode);
             // An overwrite of similar size does not count as garbage, because the new bytes already trigger RocksDB's
-            // compactions. On a full disk it does count, because such a disk takes too few writes to trigger them.
+            // compactions. On a full disk it does count, because too few writes are accepted to trigger a compaction.
             let has_shrunk = encoded.as_ref().is_none_or(|encoded| encoded.len() <= bytes / 2);
             if bytes > 0 && (has_shrunk || self.context.room != DiskRoom::Enough) {
                 batch.note_garbage(Space::Objects, key.as_bytes(), bytes);

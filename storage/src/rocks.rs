@@ -20,7 +20,7 @@
 //! - The store keeps room for the next compaction, which writes before it can delete anything (`working_space.rs`).
 //! - With less than [`RocksOptions::min_free`] free, commits are refused before they reach RocksDB. The remaining space
 //!   is for memtables that still have to be flushed.
-//! - If less than that is free at the start, the store is opened for reads only, and nothing is written.
+//! - If less than `min_free` is free at the start, the store is opened for reads only, and nothing is written.
 //! - A disk without free inodes counts as full.
 //! - A commit never waits inside RocksDB for a flush that finds no room (`write_stall.rs`). A commit that would have to
 //!   wait for a compaction without room is refused at once.
@@ -124,7 +124,8 @@ pub struct RocksEngine {
 impl RocksEngine {
     /// # Errors
     /// - [`EngineError::Damaged`] if the store is damaged
-    /// - [`EngineError::Open`] if another process uses it, or if it exists, or is missing, against the expectation
+    /// - [`EngineError::Open`] if another process uses the store, or if the store's presence or absence contradicts
+    ///   `expect`
     pub fn open(path: &Path, expect: OpenMode, options: RocksOptions) -> Result<RocksEngine, EngineError> {
         RocksEngine::open_with(path, expect, options, &database(expect, options))
     }
@@ -287,7 +288,8 @@ fn open_database(
         }
     }
     tracing::error!(path = %path.display(), "the disk is full: the store is opened for reads only");
-    // The last commit stays in the WAL. It is synced now, because it must not be lost after others have read it (R3).
+    // The last commit stays in the WAL. It is synced now, because it must not be lost after it has been served to
+    // readers (R3).
     wal_check::sync(path).and_then(|()| wal_check::check(path)).map_err(|error| log_refused(path, &error))?;
     let db = Db::open_cf_descriptors_read_only(database, path, families(options), false).map_err(open_error)?;
     Ok((db, true))

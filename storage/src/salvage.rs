@@ -2,8 +2,8 @@
 //!
 //! The new store belongs to a new directory (R3), because the old directory is damaged, was replaced by mistake, or is
 //! a copy. The new store gets the objects with their hints, the settings of buckets, and the known runs of other
-//! directories. It does not get the counters from which the old directory minted dots (R2), its votes, or the layout
-//! log, which it learns again from other members. What could not be read comes back from the other replicas (R8).
+//! directories. It does not get the old directory's dot counters (R2), votes or layout log. The node learns the layout
+//! log again from other members. What could not be read comes back from the other replicas (R8).
 //!
 //! When a whole cluster is restored from copies, there is no member to learn the layout log from. Each copy then brings
 //! the log of the new cluster with it ([`begin_restored`]).

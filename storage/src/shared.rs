@@ -46,7 +46,7 @@ pub(crate) struct Shared {
     pub limits: StoreLimits,
     pub run: OwnRun,
     /// True if the disk had no room to record the start of a new run. The store then serves only reads until it is
-    /// opened again, because a run that cannot be told from the previous run must mint no dots (R3).
+    /// opened again, because a run that is indistinguishable from the previous run must mint no dots (R3).
     pub is_read_only: bool,
     pub trusted: Mutex<TrustedCounters>,
     pub ended_histories: EndedHistories,
@@ -145,8 +145,9 @@ impl Shared {
         self.commit_alone(batch)
     }
 
-    /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. So a node
-    /// that holds a write or a vote from some run can also recognize copies from before that run (R3).
+    /// Stores the runs that peers have begun while the disk was full. This happens before any other commit. A node that
+    /// holds a write or a vote from a peer's run can therefore always recognize older copies of that peer's directory
+    /// (R3).
     fn record_runs(&self) -> Result<(), StoreError> {
         if lock(&self.peer_runs).unrecorded.is_empty() {
             return Ok(());
@@ -217,7 +218,7 @@ impl Shared {
     fn stop_serving(&self, why: Health) {
         tracing::error!(?why, "the store has failed; the node stops serving until it is restarted");
         self.health.send_if_modified(|health| {
-            // A restart does not help a retired directory, so it stays retired.
+            // Keep the state `Retired`, because a restart does not help a retired directory.
             let was_serving = *health == Health::Serving;
             if was_serving {
                 *health = why;

@@ -1,8 +1,8 @@
 //! Checks RocksDB's WAL files before RocksDB replays them.
 //!
 //! After a crash the last WAL file may end in a torn commit, which was never synced. Anything else that is missing was
-//! acknowledged, and the store must not open as if nothing had happened (R3). RocksDB 11.8 has no recovery mode that
-//! does exactly this. The closest mode accepts a torn tail, but has these problems:
+//! acknowledged, and the store must not open as if nothing had happened (R3). No recovery mode of RocksDB 11.8 accepts
+//! a torn commit and rejects all other losses. The closest mode accepts a torn tail, but has these problems:
 //!
 //! - A damaged length in the last block looks like a torn tail, and a zeroed header looks like unused space. RocksDB
 //!   silently drops the commits behind them. It does so in every WAL file, and then replays the next file.
@@ -12,9 +12,9 @@
 //! - RocksDB does not notice that a whole WAL file is missing.
 //!
 //! A commit is one logical record, and it is synced before the next one is written. So only the last commit can be
-//! torn, and a commit behind a damaged place proves damage. That commit can be in a later file, because RocksDB begins
-//! a new WAL file when a memtable is full, and at each start. After a start, the first commit reuses the sequence
-//! number of the torn commit. Any other number proves that the damaged commit was acknowledged.
+//! torn, and an intact commit after a bad record proves real damage. The intact commit can be in a later file, because
+//! RocksDB begins a new WAL file when a memtable is full, and at each start. After a start, the first commit reuses the
+//! sequence number of the torn commit. Any other number proves that the damaged commit was acknowledged.
 //!
 //! If no commit follows, the tail is cut off, and RocksDB finds only whole commits. If the last commit was damaged and
 //! not torn, the synced mark reveals the loss afterwards (`rocks/synced_mark.rs`), just as it reveals a WAL that is too
@@ -175,8 +175,8 @@ pub(crate) fn log_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(logs.into_iter().map(|(_, file)| file).collect())
 }
 
-/// Looks for damage that a commit in a later file proves. Returns the damaged file, the position in it, and the later
-/// file. Returns none if the later commits continue where the damaged file ends.
+/// Looks for a WAL file whose bad tail is real damage, as proved by a commit in a later file. Returns the damaged file,
+/// the position in it, and the later file. Returns none if the later commits continue where the damaged file ends.
 fn find_damage_between<'a>(logs: impl Iterator<Item = &'a Contents>) -> Option<(usize, u64, usize)> {
     let (mut torn, mut expected) = (None, None);
     for (index, log) in logs.enumerate() {
@@ -201,7 +201,7 @@ struct Contents {
     /// The position of the first damaged byte after `end`. Without damage, the position at which an unfinished commit
     /// begins.
     torn: Option<u64>,
-    /// The first commit behind `torn`. It proves that more than the last commit is damaged.
+    /// The first commit after `torn`. It proves that more than the last commit is damaged.
     commit_after: Option<u64>,
 }
 

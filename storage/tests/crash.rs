@@ -50,7 +50,7 @@ struct Process {
 
 impl Process {
     fn start(role: &str, directory: &Path) -> Process {
-        // Without the signal, a write beyond the limit of the file size returns an error.
+        // With SIGXFSZ ignored, a write beyond the file size limit returns an error.
         let script = "trap '' XFSZ; exec \"$@\"";
         let mut child = Command::new("sh")
             .args(["-c", script, "sh"])
@@ -134,7 +134,7 @@ fn killing_the_process_loses_no_acknowledged_write() {
     assert!(acknowledged.0.len() > ROUNDS);
 }
 
-/// Each thread creates new keys, and counts up under one more key.
+/// Each thread creates new keys, and writes an increasing number to one additional key.
 #[test]
 #[ignore = "a role for another test"]
 fn role_that_writes_until_it_is_killed() {

@@ -222,7 +222,7 @@ type Model = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
 
 fn any_sequence_of_batches_matches_a_map(machine: &dyn Machine) {
     let case = (prop::collection::vec(any_step(), 1..25), any_key(), prop::option::of(any_key()), 0usize..6);
-    // All cases use the same machine, so each case begins with the data of the previous case.
+    // All cases use the same `Machine`, so each case begins with the data of the previous case.
     let model = std::cell::RefCell::new(Model::new());
     let tried = proptest::test_runner::TestRunner::new(cases(24)).run(&case, |(steps, from, until, limit)| {
         let mut model = model.borrow_mut();

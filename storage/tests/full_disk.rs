@@ -80,7 +80,7 @@ fn a_store_with_a_small_reserve_keeps_room_for_compactions_and_deletes() {
     });
     assert!(store.disk_space().reserve() > 8 * MIB);
     for n in 0..written {
-        // A compaction can take the room for a moment.
+        // A compaction can use up the free space for a moment.
         wait_until("a delete is taken", || delete(&store, n) != FULL);
     }
     wait_until("the space is back", || store.used_bytes() < 8 * MIB && !store.disk_is_full());

@@ -205,7 +205,7 @@ fn damage_at_the_end_of_a_log_is_refused_if_commits_follow_in_a_later_log() {
     }
 }
 
-/// If the start after a crash is interrupted too, it can leave the WAL file with the torn commit behind.
+/// If the start after a crash is interrupted too, the WAL file with the torn commit can remain.
 #[test]
 fn a_torn_commit_is_accepted_if_the_later_log_continues_in_its_place() {
     let image = small_image();

@@ -4,13 +4,13 @@
 //! and nodes merge each other's copies ([`Access::merge`]). The merge is commutative, associative and idempotent, so
 //! all copies become equal.
 //!
-//! 1. A change supersedes what its node had seen. No clock takes part in this.
+//! 1. A change supersedes the changes that its node had seen. Wall clocks play no part.
 //! 2. Concurrent changes are all kept, and their intersection applies: a user has only the roles that every change
 //!    gives, and a role has only the permissions that every change gives. If two different passwords are set
 //!    concurrently, neither works. The next change settles the conflict.
 //! 3. A removal beats every concurrent change. A name that is added again starts a new [`Incarnation`], so a new user
-//!    does not get the old one's tokens, and a new role does not get the old one's users. A removal applies only to
-//!    the incarnation that its node has seen.
+//!    does not get the removed user's tokens, and a new role does not get the removed role's users. A removal applies
+//!    only to the incarnation that its node has seen.
 //!
 //! `register.rs` implements the first two rules, and `roster.rs` implements the third. [`Rights`] answers whether a
 //! request is allowed.

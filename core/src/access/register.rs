@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ChangeId;
 
-/// A register remembers this many generations of writes. An older write counts as replaced, even if it was concurrent.
+/// The number of generations of writes that a register remembers. An older write counts as replaced, even if it was
+/// concurrent.
 pub const MAX_HISTORY: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! Access tokens. A token never changes; it is only revoked, and forgotten some time after it has expired.
 //!
 //! If a node just deleted an expired token, the next merge would bring it back. So the deletion is replicated too, as a
-//! *sweep*: a number and a time. A sweep removes only the tokens that were created before the sweep and that expire by
-//! its time. So a node whose clock is far ahead cannot remove tokens that are created later.
+//! *sweep*: a sequence number and a cutoff time. A sweep removes only the tokens that were created before the sweep and
+//! that expire by the cutoff. Even a node whose clock is far ahead therefore cannot remove tokens that are created
+//! later.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +27,7 @@ pub struct TokenRecord {
     /// The hash of the token's secret.
     pub hash: [u8; 32],
     pub expires: WallTime,
-    /// A note for people.
+    /// A free-form description of the token.
     pub label: String,
 }
 
@@ -41,8 +42,8 @@ impl fmt::Debug for TokenRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Tokens {
     issued: BTreeMap<TokenId, Issued>,
-    /// The time of each sweep, by its number. A sweep is dropped when a later sweep covers it, so there is only one
-    /// unless a clock was ahead.
+    /// The cutoff time of each sweep, by sequence number. A sweep is dropped when a later sweep covers it, so the map
+    /// has only one entry unless a clock was ahead.
     sweeps: BTreeMap<u64, WallTime>,
 }
 

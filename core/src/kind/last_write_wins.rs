@@ -31,8 +31,8 @@ impl Behaviour for LastWriteWins {
     }
 }
 
-/// The earliest known timestamp of the write that made this sibling. With its own timestamp, a late retry would win over
-/// a write that had superseded the first attempt.
+/// The earliest known timestamp of the write that made this sibling. If a late retry counted with its own timestamp, it
+/// would win over a write that had superseded the first attempt.
 fn first_stamp(object: &Object, sibling: &Sibling) -> Hlc {
     let attempts = object.traces_of(sibling.request).filter(|trace| trace.value_hash == sibling.value_hash);
     attempts.map(|trace| trace.stamp).min().unwrap_or(sibling.stamp)

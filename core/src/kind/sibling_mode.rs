@@ -1,4 +1,4 @@
-//! The rule of a bucket that chooses between the two kinds of the default bucket type.
+//! The sibling mode: whether a bucket of the default type keeps siblings or uses last-write-wins.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ impl SiblingMode {
         }
     }
 
-    /// The end of the sentence "bucket carts has 3 replicas".
+    /// The text that describes the mode at the end of a sentence such as "bucket carts has 3 replicas".
     pub(crate) fn clause(self) -> &'static str {
         match self {
             SiblingMode::Keep => " and keeps siblings",

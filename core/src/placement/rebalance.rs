@@ -16,7 +16,7 @@ use crate::layout::Member;
 use crate::quorum::ReplicaCount;
 use crate::token::PartitionCount;
 
-/// Attempts to find a chain for each misplaced replica.
+/// The number of attempts to find a chain for each misplaced replica.
 const ATTEMPTS: usize = 4;
 
 /// The primaries of each partition in order of preference, as indexes into `members`. `previous` are the old primaries

@@ -6,9 +6,9 @@ use super::{InvalidSetting, Setting};
 
 /// Any setting of a bucket.
 ///
-/// Programs match on [`Setting`] exhaustively, so that enum cannot grow. A new setting is a variant of this enum instead.
-/// It is stored, merged and sent as text like the others, and [`Settings::registers`](super::Settings::registers) returns
-/// that text.
+/// Users of the released API match on [`Setting`] exhaustively, so that enum cannot grow. A new setting is a variant of
+/// this enum instead. It is stored, merged and sent as text like the others, and
+/// [`Settings::registers`](super::Settings::registers) returns that text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum AnySetting {

@@ -113,7 +113,7 @@ proptest! {
         prop_assert_eq!(merged(&a, &a), a);
     }
 
-    /// This includes removals: no user, role or token comes back.
+    /// Later changes include removals: no removed user, role or token comes back.
     #[test]
     fn no_earlier_state_undoes_a_later_change((nodes, earlier) in history(), change in change(), now in time()) {
         let mut latest = all_of(&nodes);

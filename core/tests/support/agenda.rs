@@ -27,8 +27,8 @@ pub trait Observed<E> {
     fn step(&mut self, now: Duration, event: E, agenda: &mut Agenda<E>) -> Result<(), String>;
 }
 
-/// How late each tick comes, in milliseconds. The delays are used in turn. The question when to wake the machine is
-/// delayed by the same time.
+/// How late each tick comes, in milliseconds. The delays are used in turn. The call of `next_wake` is delayed by the
+/// same time.
 pub fn lateness() -> impl Strategy<Value = Vec<u64>> {
     prop::collection::vec(prop_oneof![3 => Just(0u64), 1 => 1u64..40], 1..4)
 }

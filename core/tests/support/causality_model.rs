@@ -1,8 +1,8 @@
 //! Several replicas of one key, next to a model that keeps exact causal histories as plain sets.
 //!
-//! For each write, the model knows which other writes its client had seen. A replica *knows* a set of writes. A known write
-//! is live if no other known write has seen it. This is all there is to causality: clocks, dots, births and own counters only
-//! encode these sets in few bytes. After every step, the object of each replica has to match the sets.
+//! For each write, the model knows which other writes its client had seen. A replica *knows* a set of writes. A known
+//! write is live if no other known write has seen it. These sets define causality: clocks, dots, births and own
+//! counters only encode these sets in few bytes. After every step, the object of each replica has to match the sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -170,7 +170,8 @@ pub struct CausalityModel {
     writes: Vec<ModelWrite>,
     contexts: Vec<Context>,
     messages: Vec<(Object, Known)>,
-    /// The messages with writes that their senders have lost. They are delivered at the end of the run at the latest.
+    /// The messages that carry writes that their senders lost in a crash. They are delivered at the end of the run at
+    /// the latest.
     unsynced: Vec<usize>,
     requests: Vec<Request>,
     /// The latest run of each directory, as its peers remember it.
@@ -607,8 +608,8 @@ impl CausalityModel {
         Ok(())
     }
 
-    /// A replica's own counter matches its entry in the clock. The check is skipped for a sabotaged counter, which has
-    /// to be noticed by its consequences.
+    /// A replica's own counter matches its entry in the clock. The check is skipped for a sabotaged counter, because
+    /// the other checks have to catch its consequences.
     fn check_own_counter(&self, at: usize) -> Result<(), Violation> {
         let disk = &self.replicas[at].disk;
         let Record { object, own_counter: Some(own_counter), .. } = &disk.record else { return Ok(()) };
@@ -624,7 +625,7 @@ impl CausalityModel {
         Ok(())
     }
 
-    /// All replicas agree, and superseded requests stay hidden while their traces can be remembered.
+    /// All replicas agree, and superseded requests stay hidden as long as their traces fit into the request ring.
     fn check_agreement(&self) -> Result<(), Violation> {
         let first = self.object(0);
         for at in 1..REPLICAS {

@@ -9,7 +9,7 @@ use starling_core::wall::WallTime;
 
 use super::ensure;
 
-/// In milliseconds.
+/// The largest error of a correct clock, in milliseconds.
 const MOST_APART: i64 = 5_000;
 const YEARS: i64 = 3 * 365 * 24 * 60 * 60 * 1000;
 const TRUE_TIME: WallTime = WallTime(1_800_000_000_000);
@@ -36,7 +36,7 @@ pub fn scenarios() -> impl Strategy<Value = Scenario> {
 
 impl Scenario {
     /// # Errors
-    /// If the wrong clock decides whether the value is shown, on whichever node.
+    /// If the wrong clock decides, on any node, whether the value is shown.
     pub fn run(&self) -> Result<(), String> {
         let mut clocks = [self.right.as_slice(), &[self.wrong]].concat();
         let own = clocks.remove(self.reader.index(clocks.len()));

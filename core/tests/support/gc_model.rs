@@ -36,7 +36,7 @@ const NODES: u64 = 5;
 const LEADER: NodeId = NodeId(1);
 const LEAVER: NodeId = NodeId(NODES);
 const PARTITION: Partition = Partition(0);
-/// How far correct clocks may differ.
+/// How far correct clocks may differ from each other.
 const MARGIN: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone)]

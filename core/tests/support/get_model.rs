@@ -45,7 +45,7 @@ pub struct Scenario {
     hinted: Vec<(usize, usize)>,
     quorum: Quorum,
     wait_for_repair: bool,
-    /// The quorum in a layout that is written and not read.
+    /// The quorum in a layout that receives writes but serves no reads.
     other_layout: Option<LayoutQuorum>,
     deadline: u64,
     give_up_after: u64,
@@ -257,7 +257,8 @@ struct Checker<'a> {
     repairs: BTreeMap<NodeId, Object>,
     repaired: BTreeSet<NodeId>,
     repairs_ended: BTreeSet<NodeId>,
-    /// The replies that are part of the result: those before the end of the read and before the first repair.
+    /// The replies that are part of the result: those that arrived before the end of the read and before the first
+    /// repair.
     replies: BTreeMap<NodeId, Object>,
     reading: bool,
     answered: Option<Answer>,
@@ -413,7 +414,7 @@ impl<'a> Checker<'a> {
         counting.map(|(_, at)| *at * 2).max().filter(|_| waits)
     }
 
-    /// After a successful read, each replica that replied with less than the others was repaired.
+    /// After a successful read, each replica that replied with stale data was repaired.
     fn check_repairs(&self) -> Result<(), String> {
         let met = self.answered.as_ref().is_some_and(|answer| answer.met);
         let all = merged(self.replies.values().cloned());

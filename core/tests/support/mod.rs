@@ -1,4 +1,4 @@
-//! Code that the core's test programs share. Each program uses only a part of it.
+//! Code that the core's test binaries share. Each binary uses only a part of it.
 #![allow(dead_code)]
 
 pub mod agenda;

@@ -333,7 +333,8 @@ impl Run {
     }
 
     /// From now on there are no failures, and only one proposer is active. If a majority still votes, a value has to be
-    /// chosen. After a forced proposal, the survivors have to be able to choose one that excludes the lost acceptors.
+    /// chosen. After a forced proposal, the survivors have to be able to choose a value that excludes the lost
+    /// acceptors.
     fn end_without_failures(&mut self) -> Result<(), String> {
         self.in_flight.clear();
         if !self.adopted.is_empty() {

@@ -52,7 +52,7 @@ struct Node {
     pulled: BTreeSet<Pull>,
     pulled_version: Option<LayoutVersion>,
     copied: Option<LayoutVersion>,
-    /// Only in memory, as is the next field.
+    /// This field and the next exist only in memory.
     requests: BTreeMap<usize, Request>,
     progress: BTreeMap<NodeId, Progress>,
 }
@@ -160,7 +160,7 @@ impl Node {
         }
     }
 
-    /// Whether the node has neither lost its disk nor a rebuild in progress.
+    /// Whether the node has its disk and is not rebuilding.
     fn has_all_data(&self) -> bool {
         !self.disk_lost && self.rebuild.partitions().next().is_none()
     }

@@ -14,7 +14,7 @@ const THIS_NODE: usize = usize::MAX;
 #[derive(Debug, Clone, Copy)]
 struct Response {
     answer: Event,
-    /// Whether it applies the write, if its answer does not tell.
+    /// Whether the coordinator applies the write, in cases where its answer leaves that open.
     is_applied_silently: bool,
     delay: Duration,
 }

@@ -9,7 +9,7 @@ use starling_core::report::{Outcome, ReplicaReport};
 
 use super::{NOW, ms};
 
-/// In milliseconds, like the next two.
+/// This constant and the next two are in milliseconds.
 pub const SLOW: u64 = 20;
 pub const GIVEN_UP: u64 = 100;
 pub const DEADLINE: u64 = 1000;

@@ -8,9 +8,9 @@
 //! **Freshness.** A receiver accepts nothing from a session until the session has answered a *challenge* with a
 //! *proof*. The proof gives the receiver two things:
 //!
-//! - A floor for the counter. Whatever was sealed earlier is refused, so a receiver that has restarted, or has
-//!   forgotten the session, does not accept replayed datagrams. Above the floor, a sliding window accepts each counter
-//!   once.
+//! - A floor for the counter. Datagrams that were sealed before the proof are refused, so a receiver that has
+//!   restarted, or has forgotten the session, does not accept replayed datagrams. Above the floor, a sliding window
+//!   accepts each counter once.
 //! - The offset between the two clocks. A datagram that is older than [`MAX_AGE`] by this offset is refused, and causes
 //!   a new challenge. So clocks may be wrong by any amount, and may jump.
 //!

@@ -28,8 +28,8 @@ impl Sessions {
             let silent = self.0.iter().min_by_key(|(_, session)| session.heard).map(|(id, _)| *id);
             self.0.retain(|id, _| Some(*id) != silent);
         }
-        // A new session counts as long silent, so it is evicted first. Otherwise a replay of many old sessions could
-        // evict the live sessions.
+        // A new session is treated as if it had been silent for a long time, so it is evicted first. Otherwise a replay
+        // of many old sessions could evict the live sessions.
         self.0.entry(id).or_insert_with(|| Session { heard: now.before(MAX_AGE), ..Session::default() })
     }
 
@@ -82,7 +82,8 @@ impl Session {
         Ok(())
     }
 
-    /// Decides whether a refused datagram causes a challenge, and notes that it is sent with the counter `challenge`.
+    /// Decides whether a refused datagram causes a challenge. If so, records that the challenge is sent with the
+    /// counter `challenge`.
     ///
     /// A datagram causes a challenge only if it is newer than all datagrams refused so far. Otherwise a replay could
     /// use up the rate limit, and the real sender would never be challenged.

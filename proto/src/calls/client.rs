@@ -136,7 +136,7 @@ impl<Req: Serialize + RequestName, Resp> Stub for Caller<Req, Resp> {
         }
         let (id, answer) = self.connection.send(context, request)?;
         let mut cancel = CancelOnDrop { connection: &self.connection, context, id, is_over: false };
-        // Without an answer the connection has ended.
+        // If no answer arrives, the connection has ended.
         let answer = answer.await.unwrap_or(Err(RpcError::Shutdown));
         cancel.is_over = true;
         answer

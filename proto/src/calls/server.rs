@@ -140,12 +140,12 @@ where
     /// when the connection is closed, and `Pending` if nothing has arrived.
     fn receive(&mut self, left: &mut usize, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut received = Poll::Pending;
-        // A message that has partly arrived holds memory that other connections wait for.
+        // Finish a partly received message even without room: it holds memory that other connections wait for.
         while *left > 0 && (self.has_room() || self.frames.is_receiving()) {
             match self.frames.poll_next_unpin(cx)? {
                 Poll::Ready(Some(message)) => {
-                    // A large message counts as many messages, so that its handler admits or refuses it before more
-                    // arrive.
+                    // A large message counts as many messages, so that its handler can admit or refuse it before more
+                    // messages are read.
                     *left = left.saturating_sub(1 + message.len() / SMALL);
                     match codec::decode(&message, MAX_LARGE_BYTES, "a call") {
                         Ok(message) => self.start(clamp_deadline(message))?,

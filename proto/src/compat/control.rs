@@ -85,7 +85,7 @@ pub trait ControlService {
     async fn exchange_security(offer: SecurityOffer) -> Result<SecurityOffer, AccessError>;
 }
 
-/// The names in 227e1fb of the types that the signatures of its client reach.
+/// The names that release 227e1fb used for the types in its client's API.
 pub(crate) mod former_names {
     pub use crate::control::{
         CopyProgress as Copying, DrainStatus as Drain, ForceRemove as Force, ForceRemoved as Forced,
@@ -117,7 +117,7 @@ pub(crate) async fn send(
     context: CallContext,
     request: ControlRequest,
 ) -> Result<ControlResponse, RpcError> {
-    // Such a node accepts JWTs, but cannot say how it has read them.
+    // A node of 5c3b54d accepts JWTs, but cannot report how it interpreted them.
     if request.number == call::oidc_login().request().number {
         return Ok(ControlResponse::new(&(None::<()>, NoOptions {})));
     }

@@ -32,7 +32,7 @@ use crate::hello::Class;
 use crate::network::ByteStream;
 use crate::{CallContext, RpcError, ServerError};
 
-/// Names that the release 227e1fb had in [`crate::data`], for types that the client's signatures reach.
+/// Names that the release 227e1fb had in [`crate::data`], for the types in its client's API.
 pub(crate) mod aliases {
     pub use crate::data::ReplicaContent as Holding;
 }

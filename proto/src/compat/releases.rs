@@ -8,7 +8,7 @@ pub(crate) const PREVIOUS_FEATURES: Features = Features((1 << 22) - 1);
 /// Why this build does not talk to a node of 227e1fb, and what the operator has to do.
 pub const UPGRADE_PATH: &str = "it runs release 227e1fb, which is too old for this build: upgrade all nodes to 5c3b54d first, and then to this build";
 
-/// 227e1fb has the bits up to `CHAOS`, and 5c3b54d has all of them.
+/// 227e1fb has the feature bits up to `CHAOS`. 5c3b54d has every bit in this list.
 #[doc(hidden)]
 impl Features {
     pub const REAPING: Features = Features(1);
@@ -37,7 +37,8 @@ impl Features {
 
 /// The answer to a dialer that is a node of 227e1fb. The clients of that release are still served.
 ///
-/// That node prints the range in this refusal, so the range leaves out the protocol that the node speaks.
+/// The refused node prints the protocol range of this refusal, so the range must exclude the protocol that the node
+/// speaks.
 pub fn refusal_of_dialer(hello: &Hello) -> Option<HelloRefused> {
     let newer = ProtocolRange { oldest: super::PROTOCOL + 1, ..PROTOCOLS };
     let is_too_old = hello.from.is_some() && is_first_release(hello.protocols.newest, hello.features);

@@ -49,7 +49,8 @@ calls! {
     34 => fn refused_writes() -> Vec<RefusedWrites> { needs: Metrics }
     /// The resources that the node's process has used since its start.
     35 => fn process_usage() -> ProcessUsage { needs: Metrics }
-    /// Running nodes whose directory was replaced. A [`ClusterView`] shows only the replacement, because both have the same id.
+    /// Running nodes whose directory was replaced. A [`ClusterView`] shows only the replacement, because the old and
+    /// the new node have the same node id.
     36 => fn displaced_nodes() -> Vec<PeerView> { needs: Metrics }
     /// The address of this node's HTTP listener, if it has one.
     37 => fn http_address() -> Option<SocketAddr> { needs: Metrics }
@@ -57,7 +58,8 @@ calls! {
     38 => fn busiest_keys() -> BusiestKeys { needs: Metrics }
     /// The spans of a recent trace that have ended on this node.
     39 => fn spans(trace: u128) -> Vec<Span> { needs: Metrics }
-    /// Why this node cannot serve, will soon stop serving, or would not start again. The node checks its files for this.
+    /// Why this node cannot serve, will soon stop serving, or would not start again. The node checks its files when it
+    /// is asked.
     45 => fn problems() -> Vec<NodeProblem> { needs: Metrics }
 
     // The ring and the settings.
@@ -90,9 +92,10 @@ calls! {
     11 => fn transition() -> Result<Transition, ControlError> { needs: Metrics }
     /// The data that this node moves because the ring changed.
     12 => fn transfers() -> Transfers { needs: Metrics }
-    /// The plain settings of the buckets that the caller may see.
+    /// The settings (other than the replica count and the sibling mode) of the buckets that the caller may see.
     19 => fn settings() -> Settings { needs: Login }
-    /// Changes plain settings of a bucket, and returns all its settings. The change reaches the other nodes within seconds.
+    /// Changes settings of a bucket, except the replica count and the sibling mode, and returns all its settings. The
+    /// change reaches the other nodes within seconds.
     20 => fn change_settings(change: SettingsChange) -> Result<Registers, ControlError> {
         needs: Need::Settings(change.bucket.clone()),
         audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.as_str())
@@ -127,8 +130,8 @@ calls! {
     28 => fn register_confirmed(registration: Registration) -> Result<NodeId, RegistrationError> {
         needs: Peer, audit: describe(&registration)
     }
-    /// Makes this node the member whose name it has, and returns the id of its directory. If another directory has replaced
-    /// the node's own, the node brings back all its data.
+    /// Registers this node's directory for the member of the same name, and returns the directory's id. If another
+    /// directory had replaced this node's directory, the node returns with its data.
     27 => fn take_place() -> Result<DirectoryId, ControlError> { needs: Operate, audit: "replace the member's disk" }
     /// The partitions in which tombstone GC may have deleted something in this epoch or later.
     29 => fn collected_since(epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> { needs: Peer }
@@ -145,7 +148,8 @@ calls! {
     30 => fn restore_copies(copies: RestoreCopies) -> Result<RestoredCopies, ControlError> {
         needs: Operate, audit: "restore the cluster from copies"
     }
-    /// Stores the layout log of the restored cluster. This node switches to that log as soon as another member has.
+    /// Stores the layout log of the restored cluster. This node switches to that log as soon as another member has
+    /// switched.
     31 => fn prepare_restored(log: Vec<LogEntry>) -> Result<(), ControlError> {
         needs: Peer, audit: "restore the cluster from copies"
     }
@@ -165,7 +169,7 @@ calls! {
 
     /// Who the caller is, and which permissions the caller has.
     40 => fn whoami() -> WhoamiReply { needs: Login }
-    /// How the node has read the caller's JWT. None for other logins.
+    /// How the node interpreted the caller's JWT. None for other kinds of authentication.
     46 => fn oidc_login() -> Option<OidcLogin> { needs: Login }
     /// The users, roles and tokens that this node knows.
     41 => fn accounts() -> Result<Accounts<Permission>, AccessError> { needs: Admin }

@@ -15,9 +15,9 @@ use crate::data::WithOptions;
 pub enum Requirement {
     /// A user with this permission, or a node.
     User(Need),
-    /// A node. While the cluster accepts plain text, any caller without a login counts as a node.
+    /// A node. While the cluster accepts plain text, any caller that has not authenticated counts as a node.
     Peer,
-    /// A node that has shown its certificate.
+    /// A node that has presented its certificate.
     CertifiedNode,
 }
 

@@ -35,7 +35,8 @@ pub struct RepairScope {
     pub partition: Option<Partition>,
 }
 
-/// The progress of a repair on one node. For each partition that two nodes share, one of them does the comparison.
+/// The progress of a repair on one node. For each partition that two nodes share, one of the two nodes does the
+/// comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RepairProgress {
     /// Completed comparisons. Each covers one partition and one peer.

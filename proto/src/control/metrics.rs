@@ -51,8 +51,8 @@ pub struct HintBacklog {
     pub count: u64,
     /// Size of the values.
     pub bytes: u64,
-    /// How long there have been hints for the target without interruption, since the start of the process. No hint is
-    /// older.
+    /// How long the node has continuously held hints for the target, counted at most from the start of the process. No
+    /// hint is older.
     pub lasting: Duration,
     /// Time left at the current rate of delivery; none if nothing is delivered.
     pub left: Option<Duration>,

@@ -7,7 +7,7 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::LayoutVersion;
 use starling_core::name::NodeName;
 
-/// Asks for a new data directory to represent a member.
+/// Asks the cluster to register a new data directory for a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     /// The member's name.
@@ -25,7 +25,7 @@ pub enum RegistrationError {
     /// Two nodes with one identity would lose each other's writes.
     #[error("another node named `{0}` is alive: stop one of the two")]
     Alive(NodeName),
-    /// The directory represented a member until another directory replaced it.
+    /// The directory belonged to a member until another directory replaced it.
     #[error("directory {0} has belonged to a member before")]
     Retired(DirectoryId),
     #[error("{0}")]
@@ -64,7 +64,7 @@ pub struct ForceRemoved {
 pub struct RestoreCopies {
     /// The id of the copied cluster. A node of a cluster with another id refuses.
     pub cluster: ClusterId,
-    /// Members of which there is no copy.
+    /// Members that have no copy.
     pub without: BTreeSet<NodeName>,
 }
 
@@ -72,6 +72,6 @@ pub struct RestoreCopies {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredCopies {
     pub cluster: ClusterId,
-    /// The members that bring a copy.
+    /// The members that run on a copy.
     pub members: Vec<NodeName>,
 }

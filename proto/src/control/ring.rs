@@ -95,7 +95,7 @@ pub struct CopyProgress {
     pub stalled: BTreeMap<NodeId, String>,
 }
 
-/// A change of a bucket's plain settings.
+/// A change of a bucket's settings. The replica count and the sibling mode change with the layout instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsChange {
     pub bucket: BucketName,

@@ -96,7 +96,7 @@ pub struct PeerHealth {
     pub requests: RecentRequests,
 }
 
-/// What gossip says of a member, since the start of the node that reports it.
+/// What gossip knows about a member, counted from the start of the reporting node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GossipContact {
     Alive,

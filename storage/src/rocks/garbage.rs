@@ -17,11 +17,12 @@ use crate::engine::{Batch, Space, key_prefix};
 const NAME: &str = "STARLING-GARBAGE";
 const ENTRY_BYTES: usize = 11;
 
-/// A range is compacted only if its garbage is at least the rewritten bytes divided by this number.
+/// A range is compacted only if its garbage is at least the bytes that the compaction would rewrite, divided by this
+/// number.
 const SHARE_DIVISOR: u64 = 10;
 /// The garbage of the range also has to be at least the memtable size divided by this number.
 const MIN_DIVISOR: u64 = 2;
-/// On a full disk, this divisor and the next replace the two divisors above.
+/// On a full disk, this divisor and the next one replace `SHARE_DIVISOR` and `MIN_DIVISOR`.
 const FULL_SHARE_DIVISOR: u64 = 100;
 const FULL_MIN_DIVISOR: u64 = 256;
 /// On a full disk, the range with the largest share of garbage is compacted once the garbage of the whole store reaches

@@ -1,8 +1,8 @@
 //! Pads the WAL with zeros, so that a sync does not have to write file system metadata.
 //!
 //! The sync of a file that has grown also writes its new length and its new blocks to the journal of the file system. A
-//! commit that overwrites zeros needs neither. RocksDB can reuse old WAL files for this, but not in our recovery mode,
-//! and their old records would hide a torn tail.
+//! commit that overwrites zeros needs neither update. RocksDB could get the same effect by recycling old WAL files. But
+//! our recovery mode does not allow recycling, and the old records in those files would hide a torn tail.
 //!
 //! The zeros are appended through another descriptor, while RocksDB writes at its own offset. An append can never
 //! overwrite a commit, even if it comes late or goes to an older WAL file. After a crash, `wal_check.rs` cuts the zeros
@@ -49,14 +49,15 @@ impl LogPadding {
 
     fn pad(&self, last: Option<(File, u64)>) -> io::Result<(File, u64)> {
         let mut log = match last {
-            // Including their headers, the commits have outgrown the zeros. If the file has not grown, RocksDB has
-            // begun another WAL file.
+            // The commits and their headers are longer than the padding, so the file should have grown. If it has not,
+            // RocksDB has begun another WAL file.
             Some((log, length)) if log.metadata()?.len() > length => log,
             Some(_) | None => {
                 File::options().append(true).open(log_files(&self.store)?.pop().ok_or(io::ErrorKind::NotFound)?)?
             }
         };
-        // Linux would cache one large write in large pages, and each sync would have to look through such a page.
+        // Write one page at a time. Linux would cache a single large write in large pages, and each sync would have to
+        // scan a whole large page.
         (0..STEP / PAGE).try_for_each(|_| log.write_all(&[0; PAGE]))?;
         let length = log.metadata()?.len();
         Ok((log, length))

@@ -2,7 +2,7 @@
 //!
 //! RocksDB reads one block after another. With more data than memory, a writer would wait for the disk once for each
 //! write, although a disk serves many reads at once. Starting a thread costs more than a read from the kernel's page
-//! cache, so the number of threads follows how often the last reads have waited. The duration of reads would be the
+//! cache, so the number of threads depends on how often recent reads have blocked. The duration of reads would be the
 //! wrong signal, because it also grows on a busy CPU, where more threads only add work.
 
 use std::mem::MaybeUninit;
@@ -14,7 +14,7 @@ use crate::shared::lock;
 
 /// The maximum number of threads for one batch, including the writer's own thread.
 const MAX_THREADS: usize = 16;
-/// A thread is worth starting for this many waits.
+/// The number of expected disk waits that justifies one thread.
 const WAITS_PER_THREAD: f64 = 3.0;
 /// The weight of the last batch in the average.
 const SMOOTHING: f64 = 0.25;

@@ -108,7 +108,7 @@ impl Worker {
         }
         for span in spans {
             self.compact(&span);
-            // The binding does not report a compaction that was cancelled or found no room.
+            // The Rust binding of RocksDB does not report a compaction that was cancelled or found no room.
             if !self.may_compact() {
                 break;
             }

@@ -51,7 +51,8 @@ impl SyncedMark {
 
     /// Whether the store was deleted while it was open. RocksDB would continue with files that nobody can find again.
     pub fn is_deleted(&self) -> bool {
-        // Reading the timestamps of a file makes Linux journal a new one at the next write.
+        // Ask only for the link count. After a file's timestamps were read, Linux journals a new timestamp at the next
+        // write.
         match statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
             Ok(file) => file.stx_nlink == 0,
             Err(_unsupported) => self.file.metadata().is_ok_and(|file| file.nlink() == 0),

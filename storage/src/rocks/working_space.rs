@@ -1,4 +1,4 @@
-//! How much free space RocksDB needs to go on.
+//! How much free space RocksDB needs to keep running.
 //!
 //! A compaction writes all its output before it deletes its input. `max_compaction_bytes` does not bound a compaction
 //! that starts at level 0. Keys are spread evenly, so such a compaction takes all of level 0 and all of the base level.
@@ -21,7 +21,7 @@ use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
 
 /// A measurement is reused for this long. It is repeated earlier if the committed bytes or the free space have changed
-/// by the memtable size divided by the divisor below.
+/// by the memtable size divided by `FRESH_BYTES_DIVISOR`.
 const MAX_AGE: Duration = Duration::from_millis(100);
 const FRESH_BYTES_DIVISOR: u64 = 4;
 /// Extra room, in memtables. A compaction exceeds RocksDB's limit by up to one SST file, and allocates its last output

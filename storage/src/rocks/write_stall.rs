@@ -1,8 +1,8 @@
 //! Waiting for flushes and compactions.
 //!
 //! RocksDB stops writes while its background work is far behind. It would wait without a limit, and on a full disk that
-//! work never ends. So commits tell RocksDB not to wait, and wait in this module instead. RocksDB can only stop such
-//! commits and cannot slow them down, so this module also slows them down.
+//! work never ends. So commits tell RocksDB not to wait, and wait in this module instead. RocksDB cannot throttle a
+//! commit that does not wait, so this module does the throttling too.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

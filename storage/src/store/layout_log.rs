@@ -113,8 +113,8 @@ impl Store {
     /// be under way: see [`Store::adopted`].
     ///
     /// If the entry was learnt from a member that has adopted it, `of` is that member with its directory. This matters
-    /// if this node has agreed to a forced removal: an adoption by a member that the removal needs proves that the
-    /// removal has failed.
+    /// if this node has agreed to a forced removal. If the removal needs that member's agreement, and the member has
+    /// adopted another entry, the removal has failed.
     ///
     /// # Errors
     /// [`AdoptError`] if the entry contradicts the log or that agreement, or if the store does not serve.
@@ -225,8 +225,8 @@ impl Store {
         Ok(answer)
     }
 
-    /// Whether this node has agreed to continue without lost members, and so adopts no other entry next. Blocks on the
-    /// disk.
+    /// Whether this node has agreed to continue without lost members, and therefore adopts no other decree as the next
+    /// entry. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError::Damaged`].

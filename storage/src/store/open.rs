@@ -108,7 +108,7 @@ impl Store {
         let sums = SumCache::open(&*engine)?;
         let last_run = meta::read_run(&*engine)?;
         let (run, is_read_only) = match (begin_run(&*engine, &identity, last_run, retired.as_deref()), last_run) {
-            // At a quota, the disk refuses the commit although it has free bytes.
+            // When a quota is reached, the disk refuses the commit although it has free bytes.
             (Err(EngineError::DiskFull | EngineError::OutOfSpace(_)), Some(last)) => (last, true),
             (run, _) => (run?, false),
         };

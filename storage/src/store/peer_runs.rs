@@ -12,9 +12,9 @@ use crate::meta;
 use crate::shared::lock;
 
 impl Store {
-    /// Judges the run with which a peer introduces itself. A newer run is durable when this returns, because the peer
-    /// relies on the verdict like on a vote. A failed or retired store may have forgotten runs, so it does not judge
-    /// (R13).
+    /// Checks the run in a peer's handshake against the last known run. A newer run is durable when this returns,
+    /// because the peer relies on the verdict as it would on a Paxos vote. A failed or retired store may have forgotten
+    /// runs, so it does not judge (R13).
     ///
     /// # Errors
     /// [`StoreError::Unknown`] if the run could not be stored, [`StoreError::Refused`] if the store does not serve. After

@@ -31,8 +31,8 @@ impl Store {
         self.write_meta(|batch| meta::write_identity(batch, format, &Identity { node, ..self.identity().clone() }))
     }
 
-    /// The id of the directory that will replace this directory. The first call draws the id, and later calls return
-    /// the same id. Blocks on the disk.
+    /// The id of the directory that will replace this directory. The first call generates the id, and later calls
+    /// return the same id. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if it could not be made durable.
@@ -45,7 +45,7 @@ impl Store {
         Ok(drawn)
     }
 
-    /// The id that [`Store::replacement`] has drawn, if it was called before. Blocks on the disk.
+    /// The id that [`Store::replacement`] has generated, if it was called before. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
@@ -64,7 +64,7 @@ impl Store {
 
     /// Notes the layout log with which this directory's successor begins, provided that the log registers the
     /// successor. This is how copies of all members continue as a new cluster ([`starling_core::restoration`]). The
-    /// successor gets all partitions, because no other node may have their data. Blocks on the disk.
+    /// successor gets all partitions, because their data may exist on no other node. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`] if that could not be made durable.

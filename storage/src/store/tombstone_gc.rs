@@ -66,7 +66,7 @@ impl GcState {
         })
     }
 
-    /// The guard of a key: the tombstone that this node has to act as if it held, if it has no record of the key.
+    /// The guard of a key: if this node has no record of the key, it has to act as if it held this tombstone.
     pub fn guard(&self, epoch: Epoch, partition: Partition, key: &ObjectKey) -> Option<&Object> {
         self.promises.get(&partition)?.guard(epoch, key)
     }

@@ -1,8 +1,8 @@
 //! Checking the disk: every record can be read, and the hash trees and the index for tombstone GC match the records.
 //!
-//! Writers continue meanwhile. A record and its index entries change in one batch, and a record never returns to an
-//! earlier clock. So if an entry is the same before and after the record was read, the entry and the record belong to
-//! the same moment, and a mismatch between them is real.
+//! Writers keep running during the check. A record and its index entries change in one batch, and a record never
+//! returns to an earlier clock. So if an entry is the same before and after the record was read, the entry and the
+//! record belong to the same moment, and a mismatch between them is real.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub enum Flaw {
     LeafWithoutRecord(ObjectKey),
     /// The cached sum of a branch is not the sum of its leaves.
     WrongSum(Branch),
-    /// The key of an entry makes no sense.
+    /// The key of an entry is invalid.
     Misplaced,
 }
 

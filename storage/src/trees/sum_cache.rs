@@ -58,7 +58,7 @@ impl SumCache {
     /// The engine cannot be read. Damaged sums are no error, because the leaves can replace them.
     pub fn open(engine: &dyn Engine) -> Result<SumCache, EngineError> {
         let unknown = SumCache { is_complete: false, partitions: Mutex::default() };
-        // The note that the sums are outdated may be among the lost changes.
+        // If the engine has lost changes, one of them may be the marker that says that the saved sums are outdated.
         if !meta::read_sums_saved(engine)? || engine.lost().is_some() {
             return Ok(unknown);
         }

@@ -1,8 +1,8 @@
 //! Writes that go to other replicas while their batch is synced, so that a put takes the time of one sync.
 //!
-//! If the batch never becomes durable, peers know dots that this node has lost, and it must not mint them again. After a
-//! crash or a failed sync, the next run continues no history. But the engine can also refuse a commit, on a full disk or in a
-//! write stall, and the run goes on. [`EndedHistories`] covers this case.
+//! If the batch never becomes durable, peers know dots that this node has lost, and the node must not mint those dots
+//! again. A crash or a failed sync is safe, because the next run starts new histories. But the engine can also refuse a
+//! commit, on a full disk or in a write stall, and the same run then continues. [`EndedHistories`] covers this case.
 
 use std::collections::BTreeSet;
 

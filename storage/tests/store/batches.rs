@@ -219,7 +219,7 @@ enum Job {
 
 fn any_job() -> impl Strategy<Value = Job> {
     prop_oneof![
-        // Few numbers, so that requests repeat.
+        // The range is small, so that request ids repeat.
         3 => (0..4usize, 1..20u64, prop::option::of(0..12usize)).prop_map(|(key, n, sees)| Job::Write { key, n, sees }),
         2 => (0..4usize, 0..2u64, 1..4u64).prop_map(|(key, peer, writes)| Job::Merge { key, peer, writes }),
         4 => (2..4usize, 0..3usize, 0..12usize).prop_map(|(key, by, sees)| Job::Confirm { key, by, sees }),

@@ -157,7 +157,7 @@ fn while_the_writers_drain_queued_changes_are_applied_and_new_ones_refused() {
     assert!(queued.wait().is_ok());
 }
 
-/// After an unknown result, the client would have to assume that the write may survive.
+/// The result must be a refusal: after an unknown result, the client would have to assume that the write may survive.
 #[test]
 fn changes_that_are_queued_when_the_store_retires_are_refused() {
     let machine = MemoryMachine::default();

@@ -166,7 +166,7 @@ fn after_a_failed_sync_the_store_refuses_to_vote(machine: &dyn Machine) {
     assert!(matches!(store.adopt(layout()), Err(AdoptError::Store(error)) if error == refused));
 }
 
-/// A peer sends this node's dot 2 of a birth of which the node has minted only dot 1.
+/// A peer sends dot 2 of one of this node's histories, although this node has minted only dot 1.
 fn merge_dot_of_a_copy(store: &Store, key: &ObjectKey) -> StoreError {
     let mut copy_of_us = Peer::new(101);
     let seen = copy_of_us.write(put(1, "a")).seen();

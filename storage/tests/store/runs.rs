@@ -303,7 +303,7 @@ fn a_store_without_a_layout_remembers_runs_but_does_not_serve() {
     assert!(store.get(&our_keys::<1>()[0]).is_ok());
 }
 
-/// At a quota, or without free inodes, the disk refuses the first commit although it has free bytes.
+/// When a quota is reached or no inodes are free, the disk refuses the first commit although it has free bytes.
 #[test]
 fn a_store_whose_disk_refuses_the_new_run_serves_reads_until_it_is_opened_again() {
     let machine = MemoryMachine::default();

@@ -161,7 +161,7 @@ fn a_store_with_a_damaged_log_is_replaced_by_an_empty_one() {
     assert_eq!(store.is_empty(), Ok(true));
 }
 
-/// Otherwise a start with too few file descriptors would lose records that are intact.
+/// If the salvage continued, a start with too few file descriptors would lose records that are intact.
 #[test]
 fn a_salvage_ends_at_an_error_that_can_pass() {
     let engine = || Arc::new(MemoryEngine::open(MemoryDisk::default()));
@@ -234,7 +234,7 @@ fn a_copy_begins_with_the_log_of_the_new_cluster_and_rebuilds_its_partitions() {
     store.set(&"b".parse().unwrap(), &[("r".to_owned(), Some("one".to_owned()))].into(), WallTime(7)).unwrap();
     let directories = layout().members().iter().map(|member| (member.node, DirectoryId(200 + member.node.0))).collect();
     let log = log_of_copies(&store.ring().unwrap(), ClusterId(99), &directories).unwrap();
-    // From an earlier attempt to take a member's place again.
+    // This entry is left from an earlier attempt to register the directory again.
     store.leave_out(&[layout().partition_of(&key)].into()).unwrap();
     store.note_restored_log(&log).unwrap();
 

@@ -319,7 +319,7 @@ fn a_restored_directory_can_leave_a_round_whose_end_it_has_missed(machine: &dyn 
     assert!(raw_record(&*engine, &key).is_none());
 }
 
-/// A leader on an old copy of its directory uses numbers twice.
+/// A leader on an old copy of its directory reuses round numbers.
 fn a_round_with_a_used_number_gets_no_promise(machine: &dyn Machine) {
     let (store, key, tombstone) = with_tombstone(machine.engine());
     store.promise_gc(&round(1, &key, &tombstone)).unwrap();

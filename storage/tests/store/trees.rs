@@ -138,7 +138,7 @@ fn successor_of(decree: &LogDecree) -> starling_core::layout::LayoutVersion {
     layout.version()
 }
 
-/// Otherwise each comparison of two partitions would read all their leaves.
+/// Without the cached sums, each comparison of a partition would read all its leaves.
 #[test]
 fn the_upper_levels_of_a_tree_are_computed_without_its_leaves() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::open(MemoryDisk::default()));

@@ -40,7 +40,7 @@ pub struct Gate {
 struct State {
     held: Option<Point>,
     waiting: usize,
-    /// Counts how often the gate was opened. A stopped writer waits for the next time.
+    /// Counts how often the gate was opened. A stopped writer waits for the next opening.
     openings: usize,
     commits: usize,
     next_fails: Option<Fate>,

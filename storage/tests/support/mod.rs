@@ -1,4 +1,4 @@
-//! What the storage tests share. Each test program uses a part of it.
+//! What the storage tests share. Each test binary uses a part of it.
 #![allow(dead_code, unused_macros, unused_imports, reason = "no test program uses all of it")]
 #![allow(clippy::unwrap_used, reason = "a helper fails as its test does")]
 
@@ -303,7 +303,7 @@ pub fn record_key(key: &ObjectKey) -> Vec<u8> {
     [&partition[..], format!("default\0{}\0", key.bucket()).as_bytes(), key.key()].concat()
 }
 
-/// Replaces a record and its hints without the store. The hints are those of the first epoch.
+/// Replaces a record and its hints directly in the engine. The hints are those of the first epoch.
 pub fn replace_record(engine: &dyn Engine, key: &ObjectKey, record: &RawRecord) {
     let at = record_key(key);
     let mut batch = Batch::default();

@@ -13,7 +13,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// None, with a message, where mounts are not permitted. The test is skipped then.
+    /// Prints a message and returns `None` if mounts are not permitted. The test is then skipped.
     pub fn mount(bytes: u64) -> Option<SmallDisk> {
         SmallDisk::mount_with(&format!("size={bytes}"))
     }
@@ -55,7 +55,7 @@ impl SmallDisk {
         }
     }
 
-    /// Ends what [`SmallDisk::fill`] began.
+    /// Frees the space that [`SmallDisk::fill`] took.
     pub fn free(&self) {
         fs::remove_file(self.filler()).unwrap();
     }

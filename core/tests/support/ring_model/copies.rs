@@ -35,7 +35,7 @@ impl Run {
         self.note_copied(by);
     }
 
-    /// Stores a copy from a source of the layout that is being introduced.
+    /// Stores an object that was copied from an old primary for the next layout.
     pub(super) fn pulled(&mut self, to: NodeId, epoch: Epoch, pull: Pull, held: &Object) {
         let node = &self.nodes[&to];
         if node.ring.epoch() != epoch || node.disk_lost {

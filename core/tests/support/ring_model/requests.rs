@@ -21,7 +21,7 @@ pub(super) struct Request {
 
 pub(super) enum What {
     Write(WriteNumber),
-    /// The writes that the read has to return, and those in the replies so far.
+    /// The writes that the read has to return, and the writes that the replies have contained so far.
     Read {
         due: Writes,
         seen: Writes,

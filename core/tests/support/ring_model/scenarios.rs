@@ -51,7 +51,8 @@ pub(super) enum Change {
     Replace(Index, Index),
     Replicas(usize),
     BucketReplicas(usize),
-    /// Declares members with a lost disk dead, and changes nothing else. All other changes declare them dead, too.
+    /// Declares members with a lost disk dead, and changes nothing else. Every other change also declares these members
+    /// dead.
     RemoveDead,
 }
 
