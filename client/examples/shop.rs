@@ -85,8 +85,8 @@ impl Stock {
         self.units as i64 - self.orders.values().sum::<u64>() as i64
     }
 
-    /// Cancels orders until there are enough units for the others. The last names go first, so every client cancels the
-    /// same ones.
+    /// Cancels orders until there are enough units for the others. Orders are cancelled in reverse order of their
+    /// names, so every client cancels the same orders.
     fn cancel_excess(&mut self) -> Vec<String> {
         let mut cancelled = Vec::new();
         while self.left() < 0 {
@@ -119,7 +119,7 @@ async fn reserve(stocks: &Bucket, item: &str, order: &str, units: u64) -> Outcom
         match stocks.put(item.to_owned(), stock.bytes()).if_unchanged(read.context()).await {
             Ok(_) => return Ok(true),
             Err(ClientError::ConditionNotMet(_)) => {}
-            // The write may have happened or not. The next read shows it.
+            // The write may or may not have happened. The next read shows which.
             Err(
                 ClientError::OutcomeUnknown { .. }
                 | ClientError::WriteQuorumNotMet { .. }
@@ -184,7 +184,7 @@ async fn main() -> Outcome<()> {
     println!("{got} of 6 orders of 3 units each got some of 10");
     assert_eq!(got, 3, "a healthy cluster sells no unit twice");
 
-    // A network partition can cause this: two buyers both see the last unit, and not each other.
+    // Simulates a network partition: two buyers both see the last unit, and neither sees the other's order.
     let seen = stocks.get(apples.clone()).await?;
     for order in ["order-8", "order-9"] {
         let mut stock = Stock::of(&seen);

@@ -15,7 +15,7 @@ pub(crate) const PENALTY: Duration = Duration::from_secs(2);
 /// Why an attempt failed. The variants differ in what the retries may do.
 #[derive(Debug)]
 pub(crate) enum AttemptError {
-    /// Try another node. This one could not be reached, so the attempt cost it nothing.
+    /// Try another node. This node could not be reached, so the attempt put no load on it.
     Unreachable(String),
     /// Try another node. Nothing was done.
     NotDone(String),
@@ -23,8 +23,8 @@ pub(crate) enum AttemptError {
     Unknown(String),
     /// Try another node, or this one after `retry_after`. Nothing was done.
     Overloaded { retry_after: Duration },
-    /// Try another node. This one has a fault, perhaps only in its copy of one key, or is too old for the request. Nothing was
-    /// done.
+    /// Try another node. This node is too old for the request, or has a fault, perhaps only in its copy of one key.
+    /// Nothing was done.
     Fault(Error),
     /// Try again after a pause. A write may have been carried out.
     MissedQuorum {
@@ -34,7 +34,8 @@ pub(crate) enum AttemptError {
     },
     /// Try another node. This one has a bad certificate, or disagrees with the client about TLS. Nothing was done.
     Insecure(ClientError),
-    /// Try this node once more, over a new connection. The login of the last one is no longer valid. Nothing was done.
+    /// Try this node once more, over a new connection. The login of the old connection is no longer valid. Nothing was
+    /// done.
     LoginEnded(ClientError),
     /// Do not try again: every node would refuse this request.
     Final(Error),
@@ -79,7 +80,7 @@ fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address:
     AttemptError::Final(Error::with_code(details, kind))
 }
 
-/// Like [`classify`], for a call that the node refused before it looked at it.
+/// Like [`classify`], for a call that the node denied without running it.
 pub(crate) fn classify_denial(denied: &Denied) -> (AttemptError, Option<Duration>) {
     match denied.kind {
         DeniedKind::Unauthenticated => (AttemptError::LoginEnded(permission_denied(denied)), None),

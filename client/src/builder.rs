@@ -54,7 +54,7 @@ impl ClientBuilder {
         self.network(Arc::new(tls))
     }
 
-    /// Connects over another network than TCP. This replaces [`ClientBuilder::tls`].
+    /// Connects over a network other than TCP. This replaces [`ClientBuilder::tls`].
     pub fn network(self, network: Arc<dyn Network>) -> ClientBuilder {
         ClientBuilder { network: Some(network), ..self }
     }

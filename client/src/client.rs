@@ -53,7 +53,7 @@ impl Client {
         Client::builder(seeds).tls(tls).connect().await.map_err(Error::into_details)
     }
 
-    /// Prepares a connection with other options than the defaults. The seeds are those of [`Client::connect`].
+    /// Returns a builder, to connect with non-default options. The seeds are as for [`Client::connect`].
     pub fn builder<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> ClientBuilder {
         ClientBuilder::new(seeds.into_iter().map(Into::into).collect())
     }
@@ -63,7 +63,8 @@ impl Client {
         Client { timeout, ..self.clone() }
     }
 
-    /// The same client, whose requests belong to this trace. If it is sampled, every node records its part of them.
+    /// The same client, with all its requests in this trace. If the trace is sampled, every node records spans for
+    /// them.
     ///
     /// ```no_run
     /// # async fn example(client: starling_client::Client, traceparent: &str) -> Result<(), Box<dyn std::error::Error>> {
@@ -84,8 +85,8 @@ impl Client {
         Ok(Bucket { client: self.clone(), name })
     }
 
-    /// Lists the buckets that contain keys, or deleted keys that are not yet forgotten. A secure cluster shows only
-    /// those that the user may list.
+    /// Lists the buckets that contain keys, or tombstones that GC has not removed yet. A secure cluster shows only the
+    /// buckets that the user may list.
     ///
     /// ```no_run
     /// # async fn example(client: starling_client::Client) -> Result<(), starling_client::ClientError> {
@@ -161,7 +162,7 @@ impl Client {
     /// [`ClientError::Invalid`] if no member has this name, [`ClientError::Unavailable`] if the node does not answer.
     pub async fn get_replica(&self, node: &str, bucket: &str, key: impl Into<Bytes>) -> Result<Fetched, ClientError> {
         let key = object_key(&bucket.parse().map_err(invalid)?, key.into())?;
-        // Check the name now: the router would treat an unknown one as a member that has left.
+        // Check the name now: the router would treat an unknown name as a member that has left.
         self.router.address_of(node)?;
         let call = move |node: Connection, context| {
             let key = key.clone();

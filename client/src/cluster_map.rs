@@ -50,8 +50,9 @@ impl ClusterMap {
         nodes.filter_map(|node| self.layout.member(*node)).map(|member| self.address(member)).collect()
     }
 
-    /// The map with a newer layout; none if the layout is not newer. The caller has checked that the layout belongs to
-    /// this cluster. The id alone does not show that, because it changes when members are removed by force.
+    /// Returns the map updated with a newer layout, or `None` if the layout is not newer. The caller must check that
+    /// the layout belongs to this cluster. Comparing cluster ids is not enough, because a forced removal changes the
+    /// id.
     pub fn with_layout(&self, newer: &Layout) -> Option<ClusterMap> {
         if newer.version() <= self.layout.version() {
             return None;
@@ -68,8 +69,9 @@ impl ClusterMap {
         })
     }
 
-    /// The map with what a node sees. None if the node has no layout, an older one, or that of another cluster.
-    /// `is_same_cluster` says that the node belongs to this cluster although the cluster's id has changed.
+    /// Returns the map updated with a node's view. Returns `None` if the node has no layout, an older layout, or the
+    /// layout of another cluster. `is_same_cluster` says that the node belongs to this cluster although the cluster's
+    /// id has changed.
     pub fn with_view(&self, view: &ReportedView, is_same_cluster: bool) -> Option<ClusterMap> {
         let seen = view.layout.as_ref()?;
         if !is_same_cluster && seen.cluster() != self.layout.cluster() {
@@ -80,8 +82,8 @@ impl ClusterMap {
             Ordering::Equal => ClusterMap { layout: Arc::clone(&self.layout), moved: self.moved.clone() },
             Ordering::Greater => self.with_layout(seen)?,
         };
-        // A node that has just started does not see everybody, so members that it does not see stay where they were.
-        // Compare ids, not names: a wiped node has the member's name, but would not serve.
+        // A node that has just started does not see all members yet, so members that it does not see keep their
+        // addresses. Compare ids, not names: a wiped node has the member's name, but would not serve.
         let ClusterMap { layout, mut moved } = newest;
         for peer in view.peers.iter().filter(|peer| peer.alive) {
             match layout.member(peer.node) {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// Longest time to open a connection.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a doubtful connection may take to answer before another one is opened beside it.
+/// How long a connection that may be dead gets to answer before a second connection is opened.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 /// An open connection. Two connections to one address are different values (`Arc::ptr_eq`), so a broken one is not
@@ -43,11 +43,11 @@ impl OpenConnection {
         self.liveness.heard_since(then)
     }
 
-    /// Waits for an answer until `until`, plus the time that long messages occupy this connection meanwhile, and at most
-    /// until `deadline`. So a slow link does not count as a silent node.
+    /// Waits for an answer until `until`. Time that the connection spends transferring long messages extends the wait,
+    /// up to `deadline`, so that a slow link is not mistaken for a silent node.
     ///
     /// # Errors
-    /// The time at which the wait has ended.
+    /// On a timeout, returns the time at which the wait ended.
     pub async fn wait_for<T>(
         &self,
         mut answer: impl Future<Output = T> + Unpin,
@@ -134,8 +134,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Opens a second connection to replace a doubtful connection. None if the doubtful connection answers first, or if the
-    /// node refuses a second connection.
+    /// Opens a second connection to replace one that may be dead. Returns `None` if the old connection answers first,
+    /// or if the node refuses a second connection.
     pub async fn another(
         &self,
         address: &str,
@@ -217,7 +217,7 @@ impl Dialler {
 
     /// Carries the calls of a connection until it ends. If it falls silent, another one replaces it.
     async fn carry(self: Arc<Self>, node: DataClient, liveness: Arc<Liveness>, mut calls: BoxFuture<'static, ()>) {
-        // Any answer will do, also a refusal.
+        // Any answer shows that the connection is alive, even a refusal.
         let ping = || node.layout(call_within(SILENCE), NoOptions {});
         let dial_again = || {
             self.doubts.notify_waiters();

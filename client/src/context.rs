@@ -13,7 +13,8 @@ use starling_core::wall::WallTime;
 #[derive(Debug, Clone, Eq)]
 pub struct Context {
     bytes: Bytes,
-    /// When the values that it covers expire, for [`Put::keep_ttl`](crate::Put::keep_ttl). Not part of its text or bytes.
+    /// When the values that this context covers expire, for [`Put::keep_ttl`](crate::Put::keep_ttl). This time is lost
+    /// when the context is converted to text or bytes.
     pub(crate) expires: Option<WallTime>,
 }
 

@@ -176,8 +176,8 @@ impl ControlClient {
     /// Proposes the staged plan with this checksum as the next layout.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if another plan is staged, [`ClientError::Incomplete`] if too few members answer. The
-    /// plan may still be chosen then.
+    /// [`ClientError::Invalid`] if another plan is staged, [`ClientError::Incomplete`] if too few members answer. In
+    /// the second case, the plan may still be chosen.
     pub async fn commit(&self, plan: LayoutChecksum, within: Duration) -> Result<Committed, ClientError> {
         self.try_call(call::commit(plan), within).await
     }
@@ -221,12 +221,13 @@ impl ControlClient {
         self.try_call(call::tombstones(), within).await
     }
 
-    /// The plain settings of all buckets, as this node knows them.
+    /// The settings of all buckets, as this node knows them. The rules in the layout, such as the number of replicas,
+    /// are not included.
     pub async fn settings(&self, within: Duration) -> Result<Settings, ClientError> {
         self.call(call::settings(), within).await
     }
 
-    /// Changes plain settings of a bucket. They reach the other nodes within seconds. Returns all settings of the
+    /// Changes settings of a bucket. The change reaches the other nodes within seconds. Returns all settings of the
     /// bucket.
     ///
     /// # Errors
@@ -243,12 +244,12 @@ impl ControlClient {
         self.try_call(call::force_plan(dead), within).await
     }
 
-    /// Removes members that are permanently lost, with their data, although no majority is left without them. All
+    /// Removes permanently lost members, and gives up their data, when the remaining members are not a majority. All
     /// remaining members have to agree; they continue as a cluster with a new id.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] like [`ControlClient::force_plan`]. [`ClientError::Incomplete`] if not all have agreed
-    /// yet: repeat the call to continue.
+    /// [`ClientError::Invalid`] like [`ControlClient::force_plan`]. [`ClientError::Incomplete`] if some members have
+    /// not agreed yet: repeat the call to continue.
     pub async fn force(&self, request: ForceRemove, within: Duration) -> Result<ForceRemoved, ClientError> {
         self.try_call(call::force(request), within).await
     }
@@ -264,7 +265,7 @@ impl ControlClient {
         self.call(call::metrics(), within).await
     }
 
-    /// Lets this node open a new connection to every other node that it knows, and returns the results.
+    /// Makes this node open a new connection to every other node that it knows, and returns the results.
     pub async fn probe_peers(&self, within: Duration) -> Result<Vec<PeerProbe>, ClientError> {
         self.call(call::probe_peers(), within).await
     }
@@ -321,17 +322,17 @@ impl ControlClient {
         self.try_call(call::inject_faults(faults), within).await
     }
 
-    /// Makes this node the member whose name it has, although the member's old disk may come back. If another
-    /// directory has replaced the node's own by mistake, the replacement is given up, and the node brings back all its
-    /// data. Returns the id that the node's directory has after a restart.
+    /// Registers this node as the member with its name, without waiting for the member's old disk to come back. If
+    /// another directory has replaced this node's directory by mistake, undoes that replacement, and the node returns
+    /// with all its data. Returns the id that the node's directory has after a restart.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if no place is free.
+    /// [`ClientError::Invalid`] if the member is alive, or this node is already the member.
     pub async fn take_place(&self, within: Duration) -> Result<DirectoryId, ClientError> {
         self.try_call(call::take_place(), within).await
     }
 
-    /// Lets the members of a cluster continue as a new cluster, because all of them run on copies of their directories.
+    /// Forms a new cluster from members that all run on restored copies of their directories.
     ///
     /// # Errors
     /// [`ClientError::Invalid`] if the cluster can heal itself, or a copy is missing.
@@ -356,7 +357,7 @@ impl ControlClient {
         self.try_call(call::silence_connections(connections), within).await
     }
 
-    /// Checks the data on this node's disk: some partitions, starting with this one.
+    /// Checks one page of the data on this node's disk, starting with the partition `from`.
     ///
     /// # Errors
     /// [`ClientError::Internal`] if the disk cannot be read.

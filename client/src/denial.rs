@@ -1,7 +1,7 @@
 //! Refusals by a secure node: of a TLS handshake, of a login, or of a call.
 //!
-//! [`ClientError`] cannot get another variant. So a denial is a [`ClientError::Invalid`], which is not retried either, and its
-//! text begins with one of two fixed phrases. Only this module knows the phrases.
+//! A new variant of [`ClientError`] would break existing programs. So a denial is reported as [`ClientError::Invalid`],
+//! which is never retried, with a text that begins with one of two fixed phrases. Only this module knows the phrases.
 
 use starling_proto::RpcError;
 use starling_proto::hello::HelloError;
@@ -13,9 +13,9 @@ const PERMISSION_DENIED: &str = "permission denied: ";
 const NO_SECURE_CONNECTION: &str = "no secure connection to ";
 
 impl ClientError {
-    /// Whether a secure cluster refused the client: its login, its certificate, plain text, or a request without the
-    /// permission. Also true if the client does not trust the certificate of a node. Nothing was done, and repeating the
-    /// request fails again.
+    /// Whether a secure cluster refused the client because of its login, its certificate, a connection without TLS, or
+    /// a missing permission. Also true if the client does not trust the certificate of a node. Nothing was done, and
+    /// repeating the request fails again.
     ///
     /// ```no_run
     /// # async fn example(carts: starling_client::Bucket) {
@@ -32,7 +32,7 @@ impl ClientError {
     }
 }
 
-/// Why one node gave no answer, if the client does not go through `retry.rs`.
+/// Why a node gave no answer, for calls that do not go through `retry.rs`.
 #[derive(Debug)]
 pub(crate) enum NoAnswer {
     /// The node is down, slow, or does not serve.

@@ -1,7 +1,7 @@
 //! The errors of the client.
 //!
-//! Programs match [`ClientError`] in full, so it never gets another variant. A new kind of failure is a new [`ErrorKind`] of
-//! [`Error`], which also holds the nearest [`ClientError`].
+//! Programs match [`ClientError`] exhaustively, so it never gets another variant. A new kind of failure is a new
+//! [`ErrorKind`] of [`Error`], which also holds the nearest [`ClientError`].
 
 use std::time::Duration;
 
@@ -130,26 +130,26 @@ pub enum ClientError {
     /// No node accepted the request: none can be reached, or none serves. Nothing was done. Try again later.
     #[error("no node could serve the request: {}", list(.tried))]
     Unavailable { tried: Vec<Attempt> },
-    /// No node that was tried accepted the request. No other node was tried, because too many requests of this client
-    /// have failed recently, and retries must not keep an overloaded cluster down. Nothing was done. Try again later.
+    /// Every node that was tried refused the request or was unreachable, and the client's retry budget is used up. The
+    /// budget keeps retries from adding load to an overloaded cluster. Nothing was done. Try again later.
     #[error("no node could serve the request, and too many recent requests failed to try more nodes: {}", list(.tried))]
     RetriesSpent { tried: Vec<Attempt> },
     /// The nodes that were tried last are overloaded. Nothing was done. Try again after `retry_after` or later.
     #[error("the cluster is overloaded, try again in {retry_after:.0?}: {}", list(.tried))]
     Overloaded { retry_after: Duration, tried: Vec<Attempt> },
-    /// Fewer replicas answered a read than requested. Try again, or request fewer.
+    /// Fewer replicas answered a read than requested. Try again, or use a smaller quorum.
     #[error("{}", missed_quorum("read quorum not met", "answered", .quorum, .counted))]
     ReadQuorumNotMet { quorum: Quorum, counted: Tally, replicas: Vec<ReplicaReport> },
-    /// Fewer replicas stored a write than requested. It may survive or not. Repeating it with the same request id is
-    /// safe.
+    /// Fewer replicas stored a write than requested. The write may or may not survive. Repeating it with the same
+    /// request id is safe.
     #[error("{}", missed_quorum("write quorum not met, outcome unknown", "acknowledged", .quorum, .acknowledged))]
     WriteQuorumNotMet { quorum: Quorum, acknowledged: Tally, replicas: Vec<ReplicaReport> },
     /// The deadline passed before a node answered. Repeat a read. A write may have happened or not; repeating it with
     /// the same request id is safe.
     #[error("no answer before the deadline: {}", list(.tried))]
     DeadlinePassed { tried: Vec<Attempt> },
-    /// A write ended before its deadline, and an earlier attempt may have written the value. Repeating it with the same
-    /// request id is safe.
+    /// A write failed before its deadline, but an earlier attempt may have written the value. Repeating the write with
+    /// the same request id is safe.
     #[error("outcome unknown: {reason}: {}", list(.tried))]
     OutcomeUnknown { reason: String, tried: Vec<Attempt> },
     /// Too few nodes are up for a complete listing, or not all members have adopted a layout. Try again when more nodes

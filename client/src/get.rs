@@ -27,7 +27,7 @@ use crate::router::{Reply, Target};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
     siblings: Vec<LiveSibling>,
-    /// Without the values, which are in `siblings`.
+    /// The reply without its values, which are in `siblings`.
     reply: GetReply,
     via: String,
 }
@@ -78,7 +78,7 @@ impl Fetched {
         !self.reply.siblings.is_empty()
     }
 
-    /// Everything that was read, for display and tests.
+    /// The version vector of everything that was read, for display and tests.
     pub fn clock(&self) -> &Clock {
         &self.reply.clock
     }
@@ -121,7 +121,7 @@ impl Get {
         self
     }
 
-    /// How many of them have to be primaries.
+    /// How many of the replicas that answer have to be primaries.
     pub fn pr(mut self, pr: Level) -> Get {
         self.pr = pr;
         self
@@ -142,7 +142,7 @@ impl Get {
     /// Sends the request, as `.await` does.
     ///
     /// # Errors
-    /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+    /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
     pub async fn send(self) -> Result<Fetched, Error> {
         let key = object_key(&self.bucket.name, self.key)?;
         let client = &self.bucket.client;

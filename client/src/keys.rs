@@ -43,7 +43,7 @@ impl Keys {
         self
     }
 
-    /// The longest page, up to [`MAX_PAGE`] keys.
+    /// The maximum number of keys in the page, up to [`MAX_PAGE`].
     pub fn limit(mut self, limit: usize) -> Keys {
         self.request.limit = limit.min(MAX_PAGE);
         self
@@ -58,7 +58,7 @@ impl Keys {
     /// Sends the request, as `.await` does.
     ///
     /// # Errors
-    /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+    /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
     pub async fn send(self) -> Result<KeysPage, Error> {
         let (client, keys) = (self.client, self.request);
         let call = move |node: Connection, context| {
@@ -66,7 +66,7 @@ impl Keys {
             async move { node.keys(context, keys).await }
         };
         let mut context = client.request(Target::AnyNode, Access::Read, self.timeout);
-        // Another node would begin the same work again.
+        // Wait longer than for other requests, because another node would have to start the page from scratch.
         context.patience = context.patience.saturating_add(PAGE_TIME);
         Ok(client.router.call(&context, call).await?.answer.body)
     }

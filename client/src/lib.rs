@@ -36,13 +36,14 @@
 //! - the types of their public fields and variants, and so on,
 //! - the constructors and accessors of all these types.
 //!
-//! It does not cover the types of the server that only methods of these types mention, such as `Object` and `Value`. Nor does
-//! it cover the calls in `proto::control::call`; the named methods of [`ControlClient`] are their stable forms.
+//! The promise does not cover server-side types that appear only in the methods of these types, such as `Object` and
+//! `Value`. Nor does it cover the calls in `proto::control::call`; the named methods of [`ControlClient`] are their
+//! stable forms.
 //!
 //! # Secure clusters
 //!
-//! A secure cluster takes TLS 1.3 and a login: a client certificate, a password or a token. [`ClientTls`] has both, and
-//! the CA that signs the certificates of the nodes.
+//! A secure cluster requires TLS 1.3 and a login: a client certificate, a password or a token. [`ClientTls`] holds the
+//! login, and the CA that signs the certificates of the nodes.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -67,9 +68,9 @@
 //!
 //! A refused login, a failed handshake and a request without the permission are errors with [`ClientError::is_denied`].
 //!
-//! Before each new connection, the client reads its certificate files again and asks its [`LoginSource`]. If the login of
-//! an open connection ends, it connects once more and repeats the request. So a renewed certificate, token or password
-//! needs no restart.
+//! Before each new connection, the client reads its certificate files again and asks its [`LoginSource`]. If the login
+//! of an open connection ends, the client connects once more and repeats the request. So a renewed certificate, token
+//! or password needs no restart.
 //!
 //! Reading and writing need only the permission for the bucket. With the permission `metrics`, the client also learns the new
 //! address of a node that has moved; without it, the client uses the addresses in the layout.

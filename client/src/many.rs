@@ -30,8 +30,8 @@ impl<'a, R: Send + 'a> From<Vec<R>> for Many<'a, R> {
 }
 
 impl<'a, R: Send + 'a> Many<'a, R> {
-    /// Takes requests from a stream, which may be longer than memory allows. A request is taken from the stream only
-    /// when it can be sent.
+    /// Takes requests from a stream, which need not fit into memory. A request is taken from the stream only when it
+    /// can be sent.
     pub fn of(requests: impl Stream<Item = R> + Send + 'a) -> Many<'a, R> {
         Many { requests: requests.boxed(), at_once: DEFAULT_CONCURRENCY }
     }

@@ -43,7 +43,7 @@ impl Stored {
         self.reply.siblings
     }
 
-    /// If the write left no other sibling, the context for this writer's next write. It saves a read.
+    /// The context for this writer's next write, which saves a read. Present only if the write left no other sibling.
     pub fn context(&self) -> Option<Context> {
         let expires = match self.reply.expiry {
             Expiry::At(until) => Some(until),
@@ -174,7 +174,7 @@ macro_rules! write_options {
                 self
             }
 
-            /// How many of them have to be primaries.
+            /// How many of the replicas that sync the write have to be primaries.
             pub fn pw(mut self, pw: Level) -> $name {
                 self.0.pw = pw;
                 self
@@ -200,7 +200,7 @@ macro_rules! write_options {
             /// Sends the request, as `.await` does.
             ///
             /// # Errors
-            /// [`Error`], which tells more kinds apart than the [`ClientError`] of `.await`.
+            /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
             pub async fn send(self) -> Result<Stored, Error> {
                 self.0.send().await
             }
@@ -263,13 +263,12 @@ impl Put {
         self
     }
 
-    /// Lets the value expire when the present value of the key does. If the key has siblings, the one that lives longest
-    /// counts. Without this and without [`Put::ttl`], a new value does not take over the expiry time of the one that it
-    /// replaces.
+    /// Keeps the expiry time of the key's current value. If the key has siblings, the latest expiry time is kept. By
+    /// default, a new value does not inherit the expiry time of the value that it replaces.
     ///
-    /// If the value has expired since the read that returned the [context](Put::context), the new value is expired too. If
-    /// that read found no value, the default of the bucket counts. Two kinds of context do not know the expiry time:
-    /// those parsed from text or bytes, and those of a write whose [expiry](Stored::expiry) is unknown. With them, use
+    /// If the value has expired since the read that returned the [context](Put::context), the new value is expired too.
+    /// If that read found no value, the bucket's default TTL applies. A context lacks the expiry time if it was parsed
+    /// from text or bytes, or comes from a write whose [expiry](Stored::expiry) is unknown. In these cases, use
     /// [`Put::ttl`], or read the key again.
     pub fn keep_ttl(mut self) -> Put {
         self.0.ttl = Ttl::Keep;
@@ -279,10 +278,9 @@ impl Put {
     /// Writes only if the key has no value: it was never written, was deleted, or has expired. Otherwise the result is
     /// [`ClientError::ConditionNotMet`], and nothing is written.
     ///
-    /// Starling is eventually consistent, so this is not a lock. If several clients write at the same time, one
-    /// succeeds as long as all nodes agree which primary of the key is the first reachable one. Otherwise more than one
-    /// can succeed, and their values become siblings ([`Stored::siblings`]). [`starling_core::condition`] has the
-    /// details.
+    /// Starling is eventually consistent, so this is not a lock. If several clients write at the same time, only one
+    /// succeeds as long as all nodes agree on the first reachable primary of the key. Otherwise more than one can
+    /// succeed, and their values become siblings ([`Stored::siblings`]). [`starling_core::condition`] has the details.
     ///
     /// ```no_run
     /// # async fn example(names: starling_client::Bucket) -> Result<(), starling_client::ClientError> {

@@ -4,16 +4,16 @@
 //! attempt, and returns the next [`Step`]. The time, a random jitter and the retry budget are arguments.
 //!
 //! - **Rounds.** A request tries each node once, pauses, and starts another round. The pauses double.
-//! - **Silent nodes.** A paused process keeps its connections open and says nothing, so an attempt ends after the
-//!   patience. The patience doubles with each silent node, so that a cluster that is only slow is not flooded with
-//!   repetitions.
+//! - **Silent nodes.** A paused process keeps its connections open and says nothing, so each attempt has a timeout,
+//!   called the patience. The patience doubles with each silent node, so that a cluster that is only slow is not
+//!   flooded with retries.
 //! - **Silent connections.** A firewall that drops one connection often drops the others too. So after an unanswered
-//!   attempt, the next one is also sent over a new connection if the old one stays silent for a moment.
+//!   attempt, the next attempt is also sent over a new connection if the existing connection stays silent for a moment.
 //! - **Missed quorums.** Another node would most likely ask the same replicas. So only one other node is tried, after a pause that
 //!   gives the replicas time to recover.
 //! - **Limits.** All attempts share one deadline. Retries draw on a [`RetryBudget`] that requests pay into, so that
-//!   retries cannot keep an overloaded cluster down. Going on after a refused connection is free, because it costs that
-//!   node nothing, and with half of the nodes down most requests have to go on.
+//!   retries cannot keep an overloaded cluster down. A retry after a refused connection is free: the attempt put no
+//!   load on any node, and with half of the nodes down most requests need such a retry.
 //! - **Denials.** A denied login or request ends the request. If only the login of an open connection has ended, the node
 //!   is dialled once more, because the certificate may have been renewed. A node without a good certificate is passed over.
 //! - **Outcome.** Once an attempt of a write may have been carried out, a later refusal does not mean that nothing was
@@ -42,15 +42,15 @@ pub(crate) enum Access {
 
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Send the request to this node, and wait for the answer until then.
+    /// Send the request to this node, and wait for the answer until the given time.
     Try {
         address: String,
-        /// A connection that has received nothing since this instant is doubtful.
+        /// A connection that has received nothing since this instant may be dead.
         live_since: Option<Instant>,
         until: Instant,
     },
-    /// Wait until then, and begin another round. `refresh` is set if no node of this round was useful: nodes may have
-    /// moved, so look up their addresses meanwhile.
+    /// Wait until the given time, and begin another round. `refresh` is set if no node of this round was useful: nodes
+    /// may have moved, so look up their addresses meanwhile.
     Pause {
         until: Instant,
         refresh: bool,
@@ -96,7 +96,7 @@ enum Limit {
 }
 
 impl Limit {
-    /// For a write with an unanswered attempt.
+    /// The reason to report when a write ends at this limit after an unanswered attempt.
     fn reason(self) -> String {
         let no_retry = match self {
             Limit::Deadline => "there was no time for another",
@@ -121,7 +121,7 @@ pub(crate) struct Retry {
     missed_quorum: Option<ClientError>,
     /// Nodes that missed a quorum.
     missed_by: Vec<String>,
-    /// Replicas that the last of these nodes could not reach.
+    /// Replicas that the last node in `missed_by` could not reach.
     unreached: Vec<String>,
     fault: Option<Error>,
     /// Nodes that were dialled again, because the login of their connection had ended.
@@ -129,7 +129,7 @@ pub(crate) struct Retry {
     /// Set if the last node was only overloaded: the time after which it accepts requests again.
     overloaded: Option<Duration>,
     refused: Option<Error>,
-    /// The last attempt took some node's time, so the next one is paid from the budget.
+    /// Whether the last attempt put load on a node. If so, the next attempt is charged to the retry budget.
     is_costly: bool,
     /// When the last attempt began.
     attempted: Option<Instant>,
@@ -141,7 +141,7 @@ pub(crate) struct Retry {
 #[derive(Default)]
 struct Round {
     waiting: VecDeque<String>,
-    /// There is no other node, so this one gets time until the deadline.
+    /// There is no other node to try, so an attempt may wait until the deadline.
     single_node: bool,
     /// Another round may succeed.
     can_recover: bool,
@@ -174,9 +174,9 @@ impl Retry {
         }
     }
 
-    /// Begins a round over these nodes, the best one first. After a missed quorum, the replicas that were out of reach
-    /// for the last node come first, and nodes that missed it come last: if the network is split, the other side may
-    /// succeed.
+    /// Begins a round over these nodes, which are in order of preference. After a missed quorum, the replicas that the
+    /// coordinator could not reach come first, and coordinators that missed the quorum come last. In a network
+    /// partition, the other side may succeed.
     pub fn begin_round(&mut self, mut addresses: Vec<String>) {
         addresses.sort_by_key(|address| (self.missed_by.contains(address), !self.unreached.contains(address)));
         self.round = Round {
@@ -208,7 +208,8 @@ impl Retry {
     /// Records a failed attempt.
     pub fn failed(&mut self, address: String, error: AttemptError) {
         self.overloaded = None;
-        // A login ends for all requests on its connection at once, and none of them has reached a replica.
+        // A retry after an ended login is free: the login ends for all requests on the connection at once, and none of
+        // them has reached a replica.
         self.is_costly =
             !matches!(error, AttemptError::Unreachable(_) | AttemptError::Insecure(_) | AttemptError::LoginEnded(_));
         match error {
@@ -256,7 +257,7 @@ impl Retry {
         if !self.round.can_recover {
             return Step::GiveUp(self.give_up(Limit::Faults));
         }
-        // Between 1 and 2 times what the node asked for: never too early, and not all clients at once.
+        // Wait 1 to 2 times as long as the node asked, so that no client retries too early, and not all retry at once.
         let free = self.round.free_after.map(|after| after.mul_f64(jitter + 0.5));
         let until = now + self.pause.mul_f64(jitter).max(free.unwrap_or_default());
         if until >= self.deadline {
@@ -289,7 +290,8 @@ impl Retry {
         self.round.waiting.clear();
     }
 
-    /// The final error after a refusal, which says nothing about earlier attempts.
+    /// The final error after a refusal. If an earlier attempt of a write may have been carried out, the outcome is
+    /// unknown despite the refusal.
     fn outcome_of(&mut self, error: Error) -> Error {
         match self.access {
             Access::Write if self.uncertain > 0 && error.kind() != ErrorKind::OutcomeUnknown => {

@@ -37,26 +37,26 @@ pub const STAGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for the other calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two attempts, and between two looks at the progress.
+/// Pause between two attempts, and between two polls of the progress.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Stages changes on one node, in place of those already staged there, and proposes them once.
 ///
 /// # Errors
 /// [`ClientError::Invalid`] if the changes are not possible now, [`ClientError::Incomplete`] or
-/// [`ClientError::DeadlinePassed`] if they may still be chosen.
+/// [`ClientError::DeadlinePassed`] if the outcome is unknown: the changes may still be chosen.
 pub async fn propose(control: &ControlClient, changes: &[Change]) -> Result<Committed, ClientError> {
     control.unstage(CALL_TIMEOUT).await?;
     let plan = control.stage(changes.to_vec(), STAGE_TIMEOUT).await?;
     control.commit(plan.after.checksum(), COMMIT_TIMEOUT).await
 }
 
-/// Waits until a node says that the cluster uses this layout, or a later one, and no other. Calls `on_progress` about
-/// four times per second until then.
+/// Waits until a node reports that the ring has settled on this layout or a later one. Calls `on_progress` about four
+/// times per second until then.
 ///
 /// # Errors
-/// The last error, or [`ClientError::Incomplete`] with what the change waits for, at the deadline. The change
-/// continues. A denial at once.
+/// At the deadline, returns the last error, or [`ClientError::Incomplete`] with what the change is waiting for. The
+/// change itself continues. A denial is returned immediately.
 pub async fn wait_settled<F>(
     connect: impl Fn() -> F,
     version: LayoutVersion,
@@ -69,7 +69,8 @@ where
     loop {
         let transition = async { connect().await?.transition(CALL_TIMEOUT).await };
         let error = match transition.await {
-            // A node that has not heard of the change yet is settled too, on the layout before.
+            // Check the version too: a node that has not heard of the change yet reports the previous layout as
+            // settled.
             Ok(transition) if transition.phase == Phase::Settled && transition.read >= version => return Ok(()),
             Ok(transition) => {
                 on_progress(&transition);

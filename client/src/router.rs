@@ -6,9 +6,9 @@
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
 //! of the cluster up to date.
 //!
-//! An attempt has one time limit for dialling and the answer together; the transfer of long messages does not count. The
-//! call itself carries the deadline of the whole request: a node that was too slow may still finish the write, and
-//! then the repetition is answered from it.
+//! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
+//! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
+//! that write, and does not write again.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
@@ -93,7 +93,7 @@ pub(crate) struct Router {
     addresses_checked: Mutex<Option<Instant>>,
     /// When the map was last refreshed because a node reported a replica that is not in the layout.
     refreshed_for_new_replica: tokio::sync::Mutex<Option<Instant>>,
-    /// When a node last denied the user its view of the cluster.
+    /// When a node last refused to show this user its view of the cluster.
     view_denied: Mutex<Option<Instant>>,
 }
 
@@ -208,7 +208,7 @@ impl Router {
                     None => std::future::pending().await,
                 }
             };
-            // A node recognises a write that it gets twice.
+            // Sending over both connections is safe, because a node recognises a duplicate write.
             tokio::select! {
                 Ok(answer) = Box::pin(call_over(Arc::clone(&connection))) => Ok(answer),
                 answer = Box::pin(again) => answer,
@@ -235,7 +235,7 @@ impl Router {
         let error = match tokio::time::timeout_at(until.into(), connection).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error @ HelloError::Unreachable(_))) => AttemptError::Unreachable(error.to_string()),
-            // The node is healthy, and a probe would only fail another login.
+            // Do not mark the node as failed: it is healthy, and a probe would only cause another failed login.
             Ok(Err(HelloError::Denied(denied))) => {
                 return Err(match NoAnswer::of_denied(&denied) {
                     NoAnswer::Denied(error) => AttemptError::Final(error.into()),
@@ -264,7 +264,7 @@ impl Router {
         error
     }
 
-    /// Handles a call without an answer from the node's service.
+    /// Handles a call that failed in the RPC layer, without an answer from the node's service.
     fn call_failed(
         &self,
         error: RpcError,
@@ -301,7 +301,7 @@ impl Router {
             RpcError::Send(_) => AttemptError::NotDone(error.to_string()),
             RpcError::Shutdown | RpcError::Channel(_) => {
                 let error = AttemptError::Unknown(error.to_string());
-                // If the connection was replaced, the node answers on the new one.
+                // If the connection has already been replaced, the node is reachable and does not count as failed.
                 if self.pool.remove(address, connection) { self.node_failed(address, error) } else { error }
             }
         }
@@ -368,7 +368,7 @@ impl Router {
     }
 }
 
-/// Any user may ask for the layout. It lacks the rules of buckets for which the user has no permission.
+/// Any user may ask for the layout. The answer omits the rules of buckets for which the user has no permission.
 async fn fetch_layout(
     pool: &ConnectionPool,
     address: String,

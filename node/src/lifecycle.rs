@@ -22,7 +22,7 @@ use crate::support::security::SecurityParts;
 
 /// How long a stopping node waits for requests in flight, and then for its tasks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping node announces that it leaves before it waits for requests in flight.
+/// How long a stopping node gossips that it is leaving. After that, it waits for the requests in flight.
 const LEAVE_NOTICE: Duration = Duration::from_millis(500);
 
 /// How long a stopping node waits until its disk has finished the last writes.
@@ -143,11 +143,12 @@ pub async fn gossip_parts(
     let settings = Settings {
         cluster_name: config.cluster_name.clone(),
         node: store.identity().node,
-        // Must increase at each start. The run counter of an old copy of the directory would not.
+        // The generation must increase at each start. Use the time, because the run counter goes back if the directory
+        // is an old copy.
         generation: environment.wall.now().0,
         listen: config.listen,
         advertise: own_address::find(config, store, &*environment.resolver).await,
-        // Those with a name follow once it resolves.
+        // Seeds that are host names are added later, once they resolve.
         seeds: config.seeds.iter().filter_map(|seed| seed.parse().ok()).collect(),
         timing: Timing::default(),
     };
@@ -173,9 +174,9 @@ fn log_start(cluster: &Cluster) {
     tracing::info!(%listen, %id, %directory, start, build = BUILD, "started");
 }
 
-/// Returns when the node cannot continue. After a store has failed, only a restart shows what is on the disk (R13).
-/// Without gossip, the node would never notice that others die. A retired directory is no failure: the node stays up to
-/// say why it does not serve.
+/// Returns when the store or gossip has failed, so that the node cannot continue. After a store failure, only a restart
+/// shows what is on the disk (R13). Without gossip, the node would never notice that other nodes die. A retired
+/// directory is not a failure: the node stays up to say why it does not serve.
 async fn failed(cluster: &Cluster) -> anyhow::Error {
     let mut gossip = cluster.watch_gossip();
     let gossip_ended = async { while gossip.changed().await.is_ok() {} };
@@ -192,26 +193,27 @@ async fn store_failed(store: &Store) -> String {
             return reason.clone();
         }
         if health.changed().await.is_err() {
-            // The store, which is borrowed here, holds the sender.
+            // This cannot happen, because the borrowed store holds the sender.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// Returns when a restart helps a node whose disk is or was full. If a commit found no room, the store serves reads again
-/// after a restart. If the store was opened for reads only, it takes writes again.
+/// Returns when the node should restart because its disk has filled up, or has space again. After a commit has run out
+/// of space, a restart lets the store serve reads again. Once a read-only store has space, a restart lets it accept
+/// writes again.
 async fn space_changed(store: &LocalStore) {
     if store.is_read_only() {
         tracing::error!("the disk is full: this node serves reads, and refuses everything else until there is space");
         loop {
             tokio::time::sleep(SPACE_INTERVAL).await;
-            // A store that cannot be asked has no room either.
+            // Treat a failed check as a full disk.
             if store.read(|store| Ok(store.has_room())).await.unwrap_or(false) {
                 return;
             }
         }
     }
-    // The store, which is borrowed here, holds the sender.
+    // The wait cannot fail, because the borrowed store holds the sender.
     drop(store.health().wait_for(|health| matches!(health, Health::OutOfSpace { .. })).await);
 }
 

@@ -2,14 +2,15 @@
 
 use std::ffi::{c_int, c_long, c_ulong};
 
-/// RocksDB uses it too. It is faster than that of glibc, and returns the memory of large values.
+/// RocksDB uses mimalloc too. It is faster than glibc's allocator, and returns the memory of large values to the
+/// system.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
 const PURGE_DELAY: c_int = 15;
-/// Long enough for a write buffer of a busy node to reuse the memory of the previous one. With mimalloc's default of a
-/// second, each page of a buffer costs a page fault, and huge pages are split.
+/// Long enough for a new memtable on a busy node to reuse the memory of the previous memtable. With mimalloc's default
+/// of one second, each page of a memtable costs a page fault, and huge pages are split.
 const PURGE_DELAY_MILLIS: c_long = 5_000;
 
 unsafe extern "C" {
@@ -22,7 +23,8 @@ fn main() -> std::process::ExitCode {
     starling_node::process::program::main(save_memory)
 }
 
-/// Returns free memory at once, and turns off huge pages, of which a few used bytes keep 2 MiB resident.
+/// Makes the allocator return free memory at once. Also turns off huge pages, because a few used bytes keep a whole 2
+/// MiB page resident.
 fn save_memory() {
     mi_option_set_default(PURGE_DELAY, 0);
     let (on, unused): (c_ulong, c_ulong) = (1, 0);

@@ -1,6 +1,6 @@
 //! A node's services, put together.
 //!
-//! Each service holds the few parts that it uses. All of them build on [`Cluster`], and that on [`LocalStore`].
+//! Each service holds the few parts that it uses. All services build on [`Cluster`], which builds on [`LocalStore`].
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -71,7 +71,7 @@ pub struct Node {
     pub security: Arc<Security>,
     /// Set once the node serves HTTP.
     pub http_address: OnceLock<SocketAddr>,
-    /// Injects faults, if the node was started for that.
+    /// Injects faults, if the node was started with `--chaos`.
     pub chaos: Option<Arc<Chaos>>,
     reservation: Arc<Reservation>,
 }

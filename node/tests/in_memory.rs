@@ -481,8 +481,8 @@ async fn a_node_with_a_full_disk_reads_from_a_peer_whose_restart_it_cannot_recor
     assert_eq!(cart.values().count(), 1);
 }
 
-/// If the member continued its counters, an old copy of its directory could mint the same dots again, and no peer would
-/// notice (R3).
+/// If the member continued its counters, an old copy of its directory could issue the same dots again, and no peer
+/// would notice (R3).
 #[tokio::test]
 async fn a_member_continues_no_counters_while_its_only_peer_cannot_record_its_restart() {
     assert_eq!(histories_after_an_unrecorded_restart().await, 2);

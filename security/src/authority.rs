@@ -73,8 +73,8 @@ impl Authority {
         verify(&Arc::new(valid.collect()), chain, usage, now).map_err(|_| CertificateError::Expired.into())
     }
 
-    /// The earliest expiry. Bundles often keep certificates that have expired; these are ignored unless all have
-    /// expired.
+    /// The earliest expiry of the CA certificates. Bundles often keep expired certificates, so these are ignored unless
+    /// all have expired.
     pub fn expires(&self, now: UnixTime) -> WallTime {
         let first =
             self.certificates.iter().min_by_key(|certificate| (certificate.has_expired(now), certificate.expires));

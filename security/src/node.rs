@@ -75,7 +75,7 @@ pub struct NodeTls {
 
 impl NodeTls {
     /// # Errors
-    /// A file cannot be read, or other nodes would refuse this one: its certificate has another name, does not match
+    /// A file cannot be read, or peers would refuse this node because its certificate has another name, does not match
     /// the key, has expired, or is from another CA. It is also an error if nodes and clients have the same CA.
     pub fn load(files: NodeFiles, name: &NodeName) -> Result<Arc<NodeTls>, SecurityError> {
         let loaded = ArcSwap::from_pointee(Contents::read(&files)?.load(name)?);

@@ -33,8 +33,8 @@ impl ControlClient {
     /// `admin`.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if the change is not possible. [`ClientError::Incomplete`] if too few members have confirmed
-    /// it: it is not undone, and reaches the others when they return.
+    /// [`ClientError::Invalid`] if the change is not possible. [`ClientError::Incomplete`] if too few members have
+    /// confirmed the change. The change is not undone then, and reaches the other members when they return.
     pub async fn change_access(&self, request: AccessRequest, within: Duration) -> Result<AccessReply, ClientError> {
         self.ask_access(call::change_access(request.into()), within).await.map_err(Error::into_details)
     }

@@ -42,12 +42,12 @@ impl ControlConnection {
                 answer => return answer,
             }
         };
-        // Boxed, or the future of each command would contain the future of a dial.
+        // Boxed, because otherwise the future of every command would be as large as the future of a dial.
         let channel = self.reopen(network, &context).boxed().await.unwrap_or(Err(error))?;
         channel.ask(context, call).await
     }
 
-    /// Replaces the connection. Returns an error if the node refuses the new login, and none after any other failure.
+    /// Replaces the connection. Returns an error if the node refuses the new login, and `None` after any other failure.
     async fn reopen(
         &self,
         network: &dyn Network,

@@ -16,7 +16,7 @@ pub(super) struct AvoidedNodes(BTreeMap<String, Avoided>);
 enum Avoided {
     /// It refused a request, and will probably accept requests again at this time.
     Until(Instant),
-    /// It could not be reached, or did not answer. No request waits for it before a probe is answered.
+    /// The node could not be reached, or did not answer. Requests avoid it until it answers a probe.
     UntilItAnswers { next_probe: Instant },
 }
 
@@ -34,7 +34,7 @@ impl AvoidedNodes {
         self.0.remove(address);
     }
 
-    /// The node has answered a probe. That does not mean that it answers requests too: its disk may hang.
+    /// Records that the node has answered a probe. A request still has to test the node, because its disk may hang.
     pub fn probed(&mut self, address: &str, now: Instant) {
         if let Some(avoided) = self.0.get_mut(address)
             && matches!(avoided, Avoided::UntilItAnswers { .. })

@@ -31,7 +31,7 @@ impl Router {
         matches!(tokio::time::timeout(DIAL_TIMEOUT, answer).await, Ok(Ok(_)))
     }
 
-    /// A node that does not answer may have moved.
+    /// Looks up the current addresses, because a node that does not answer may have moved.
     async fn look_up_addresses(&self) {
         let now = Instant::now();
         {

@@ -1,6 +1,6 @@
-//! Keeps the client's map of the cluster up to date. There are four occasions:
+//! Keeps the client's map of the cluster up to date. The map is refreshed in four cases:
 //!
-//! - No node of a round was useful: perhaps all of them have moved.
+//! - No node could serve the request in a whole round: perhaps all of them have moved.
 //! - A node does not answer, and another one may know its new address (`recovery.rs`).
 //! - A missed quorum mentions a replica that the client does not know: the ring has changed.
 //! - Every [`LAYOUT_CHECK`] while requests succeed, as in section 6.4 of the Dynamo paper.
@@ -27,7 +27,8 @@ use crate::first_answer::first_answer;
 /// Longest time for a refresh that a request waits for.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 const LAYOUT_CHECK: Duration = Duration::from_secs(10);
-/// After a denial, the view of the cluster is not asked for during this time: nodes audit each denial.
+/// After a denial, the client does not ask for the cluster view for this long, because each denial goes to the audit
+/// log.
 const VIEW_DENIED_FOR: Duration = Duration::from_secs(600);
 
 impl Router {
@@ -67,8 +68,8 @@ impl Router {
         Ok(ReportedView { layout: Some(layout), peers: Vec::new() })
     }
 
-    /// Refreshes the map if a missed quorum mentions a replica that the client does not know. The new replica may be
-    /// useful where the known ones were not. Concurrent requests wait for one refresh.
+    /// Refreshes the map if a missed quorum mentions a replica that the client does not know. The new replica may
+    /// succeed where the known replicas failed. Concurrent requests wait for one refresh.
     pub(super) async fn refresh_for_new_replicas(&self, missed: &RequestError, deadline: Instant) {
         if missed.replicas().iter().all(|report| self.layout().member(report.node).is_some()) {
             return;

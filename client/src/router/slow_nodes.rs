@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// An answer is late if it takes this many times as long as those of the fastest other node, plus [`MARGIN`].
+/// An answer is late if it takes this many times as long as the answers of the fastest other node, plus [`MARGIN`].
 const FACTOR: u32 = 4;
 const MARGIN: Duration = Duration::from_millis(2);
 /// A node is slow once all its answers were late for this long, and there were at least [`LATE_ANSWERS`].
 const LASTING: Duration = Duration::from_millis(500);
 const LATE_ANSWERS: u32 = 8;
-/// A slow node gets one request in this time, which shows whether it has recovered.
+/// A slow node gets one request per interval, to test whether it has recovered.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct SlowNodes(BTreeMap<String, Answers>);
 struct Answers {
     /// A moving average of the latency.
     usual: Duration,
-    /// The late answers since the last prompt one: when the first came, and their number.
+    /// The current streak of late answers: when it began, and its length.
     late: Option<(Instant, u32)>,
     /// Set while the node is slow.
     next_trial: Option<Instant>,

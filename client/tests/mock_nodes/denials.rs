@@ -61,7 +61,7 @@ async fn requests_on_a_connection_whose_login_has_ended_succeed_on_one_new_conne
         |connection, method: &str| (connection == 0 && !is_layout(method)).then(|| denied(DeniedKind::Unauthenticated));
     let (address, connections) = node_with(ended).await;
     let bucket = bucket_at(&address).await;
-    // More than the retry budget pays for.
+    // Send more reads than the retry budget could pay for.
     for read in join_all((0..100).map(|_| bucket.get("k").into_future())).await {
         read.unwrap();
     }
@@ -103,7 +103,7 @@ async fn a_user_who_may_not_see_the_cluster_follows_a_new_layout() {
         NextLayout { replicas: ReplicaCount::DEFAULT, members: vec![member(1, new.clone())], buckets: BTreeMap::new() };
     let reader = |_, method: &str| method.starts_with("ControlService").then(|| denied(DeniedKind::Forbidden));
     let moved = MockNode { guard: Arc::new(reader), ..MockNode::new(view(first.successor(next).unwrap())) };
-    // It has the first layout, and serves nothing else.
+    // This node has the first layout, and denies every other call.
     let stuck = |_, method: &str| (!is_layout(method)).then(|| denied(DeniedKind::NotReady));
     tokio::spawn(MockNode { guard: Arc::new(stuck), ..MockNode::new(view(first)) }.serve(old_listener));
     let client = Client::connect([old, new.clone()]).await.unwrap().with_timeout(WITHIN);

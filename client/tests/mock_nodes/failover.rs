@@ -29,7 +29,7 @@ async fn cluster_of<const NODES: usize>(behaviours: [Behaviour; NODES]) -> (Buck
     cluster_behind(Arc::default(), behaviours).await
 }
 
-/// The same behind a firewall that forgets all open connections when it is notified.
+/// Like `cluster_of`, behind a firewall that silently drops all open connections when it is notified.
 async fn cluster_behind<const NODES: usize>(
     firewall: Arc<Notify>,
     behaviours: [Behaviour; NODES],
@@ -143,14 +143,14 @@ fn peer(number: u64, address: &str) -> PeerView {
     }
 }
 
-/// The first nodes that the client tries for the key `k`, of a layout with these two addresses.
+/// The order in which the client tries two nodes with these addresses for the key `k`.
 fn order_of(addresses: [&str; 2]) -> [NodeId; 2] {
     let members = (1..).zip(addresses).map(|(number, address)| member(number, address.to_owned())).collect();
     let key = ObjectKey::new("b".parse().unwrap(), "k").unwrap();
     layout(members).preference_list(&key).primaries().to_vec().try_into().unwrap()
 }
 
-/// Reads until this node answers. No request on the way there may wait for a node that does not answer.
+/// Reads until this node answers. Fails if any of the reads waits for a silent node.
 async fn read_until_answered_by(bucket: &Bucket, address: &str) {
     let limit = Instant::now() + Duration::from_secs(20);
     loop {
@@ -194,7 +194,7 @@ async fn the_client_returns_to_a_node_that_answers_again_and_no_request_waits_fo
     tokio::spawn(node.serve(other));
     let bucket = client(other_address.clone()).await;
     assert_eq!(bucket.get("k").await.unwrap().via(), other_address);
-    // Longer than a failed node was avoided without a probe.
+    // Keep reading beyond the 2 s penalty, to show that only an answered probe brings the node back.
     let began = Instant::now();
     while began.elapsed() < Duration::from_millis(2_500) {
         let request = Instant::now();

@@ -13,7 +13,7 @@ pub struct MockRing(Mutex<State>);
 struct State {
     log: Vec<LogEntry>,
     staged: Vec<Change>,
-    /// Chosen before the next plan.
+    /// A competing change, which is chosen before the next plan.
     competing: Option<Change>,
 }
 
@@ -23,7 +23,7 @@ impl MockRing {
         MockRing(Mutex::new(State { log, staged: Vec::new(), competing: None }))
     }
 
-    /// Has this change chosen before the next plan.
+    /// Makes this change win against the next plan.
     pub fn compete_with(&self, change: Change) {
         self.0.lock().unwrap().competing = Some(change);
     }

@@ -149,7 +149,8 @@ async fn a_put_reaches_a_node_of_protocol_1_with_all_that_it_can_express() {
     assert_eq!(sent.put.value.until(), None, "5c3b54d would refuse the expiry time that the writer has read");
 }
 
-/// A bucket of a cluster whose nodes fail the first `failures` reads and writes with `failure`, and the number of attempts.
+/// Starts a cluster whose nodes fail the first `failures` reads and writes with `failure`. Returns a bucket, and a
+/// counter of the attempts.
 async fn failing(failures: usize, failure: Result<RequestError, ServerError>) -> (Bucket, Arc<Mutex<usize>>) {
     let attempts = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&attempts);

@@ -58,7 +58,7 @@ impl Cluster {
         stored.is_ok()
     }
 
-    /// The last address of each member, unless the layout has the same one; none without a layout.
+    /// The last address of each member whose address differs from the one in the layout. `None` without a layout.
     fn member_addresses(&self) -> Option<BTreeMap<NodeId, SocketAddr>> {
         let forgets = fault::is_on(Fault::ForgetAddresses);
         let (view, stored) = (self.view(), if forgets { BTreeMap::new() } else { self.store.last_addresses() });

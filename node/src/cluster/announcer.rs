@@ -55,7 +55,7 @@ impl Cluster {
 
 /// Logs each reason for an exclusion once.
 struct ExclusionLog {
-    /// When the node was last not excluded.
+    /// The last time at which the node was not excluded.
     since: Instant,
     logged: Option<String>,
 }

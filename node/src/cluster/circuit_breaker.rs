@@ -40,7 +40,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Any answer counts, also a refusal.
+    /// Any answer counts, even a refusal.
     pub fn note_answer(&self) {
         *self.state() = State::default();
     }

@@ -86,7 +86,7 @@ impl Cluster {
         self.allow_serving();
     }
 
-    /// Returns once the cluster has another id. Connections made under the old one are closed then.
+    /// Returns once the cluster has another id. Connections made under the old id are then closed.
     pub async fn cluster_id_changed(&self, from: ClusterId) {
         let mut rings = self.watch_ring();
         let is_another = |ring: &Option<Arc<Ring>>| ring.as_ref().is_some_and(|ring| ring.cluster() != from);
@@ -280,8 +280,8 @@ impl Cluster {
         }
     }
 
-    /// Returns after [`CLOCK_INTERVAL`], or earlier if this node's clock was set. This includes the end of a suspension of
-    /// the machine, during which the clocks of peers went on.
+    /// Returns after [`CLOCK_INTERVAL`], or earlier if this node's clock was set. Resuming a suspended machine counts
+    /// as setting the clock, because the clocks of peers kept running.
     async fn wait_before_reading_clocks(&self) {
         let (began, own) = (self.uptime(), self.own_clock_at_start());
         while self.uptime().saturating_sub(began) < CLOCK_INTERVAL {
@@ -306,8 +306,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when gossip calls the peer dead after it was alive. Otherwise each call to a silent peer would wait for
-    /// its timeout. The peer is dialled again anyway.
+    /// Returns when gossip declares a live peer dead. Dropping a silent connection then keeps each call from waiting
+    /// for its timeout. The dialler keeps trying to reconnect.
     async fn peer_died(&self, peer: NodeId) {
         let mut gossip = self.watch_gossip();
         let alive = gossip.wait_for(|view| view.is_alive(peer)).await.is_ok();
@@ -316,7 +316,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when another directory is registered for the peer: the connection leads to a node that has lost its place.
+    /// Returns when another directory is registered for the peer: the connection leads to a node that has been
+    /// replaced.
     async fn directory_replaced(&self, peer: NodeId, directory: DirectoryId) {
         let mut rings = self.watch_ring();
         let is_replaced = |ring: &Option<Arc<Ring>>| {

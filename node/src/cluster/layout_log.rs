@@ -24,7 +24,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The answer has an entry for each partition.
+/// This timeout is longer, because the answer has an entry for each partition.
 const GC_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a node looks for longer logs if gossip has no news.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +62,8 @@ impl Cluster {
         }
     }
 
-    /// If a peer refused because of its epoch or its GC rounds, one of the two nodes is behind.
+    /// If a peer refused because of its epoch or its GC rounds, one of the two nodes is behind, so this schedules a
+    /// check.
     pub fn note_failure(&self, peer: NodeId, failure: Failure) {
         if matches!(failure, Failure::Refused(Refusal::OtherLayout | Refusal::Reaped)) {
             self.suspect(peer);
@@ -117,8 +118,8 @@ impl Cluster {
         source: Option<(NodeId, DirectoryId)>,
     ) -> Result<(), AdoptError> {
         if let Some(excluded) = entry.decree.excluded() {
-            // Excluded members may continue with another log of the same length, so requests of the new epoch must not
-            // reach them.
+            // Drop the links to excluded members. They may continue with another log of the same length, so requests of
+            // the new epoch must not reach them.
             self.links.keep_only(|node| !excluded.contains(&node));
         }
         self.adopt_by(move |store| store.append(&entry, source)).await
@@ -190,7 +191,7 @@ impl Cluster {
     /// The next entries of this node's own log, as many as fit a message.
     ///
     /// # Errors
-    /// Those of the read.
+    /// The store cannot read the log.
     pub async fn log_page(&self, after: Epoch) -> Result<Vec<LogEntry>, StoreError> {
         self.store.read(move |store| store.entries(after, LOG_PAGE)).await
     }

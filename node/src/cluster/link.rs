@@ -39,13 +39,13 @@ pub struct Link {
     pub name: NodeName,
     pub class: Class,
     client: ArcSwapOption<PeerClient>,
-    /// Watches the last connection.
+    /// Tracks the liveness of the most recent connection.
     liveness: ArcSwapOption<Liveness>,
     /// The nonce of the peer's run that was connected last.
     run: AtomicU64,
     /// The [`Features`] of that run.
     features: AtomicU64,
-    /// Carries objects that are too large for this connection.
+    /// The bulk link, which carries objects that are too large for this connection.
     bulk: Option<Arc<Link>>,
     /// Limits the calls in flight. Further calls are refused here, not queued.
     in_flight: Semaphore,
@@ -128,7 +128,7 @@ impl Link {
         self.breaker.is_open()
     }
 
-    /// The calls of the last minute to the peer's present run.
+    /// Counts of the calls to the peer's current run in the last minute.
     pub fn recent_requests(&self) -> RecentRequests {
         self.recent.count(Instant::now())
     }

@@ -25,7 +25,8 @@ impl Links {
         self.read().values().filter(|link| link.class == class).cloned().collect()
     }
 
-    /// The number of peers, and how many milliseconds their known clocks are ahead of this node's.
+    /// The number of peers, and the offsets of their clocks from this node's clock in milliseconds, where known. A
+    /// positive offset means that the peer is ahead.
     pub fn clock_offsets(&self, own_at_start: i64) -> (usize, Vec<i64>) {
         let links = self.read();
         let peers = links.values().filter(|link| link.class == Class::Peer);
@@ -47,7 +48,7 @@ impl Links {
         lacking.map(|link| link.name.clone())
     }
 
-    /// Why requests to a node would fail now; none if they would not, or if there is no link to it.
+    /// Why requests to a node would fail now. `None` if there is no such problem, or no link to the node.
     pub fn problem_with(&self, node: NodeId) -> Option<&'static str> {
         problem_with(&self.read(), node)
     }
@@ -72,7 +73,7 @@ impl Links {
         }
     }
 
-    /// None if there is a link already. The bulk link of a node has to be added first.
+    /// Adds a link. Returns `None` if it exists already. The bulk link of a node has to be added first.
     pub fn add(&self, member: &Member, class: Class) -> Option<Arc<Link>> {
         let node = member.node;
         let mut links = self.0.write().unwrap_or_else(PoisonError::into_inner);

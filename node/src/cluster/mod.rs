@@ -62,9 +62,9 @@ pub struct Cluster {
     suspects: watch::Sender<BTreeSet<NodeId>>,
     /// Held while this node fetches entries of the layout log.
     catching_up: AsyncMutex<()>,
-    /// A seed has said that it belongs to a cluster. Its gossip may not arrive.
+    /// Whether a seed has said that it belongs to a cluster. Gossip may be blocked, and so may never show that.
     pub seeds_have_cluster: AtomicBool,
-    /// Why this node must not serve although its store would.
+    /// Why this node must not serve even though its store is healthy.
     excluded: watch::Sender<Option<String>>,
     /// True once the peers have had the time to check this run.
     introduced: watch::Sender<bool>,
@@ -111,7 +111,7 @@ impl Cluster {
         NodeIdentity { node: self.id(), name: self.config.name.clone(), run: self.store.run() }
     }
 
-    /// Whether a peer claims the id of a member whose name it does not have. TLS proves only the name.
+    /// Whether a peer claims the id of a member with a different name. TLS proves only the name.
     pub fn is_impostor(&self, peer: &NodeIdentity) -> bool {
         self.store.ring().is_some_and(|ring| self.is_impostor_in(&ring, peer))
     }
@@ -134,16 +134,17 @@ impl Cluster {
         self.gossip.clone()
     }
 
-    /// Sees each ring that this node adopts.
+    /// Subscribes to the rings that this node adopts.
     pub fn watch_ring(&self) -> watch::Receiver<Option<Arc<Ring>>> {
         self.ring.subscribe()
     }
 
-    /// Whether a node can probably be reached: gossip says so, or this node is connected to a run of it that gossip
-    /// has not seen alive yet. Gossip about an earlier run, such as that it was leaving, does not apply to the new run.
+    /// Whether a node can probably be reached. This is true if gossip says so, or if this node is connected to a new
+    /// run that gossip has not seen alive yet. Gossip about an earlier run, such as that it was leaving, does not apply
+    /// to the new run.
     ///
-    /// The connection has to answer. If the run dies before gossip has seen it, gossip never declares it dead, and TCP
-    /// keeps the connection for a quarter of an hour.
+    /// In the second case, the connection also has to be answering calls. If the run dies before gossip has seen it,
+    /// gossip never declares it dead, and TCP keeps the connection for a quarter of an hour.
     pub fn is_available(&self, node: NodeId) -> bool {
         let view = self.view();
         let peer = view.peer(node);
@@ -186,7 +187,7 @@ impl Cluster {
         holders
     }
 
-    /// The difference between this node's clock and its peers'; none before enough clocks were compared.
+    /// The difference between this node's clock and its peers'; `None` until enough clocks were compared.
     pub fn clock_skew(&self) -> Option<ClockSkew> {
         let (peers, offsets) = self.links.clock_offsets(self.own_clock_at_start());
         ClockSkew::of(offsets, peers)
@@ -210,7 +211,7 @@ impl Cluster {
         wall_at_start(self.store.wall(), self.uptime())
     }
 
-    /// The names of nodes, sorted; the id of a node that the ring does not know.
+    /// The sorted names of these nodes. A node that the ring does not know is shown by its id.
     pub fn names_in<'a>(&self, ring: &Ring, nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<String> {
         let (members, leavers) = (ring.members(), ring.handing_off());
         let known = |node: &NodeId| members.get(node).map(|member| &member.name).or_else(|| leavers.get(node));
@@ -232,7 +233,7 @@ impl Cluster {
         self.links.get(node, Class::Peer)?.connected_run()
     }
 
-    /// Returns by how many peers this run is recorded now.
+    /// Notes that a peer has recorded this run, and returns how many peers have done so.
     fn count_run_recorded(&self, by: NodeId) -> usize {
         let mut recorded_by = self.run_recorded_by.lock().unwrap_or_else(PoisonError::into_inner);
         recorded_by.insert(by);

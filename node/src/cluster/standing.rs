@@ -144,7 +144,7 @@ impl Cluster {
         self.excluded.send_replace(Some(reason));
     }
 
-    /// Ends what [`Cluster::exclude`] began.
+    /// Undoes [`Cluster::exclude`].
     pub fn readmit(&self) {
         self.excluded.send_replace(None);
     }

@@ -40,7 +40,7 @@ use crate::runtime::memory::MemoryBudgets;
 
 /// The upper limit of `max_value_size`: a put is one message, which also carries other fields.
 const MAX_VALUE_BYTES: usize = 16 << 20;
-/// The reserve in bytes that a node chooses on a small disk.
+/// The smallest disk reserve that a node chooses by itself, in bytes.
 pub const MIN_RESERVE: u64 = 256 << 20;
 /// The upper limit of numbers for which memory is reserved in advance.
 const MAX_RESERVED: usize = 1_000_000;
@@ -81,8 +81,8 @@ pub struct Config {
     pub reap_after: Duration,
     /// How long a value has to be expired, by this node's clock, before the node agrees to remove it (R12).
     pub expiry_margin: Duration,
-    /// The budgets that follow from `memory_limit`. If a budget has its own setting, the field of that setting
-    /// overrides it.
+    /// The budgets that are derived from `memory_limit`. Where a budget has its own setting, use the field of that
+    /// setting instead.
     pub memory: MemoryBudgets,
     /// The number of requests that are coordinated at once. Further requests are refused as overload.
     pub max_requests: usize,
@@ -152,7 +152,7 @@ impl Config {
     /// All mistakes at once.
     pub fn from_settings(settings: &Settings) -> Result<Config, Mistakes> {
         if settings.is_incomplete {
-            // A setting that seems to be missing may be in the unreadable file.
+            // Stop here, because a setting that seems to be missing may be in the unreadable file.
             return Err(Mistakes(settings.mistakes.clone()));
         }
         let mut read = Reader { settings, mistakes: settings.mistakes.clone() };
@@ -231,7 +231,7 @@ impl Config {
         if read.mistakes.is_empty() { Ok(config) } else { Err(Mistakes(read.mistakes)) }
     }
 
-    /// An address at which the node listens beyond loopback.
+    /// A non-loopback address at which the node listens, if there is one.
     pub fn exposed_address(&self) -> Option<SocketAddr> {
         let http = self.http.as_ref().map(|http| http.listen);
         [self.listen].into_iter().chain(http).find(|address| !address.ip().is_loopback())

@@ -1,8 +1,8 @@
 //! The settings `oidc_user_map` and `oidc_role_map`: rules `FROM -> TO` that map an issuer's names to Starling's names.
 //!
-//! A `*` on the left matches any text, and the `*` at the same position on the right repeats that text. Subjects share
-//! a user only if a rule names that user in full. A name that is built with `*` has to lead back to one rule and one
-//! subject.
+//! A `*` on the left matches any text, and the `*` at the same position on the right repeats that text. Several
+//! subjects can map to one user only by a rule without `*` on the right. A name that is built with `*` must be
+//! unambiguous: only one rule and one subject may produce it.
 
 use std::fmt;
 
@@ -68,7 +68,8 @@ impl NameMap {
     pub fn user_of(&self, subject: &str) -> Result<String, UnmappedSubject> {
         let (rule, parts) = self.matching(subject).next().ok_or(UnmappedSubject::NoRule)?;
         let name = rule.to.fill(&parts);
-        // If several rules can produce a name, the name belongs to the rule that spells out most of it.
+        // If several rules can produce a name, the name belongs to the rule with the most literal text on its right
+        // side.
         let is_rival = |other: &Rule| {
             !std::ptr::eq(other, rule)
                 && other.to.fixed_bytes() >= rule.to.fixed_bytes()
@@ -78,8 +79,8 @@ impl NameMap {
         if rule.to.is_literal() || is_unique() { Ok(name) } else { Err(UnmappedSubject::Ambiguous) }
     }
 
-    /// Applies all rules that match. Only a rule that spells out `admin` gives that role, because whoever may create a
-    /// group or a namespace at the issuer can choose its name.
+    /// Applies all rules that match. A wildcard never produces the role `admin`, because anybody who can create a group
+    /// or a namespace at the issuer could name it `admin`.
     ///
     /// # Errors
     /// Returns why no role results.
@@ -177,8 +178,8 @@ impl Pattern {
         std::iter::once(self.0[0].as_str()).chain(filled).collect()
     }
 
-    /// Whether no other parts give this name. `*-*` makes `a-b-c` from `a` and `b-c`, and also from `a-b` and `c`, so both
-    /// pairs are refused.
+    /// Whether `parts` are the only wildcard values that produce this name. For example, `*-*` makes `a-b-c` from `a`
+    /// and `b-c`, and also from `a-b` and `c`, so both pairs are refused.
     fn splits_only_into(&self, name: &str, parts: &[&str]) -> bool {
         let has_separator = |part: &&str| self.separators().iter().any(|separator| part.contains(separator.as_str()));
         !name.is_empty() && self.capture(name).as_deref() == Some(parts) && !parts.iter().any(has_separator)

@@ -94,7 +94,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A file's own setting overrides the file in `certs_dir`.
+    /// The setting for an individual file overrides the corresponding file in `certs_dir`.
     fn tls_files(&mut self, name: &NodeName) -> Option<NodeFiles> {
         let folder = self.path("certs_dir").map(|path| Folder::new(path).node_files(name));
         let mut file = |key, in_folder: Option<&Path>| {

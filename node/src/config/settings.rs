@@ -36,7 +36,8 @@ pub struct Settings {
     /// Unknown names, and values of a wrong type. `Config::from_settings` reports them together with the mistakes that
     /// it finds.
     pub mistakes: Vec<Mistake>,
-    /// Warnings about unknown or unusable variables. They may belong to a script.
+    /// Warnings about unknown or unusable variables. These are not errors, because the variables may belong to a
+    /// script.
     pub warnings: Vec<Mistake>,
     /// The file cannot be read, so settings are missing.
     pub is_incomplete: bool,

@@ -1,4 +1,4 @@
-//! Keeps foreign sites from using a visitor's browser.
+//! Protects against cross-site attacks through a visitor's browser (CSRF and DNS rebinding).
 //!
 //! 1. A foreign page can send a form or a simple POST to any address. Browsers say where a request comes from, so writes from
 //!    another origin are refused. No response allows another origin to read it.

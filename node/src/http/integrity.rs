@@ -1,8 +1,9 @@
 //! The header `X-Starling-Check`, by which a client and a node notice that a proxy has changed a message.
 //!
-//! A write that has lost its condition on the way still looks valid, and so does an answer that has lost its metadata. So
-//! the sender lists the headers and parameters that matter, with a checksum of their values: `ID CRC NAME NAME …`. The answer
-//! repeats the id of the request, which exposes a cached or crossed answer. This detects accidents, not attackers.
+//! If a proxy drops the condition of a write, or the metadata of an answer, the message still looks valid. So the
+//! sender lists the headers and parameters that matter, with a checksum of their values: `ID CRC NAME NAME …`. The
+//! answer repeats the id of the request, which exposes a cached or misdelivered answer. This detects accidents, not
+//! attackers.
 
 use std::borrow::Cow;
 

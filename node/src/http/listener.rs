@@ -57,8 +57,8 @@ impl HttpListener {
         Ok(HttpListener(Some(Bound { address: listener.local_addr()?, listener, max_connections, transport })))
     }
 
-    /// Answers probes while the node starts. Recovery after a crash can take long, and a supervisor must not take that for a
-    /// hang.
+    /// Answers probes while the node starts. Recovery after a crash can take long, and a supervisor must not mistake it
+    /// for a hang.
     pub async fn answer_probes(&mut self) -> Infallible {
         let Some(Bound { listener, transport, .. }) = &mut self.0 else { return std::future::pending().await };
         let mut probes = JoinSet::new();

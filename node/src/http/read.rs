@@ -40,7 +40,7 @@ async fn find(api: &Api, request: Request, key: &ObjectKey, parameters: &Paramet
     let Some(r) = parameters.second_read_level(r, bucket).filter(|_| snapshot.object().is_unwritten()) else {
         return Ok(snapshot);
     };
-    // The first read has met its quorum, so its answer stands if the further replicas cannot be asked.
+    // Keep the first answer if the second read fails, because the first read has met its quorum.
     Ok(api.read(&request, key, r, pr).await.unwrap_or(snapshot))
 }
 

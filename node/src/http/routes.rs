@@ -96,7 +96,7 @@ fn with_buckets(routes: Routes, prefix: &str) -> Routes {
         .route(&format!("{prefix}/buckets/{{bucket}}/keys/{{key}}/preflist"), get(Read, placement::preflist))
 }
 
-/// `write.rs` also asks for `Read` if a write can tell what the key holds.
+/// `write.rs` also requires `Read` for a write that can reveal what the key holds.
 fn object() -> Resource {
     let writes = [Method::PUT, Method::POST].into_iter();
     let object = writes.fold(get(Read, read::get), |object, method| object.on(method, Write, write::put));
@@ -144,7 +144,7 @@ async fn no_resource(uri: Uri) -> HttpError {
     };
     let missing = |message| HttpError::refused(StatusCode::NOT_FOUND, message);
     match rest.split('/').collect::<Vec<_>>()[..] {
-        // A client could take 404 for the answer that this key has no value.
+        // Answer 400, because a client would read a 404 as "this key has no value".
         ["", "buckets", _, "keys", _, _, ..] => {
             HttpError::invalid("a key is one segment of the path: write `/` in it as %2F")
         }
@@ -175,7 +175,7 @@ mod tests {
 
     use super::*;
 
-    /// The process tests try each operation of the document, so they try each route.
+    /// The process tests try each operation of the OpenAPI document. This test makes sure that they cover each route.
     #[test]
     fn the_document_has_exactly_the_routes_and_states_their_rights() {
         let document: Value = serde_json::from_str(&DOCUMENT).unwrap();

@@ -45,8 +45,8 @@ pub fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
     uri.query().map_or(path.clone(), |query| format!("{path}?{query}")).parse().ok()
 }
 
-/// The bucket in the path, or in the parameter `bucket` if the path has no place for one. Permissions are checked for
-/// this bucket, so handlers must get their bucket from this function too.
+/// The bucket in the path, or in the parameter `bucket` if the route has no bucket in its path. Permissions are checked
+/// for this bucket, so handlers must get their bucket from this function too.
 pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
     if is_named_by_query(uri) {
         return Query::of(uri).bucket();
@@ -56,7 +56,7 @@ pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
 }
 
 /// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..`
-/// from a path, even if they are encoded, so they need the parameter form.
+/// from a path, even if they are encoded, so such keys need the parameter form.
 pub fn key_of(uri: &Uri, query: &mut Query<'_>) -> Result<ObjectKey, HttpError> {
     let (bucket, key) = if is_named_by_query(uri) {
         (query.bucket()?, query.required("key")?)

@@ -4,8 +4,8 @@
 //! ([`starling_core::condition`]). The other conditions do not say what the writer has seen, so they are only checked on a read
 //! before the write.
 //!
-//! A condition and `returnbody` reveal what the key holds, so they also need the permission to read it. For other writes by a
-//! caller without that permission, the answer leaves out what the key has held.
+//! A condition and `returnbody` reveal what the key holds, so they also need the read permission. If a caller lacks
+//! that permission, the answer to a plain write reveals nothing about earlier values.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub async fn put(
     write.store(&api, &who, body).await
 }
 
-/// A POST without a key. The key follows from the id of the request, so a repeated request creates one object.
+/// A POST without a key. The key is derived from the request id, so a repeated request creates only one object.
 pub async fn create(
     State(api): State<Arc<Api>>,
     Extension(who): Extension<Authorized>,
@@ -135,7 +135,7 @@ impl<'a> HttpWrite<'a> {
         let mut response = self.send(api, who, value).await?;
         if !may_read {
             response.headers_mut().remove(SIBLINGS);
-            // A context has the hashes of the key's latest values.
+            // Remove the context, because it contains hashes of the key's latest values.
             response.headers_mut().remove(VCLOCK);
             if self.parameters.ttl == Ttl::Keep {
                 response.headers_mut().remove(EXPIRES_AT);
@@ -147,7 +147,7 @@ impl<'a> HttpWrite<'a> {
     /// Whether the caller may read the key.
     ///
     /// # Errors
-    /// 403 if not, and the write would tell what the key holds.
+    /// 403 if the caller may not read the key, and the write would reveal what the key holds.
     fn check_reading(&self, api: &Api, who: &Authorized) -> Result<bool, HttpError> {
         if self.is_if_not_modified || self.preconditions.restrict_a_write() || self.parameters.returns_body {
             return api.authorize(who, &Need::Read(self.key.bucket().clone())).map(|()| true);
@@ -227,13 +227,13 @@ impl<'a> HttpWrite<'a> {
         api.error(if may_read { error } else { without_read_results(error) })
     }
 
-    /// The write, as far as it does not depend on what the key holds.
+    /// Builds the parts of the put that do not depend on what the key holds.
     fn put_request(&self, api: &Api, request: &Request, value: Value) -> Result<PutRequest, HttpError> {
         let bucket = api.defaults(request, &self.key);
         let parameters = self.parameters.clone();
         let parameters = if value == Value::Tombstone { parameters.of_delete(bucket) } else { parameters };
         let (r, w, pw) = (parameters.read_level(bucket)?, parameters.write_level(bucket)?, parameters.pw);
-        // Also the quorums that this write may not come to use.
+        // Validate both quorums, even if this write will not read.
         let possible = Quorum::of_read(r, parameters.pr, bucket.replicas).and(Quorum::of_write(w, pw, bucket.replicas));
         possible.map_err(HttpError::invalid)?;
         let condition = match self.preconditions.if_none_match {
@@ -250,7 +250,7 @@ impl<'a> HttpWrite<'a> {
         put.is_delete() || put.ttl == Ttl::Keep || reads_primaries || self.preconditions.need_a_read()
     }
 
-    /// Checks the conditions on what a read has found, and completes the write.
+    /// Checks the conditions against the result of a read, and fills in the context and the condition of `put`.
     fn apply_read(
         &self,
         api: &Api,
@@ -259,13 +259,14 @@ impl<'a> HttpWrite<'a> {
         put: &mut PutRequest,
     ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
-        // An earlier attempt has met the conditions, and changed the key.
+        // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
         if snapshot.object().traces_of(self.id).any(|trace| trace.value_hash == put.value.hash()) {
             return Ok(());
         }
         self.preconditions.check_write(validators(&snapshot.values()).as_ref())?;
         if is_delete && snapshot.is_certainly_absent() {
-            // The read may have missed a value that the client has seen.
+            // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
+            // client has seen.
             let seen = seen_by_writer(&request.ring, put).map_err(|error| api.error(error))?;
             if snapshot.object().clock().covers_all(&seen.clock) {
                 return Err(snapshot.not_found());

@@ -46,7 +46,7 @@ impl<Now: Fn() -> Instant> ScanLimits<Now> {
     }
 
     /// When to stop reading. On a slow node, finding the first keys can use up all the time, and the next request would
-    /// have to repeat that work. So the node may keep reading for as long as the first keys took.
+    /// have to repeat that work. So the node may go on reading for as long again as it took to find the first keys.
     fn stop_at(&self, began: Instant) -> Instant {
         let found = (self.now)();
         let as_long_again = found + found.saturating_duration_since(began);

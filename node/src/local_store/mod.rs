@@ -202,8 +202,8 @@ impl LocalStore {
         self.store.settings().of(key.bucket())
     }
 
-    /// How many rounds of tombstone GC have ended in the key's partition. Call this before reading the object that is
-    /// sent with the number (R11).
+    /// How many rounds of tombstone GC have ended in the key's partition. When an object is sent with this number, get
+    /// the number before reading the object (R11).
     ///
     /// # Errors
     /// [`Refusal::NotAMember`] without a ring.

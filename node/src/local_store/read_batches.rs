@@ -4,7 +4,7 @@
 //! ready together share one message. On a slow disk, reads must run in parallel instead, so the batch size adapts to
 //! the measured read time.
 //!
-//! A batch takes no key after its reads have begun, so each caller sees all commits from before its call. The first
+//! No key joins a batch after its reads have begun, so each caller sees every commit that preceded its call. The first
 //! caller owns the batch's task. If that caller gives up, or the batch takes too long, the other callers do their own
 //! reads.
 

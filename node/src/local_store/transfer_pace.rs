@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use starling_core::pacing::{LocalWork, Pacing};
 use tokio::sync::Mutex as AsyncMutex;
 
-/// The longest time by which a peer's request for a page is delayed in favour of client requests.
+/// The longest delay of a peer's page request while client requests have priority.
 const MAX_PAGE_DELAY: Duration = Duration::from_secs(1);
 
 pub struct TransferPace {

@@ -27,7 +27,7 @@ pub struct TooFew {
     pub needed: usize,
 }
 
-/// Raises the limit as far as necessary and allowed. If that is too low, fewer clients are accepted.
+/// Raises the limit as far as necessary and allowed. If the limit is still too low, the node accepts fewer clients.
 ///
 /// # Errors
 /// [`TooFew`] if not even the minimum is possible.

@@ -1,8 +1,8 @@
 //! The free space that a node leaves on its disk, unless `disk_reserve` sets it.
 //!
-//! Deletes, compactions, memtables and the WAL need room after new values are refused. What they need does not grow
-//! with the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs more
-//! ([`starling_storage::DiskSpace`]); that need grows with `write_buffer`.
+//! Deletes, compactions, memtables and the WAL need room after new values are refused. That room does not depend on the
+//! size of the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs
+//! more ([`starling_storage::DiskSpace`]); that need grows with `write_buffer`.
 
 use std::iter;
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! `starling-node probe`: the health check of a container. It asks whether the node beside it is alive.
+//! `starling-node probe`: the health check of a container. It asks whether the node in the same container is alive.
 //!
 //! The probe opens a connection to the native port, closes its own side, and waits for the node to close the other. The
-//! kernel accepts connections also for a node that hangs or still opens its store, but only a running node closes them. So
-//! the probe needs no certificate, no login and no HTTP port.
+//! kernel accepts connections even for a node that hangs or is still opening its store, but only a running node closes
+//! them. So the probe needs no certificate, no login and no HTTP port.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _};

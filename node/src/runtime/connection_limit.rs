@@ -69,7 +69,7 @@ impl ConnectionLimit {
         Some(ConnectionSlot { limit: Arc::clone(self), number, evicted })
     }
 
-    /// Waits until a connection has ended or is idle. With a `min_idle` of zero it never waits.
+    /// Waits for a slot, until some connection ends or becomes idle. Never waits if `min_idle` is zero.
     pub async fn acquire_in_turn(self: &Arc<Self>) -> ConnectionSlot {
         loop {
             match self.acquire() {

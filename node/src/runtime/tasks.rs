@@ -63,8 +63,8 @@ impl Tasks {
         self.tracker.spawn(task.boxed().in_current_span())
     }
 
-    /// Runs `work` on the caller's task until it has sent its answer. Returns `None` if it ends without an answer. The
-    /// rest of the work continues in its own task, even if the caller stops waiting.
+    /// Runs `work` on the caller's task until `work` has sent its answer. Returns `None` if `work` ends without an
+    /// answer. The rest of the work continues in its own task, even if the caller stops waiting.
     ///
     /// This way the requests of one connection run on one task, and their calls to a peer are sent together. `work`
     /// must send the answer itself, because `answer` is polled without a waker.

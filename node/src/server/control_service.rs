@@ -58,7 +58,7 @@ impl Control {
             Requirement::CertifiedNode => security.authorize_certified_node(&caller, audit_name(&request))?,
         }
         let Some(act) = act.filter(|_| security.tls().is_some()) else { return Ok(answer.await.0) };
-        // A task of its own writes the record even if the caller disconnects.
+        // Run the call in its own task, so that the audit record is written even if the caller disconnects.
         let recorded = self.node.cluster.tasks.spawn_for_request(async move {
             let (response, outcome) = answer.await;
             security.audit(&caller, &act, outcome);

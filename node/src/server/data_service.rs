@@ -86,7 +86,8 @@ impl Data {
         self.check_room_for(&reply).map(|()| reply)
     }
 
-    /// An answer stays in memory until its client has taken it.
+    /// Checks that the reply fits into the budget for unsent replies. A reply stays in memory until its client has read
+    /// it.
     fn check_room_for(&self, reply: &GetReply) -> Result<(), RequestError> {
         let bytes = reply.siblings.iter().map(|sibling| sibling.value.len()).sum();
         if self.unsent.has_room_for(bytes) { Ok(()) } else { Err(self.node.admission.overloaded()) }
@@ -141,7 +142,8 @@ impl Data {
     }
 }
 
-/// The reply for a caller who may write a key but not read it. A context has the hashes of the key's latest values.
+/// The reply for a caller who may write a key but not read it. The context is removed, because it contains hashes of
+/// the key's latest values.
 fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
     let expiry = if ttl == Ttl::Keep { Expiry::Unknown } else { reply.expiry };
     PutReply { context: None, siblings: 1, expiry, ..reply }

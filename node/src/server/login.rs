@@ -47,8 +47,9 @@ pub async fn log_in(
     Ok(caller.ok().map(|caller| (stream, caller)))
 }
 
-/// Only a node may introduce itself as one, and only as the one that its certificate names. With a shared certificate a
-/// node may take any name, but the name still has to match its id.
+/// Checks the identity in a hello against the certificate. Only a node may introduce itself as a node, and only under
+/// the name in its certificate. With a shared certificate a node may use any name, but the name still has to match its
+/// id.
 pub fn refusal_of_claim(node: &Node, caller: &Caller, hello: &Hello) -> Option<HelloRefused> {
     let claims_to_be_a_node = hello.from.is_some() || matches!(hello.class, Class::Peer | Class::Bulk);
     if claims_to_be_a_node && node.security.authorize_peer(caller, "connect").is_err() {

@@ -45,7 +45,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 pub const MAX_HANDSHAKES: usize = 256;
 /// With TLS, a handshake is evicted only after this time. Otherwise clients that connect at once would evict each other.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
-/// Each other member has a peer, a bulk and a short control connection. This limit is separate, so clients cannot lock out a peer.
+/// Each other member opens up to three connections: peer, bulk and control. This limit is separate, so clients cannot
+/// lock out a peer.
 const MAX_PEER_CONNECTIONS: usize = 3 * MAX_MEMBERS;
 /// Operators have a separate limit too. A user without the permission `operate` counts as a client.
 pub const MAX_CONTROL_CONNECTIONS: usize = 64;
@@ -266,7 +267,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
     let (ring, ours) = (cluster.store.ring(), cluster.store.cluster());
     let has_had_id = |id| ring.as_ref().is_some_and(|ring| ring.is_or_was_cluster(id));
     match hello.class {
-        // Operators may always connect. Each call says what the node can do.
+        // Operators may always connect. A call that the node cannot serve returns its own error.
         Class::Control => None,
         Class::Data | Class::Peer | Class::Bulk if cluster.tasks.draining.is_cancelled() => {
             Some(HelloRefused::Stopping)
@@ -280,7 +281,7 @@ async fn refusal(cluster: &Cluster, hello: &Hello) -> Option<HelloRefused> {
             Some(HelloRefused::NotAMember)
         }
         Class::Peer | Class::Bulk if ours.is_none() || hello.cluster != ours => {
-            // Or this node does not know the new id yet.
+            // This node may be the one that does not know the cluster's new id yet.
             if let (Some(ring), Some(from)) = (&ring, &hello.from)
                 && ring.is_member(from.node)
             {

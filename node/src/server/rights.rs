@@ -22,7 +22,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         // The outcome of a condition reveals what the key holds.
         Data::Put { request } => write(&request.key).and_then(|()| read(&request.key)),
         Data::Keys { request } => check(Need::List(request.bucket.clone()), "list keys"),
-        // Their answers are filtered.
+        // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),
         Data::Layout { .. } => check(Need::Login, "read the layout"),
     }

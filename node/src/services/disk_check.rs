@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::runtime::counters::Counters;
 use crate::support::admission::Admission;
 
-/// A page of a check is returned after this long, or with this many flaws.
+/// A check returns a page of results after this long, or once it has found this many flaws.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 const PAGE_FLAWS: usize = 1000;
 
@@ -35,7 +35,7 @@ impl DiskCheck {
     /// still checks all of them.
     pub async fn scrub(self: Arc<Self>) {
         let mut rings = self.cluster.watch_ring();
-        // The sender lives as long as the cluster, which this task holds.
+        // The wait cannot fail, because this task holds the cluster, which holds the sender.
         let ring = rings.wait_for(Option::is_some).await.ok().and_then(|ring| ring.clone());
         let Some(partitions) = ring.map(|ring| ring.read().partitions()) else { return };
         let first: usize = rand::random_range(0..partitions.get() as usize);

@@ -19,7 +19,7 @@ use crate::runtime::memory::ByteBudget;
 pub struct Replica {
     store: LocalStore,
     counters: Arc<Counters>,
-    /// For the copies that wait for the store.
+    /// The memory budget for copies that wait for the store.
     waiting: ByteBudget,
 }
 
@@ -31,7 +31,7 @@ impl Replica {
     /// Merges an object into this node's copy. Returns when it is durable.
     ///
     /// # Errors
-    /// Those of the store; [`Refusal::Overloaded`] if too many bytes wait for it.
+    /// Errors of the store, or [`Refusal::Overloaded`] if too many bytes are waiting to be stored.
     pub async fn store(
         &self,
         epoch: Epoch,
@@ -50,10 +50,10 @@ impl Replica {
         Ok(())
     }
 
-    /// For each offered hint, whether this node lacks some of its object.
+    /// For each offered hint, whether this node lacks any of the writes in the hinted copy.
     ///
     /// # Errors
-    /// Those of the store. A damaged copy is no error: the object is wanted.
+    /// Errors of the store. A damaged local copy is not an error: the object then counts as wanted.
     pub async fn wanted(&self, offer: Offer) -> Result<Vec<bool>, StoreError> {
         let Offer { epoch, hints } = offer;
         let wanted = move |store: &Store| {

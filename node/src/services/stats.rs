@@ -30,7 +30,7 @@ use crate::support::security::Security;
 
 /// Nodes that are dialled at once to see whether they can be reached.
 const PARALLEL_DIALS: usize = 32;
-/// A node that can be reached gets new connections within this time.
+/// Broken connections to a reachable node are replaced within this time.
 const REPLACEMENT_LIMIT: Duration = Duration::from_secs(3);
 const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -205,7 +205,8 @@ impl Stats {
         PeerProbe { node, address, outcome }
     }
 
-    /// Why requests to a node fail, although it can be reached. After an outage its connections get time to be replaced.
+    /// Why requests to a reachable node fail. Waits up to [`REPLACEMENT_LIMIT`] first, because connections take time to
+    /// recover after an outage.
     async fn lasting_problem_with(&self, node: NodeId) -> Option<&'static str> {
         let (links, began) = (&self.cluster.links, Instant::now());
         links.redial();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// The sources that have failed in one round of copying. They are skipped until the next round, so that they do not
-/// delay what other sources have.
+/// delay copying from other sources.
 #[derive(Default)]
 pub struct FailedSources(Mutex<BTreeMap<NodeId, Failure>>);
 

@@ -44,8 +44,8 @@ impl Folder {
     /// `stem` is not a CA of this directory, another tool has made the CA, or the directory cannot be written.
     pub fn rotate_authority(&self, stem: &str, lifetime: Duration) -> Result<CertificateInfo, SecurityError> {
         let stem = authority(stem)?;
-        // A trial renewal fails if another tool has made the CA, whose key must not be overwritten. A lost key may be
-        // replaced.
+        // Do not overwrite the key of a CA that another tool has made. A trial renewal detects such a CA. A missing key
+        // may be replaced.
         if self.key_path(&stem).exists() {
             self.signer(&stem)?.renewed(lifetime)?;
         }

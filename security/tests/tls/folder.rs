@@ -117,7 +117,7 @@ fn an_old_authority_is_retired_only_when_nothing_in_the_folder_depends_on_it() {
     assert_eq!((trusted(), certs.node("n2").expires()), (1, renewed.expires));
 }
 
-/// Python verifies this strictly from version 3.13 on.
+/// Python verifies certificates this strictly since version 3.13.
 #[test]
 fn our_certificates_pass_a_strict_verifier_whose_clock_is_most_of_an_hour_behind() {
     let Certs { folder, .. } = &Certs::new();

@@ -13,7 +13,7 @@ const GROWTH: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// Maximum number of remembered kinds of warnings. At the limit, the kind that was written longest ago is forgotten.
 const MAX_KINDS: usize = 500;
-/// How many bytes of a field are used to tell kinds of warnings apart.
+/// How many bytes of a field are compared to distinguish kinds of warnings.
 const MAX_TEXT: usize = 300;
 /// The fields that name the subject of a warning. Digits are compared only in these fields, because in other fields
 /// they often differ between repetitions.

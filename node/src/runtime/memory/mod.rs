@@ -83,7 +83,8 @@ impl MemoryBudgets {
         }
     }
 
-    /// Why the budgets do not fit the memory that the process may use now. A limit can be lowered while it runs.
+    /// Why the budgets do not fit the memory that the process may use now. The memory limit can be lowered while the
+    /// process runs.
     pub fn shortage(&self, available: Option<u64>) -> Option<String> {
         let available = available?;
         let [has, minimum, planned] = [available, MIN_LIMIT, self.limit].map(ByteSize);

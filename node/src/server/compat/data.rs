@@ -20,7 +20,7 @@ use crate::server::data_service::Data;
 enum Wrap {
     Get(fn(Result<GetReplyWithMetadata, RequestError>) -> OldResponse),
     Put(fn(Result<PutReplyWithExpiry, RequestError>) -> OldResponse),
-    /// The other methods exist once in each protocol.
+    /// The other methods have only one version in each protocol, so their replies need no wrapper.
     Unneeded,
 }
 

@@ -3,8 +3,9 @@
 //! repair, a disk that was rolled back.
 //!
 //! For each partition, one node of each pair starts the comparison. The node ids and the partition decide which node,
-//! so that both start about equally many. Comparing an equal partition costs one sum. Objects that differ are sent
-//! within the budget for background transfers, and are delayed while many requests are in flight.
+//! so that both start about equally many. If a partition is in sync, the comparison exchanges only its root hash.
+//! Objects that differ are sent within the budget for background transfers, and are delayed while many requests are in
+//! flight.
 
 pub mod repair;
 
@@ -101,8 +102,8 @@ impl AntiEntropy {
         Arc::new(AntiEntropy { cluster, sync, admission, counters, last_compared: LastCompared::default() })
     }
 
-    /// The longest time that any comparison has been outstanding: since it was last completed, or since it first became
-    /// due. None if there is nothing to compare.
+    /// The age of the stalest comparison. A comparison's age counts from its last completion, or else from when it
+    /// first became due. `None` if there is nothing to compare.
     pub fn oldest_comparison(&self) -> Option<Duration> {
         self.last_compared.oldest()
     }
@@ -142,7 +143,8 @@ impl AntiEntropy {
         for chunk in partitions.chunks(MAX_BRANCHES) {
             let before = scope.compared.load(Ordering::Relaxed);
             match self.compare_partitions(&link, chunk, ring, scope).await {
-                // One partition is unreadable. Compare them one by one, so that the others are still repaired.
+                // One partition is unreadable. Compare the partitions one by one, so that the others are still
+                // repaired.
                 Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                     scope.compared.store(before, Ordering::Relaxed);
                     for one in chunk.chunks(1) {
@@ -178,7 +180,7 @@ impl AntiEntropy {
             }
             scope.compared.fetch_add(1, Ordering::Relaxed);
             self.counters.partitions_compared.add(1);
-            // After a repair of one bucket, other buckets may still differ.
+            // Record only full comparisons: after a repair of one bucket, other buckets may still differ.
             if scope.bucket.is_none() {
                 self.last_compared.note(root.partition, link.node);
             }

@@ -14,8 +14,8 @@ use crate::runtime::latency::Latency;
 /// A request has few calls, so all of them are polled whenever one is ready.
 pub struct CallsInFlight<'a, T> {
     calls: Vec<BoxFuture<'a, T>>,
-    /// Starts at the earliest time at which a replica can count as slow. A healthy request ends before that time, so it never
-    /// resets the timer.
+    /// The timer is first set to the earliest time at which a replica can count as slow. A healthy request ends before
+    /// that time, so it never resets the timer.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -33,7 +33,7 @@ impl<'a, T> CallsInFlight<'a, T> {
         let poll = |cx: &mut Context<'_>| match (self.poll_calls(cx), wake) {
             (Poll::Ready(result), _) => Poll::Ready(Some(result)),
             (Poll::Pending, Some(wake)) => self.poll_timer(wake.into(), cx).map(|()| None),
-            // Each call ends by itself.
+            // No timer is needed, because each call has its own timeout.
             (Poll::Pending, None) => Poll::Pending,
         };
         poll_fn(poll).await

@@ -26,7 +26,7 @@ impl Coordinator {
     /// Coordinates a write on this node.
     ///
     /// # Errors
-    /// [`RequestError::WriteOutcomeUnknown`] below the quorum. Otherwise nothing was done.
+    /// [`RequestError::WriteOutcomeUnknown`] if the quorum was missed. After any other error, nothing was done.
     pub(super) async fn coordinate(
         self: &Arc<Self>,
         request: Request,
@@ -62,7 +62,8 @@ impl Coordinator {
         tracing::debug!(?key, ?verdict, ?acknowledged, "coordinated a write");
         match (verdict, minted.as_deref()) {
             (Verdict::NothingDone(refusal), _) => {
-                // The queue of the writer was full. Admission counts only its own refusals.
+                // Count a refusal by the store's full write queue here, because admission control counts only its own
+                // refusals.
                 self.counters.requests_refused.add(u64::from(refusal == Refusal::Overloaded));
                 Err(RequestError::Refused(refusal))
             }
@@ -96,7 +97,8 @@ impl Coordinator {
         Quorum::of_write(w, pw, copies).map_err(invalid)
     }
 
-    /// R6: with a clock that is ahead, this write would win over later ones.
+    /// Refuses a write that is ordered by time if this node's clock is too far ahead, because the write would win over
+    /// later writes (R6).
     fn check_clock(&self, kind: ValueKind) -> Result<(), RequestError> {
         let ahead = || self.cluster.clock_skew().unwrap_or_default().ahead;
         if kind.orders_by_time() && ahead() > self.cluster.config.max_clock_drift {
@@ -106,7 +108,7 @@ impl Coordinator {
     }
 }
 
-/// Whether the write is the only sibling, so that its writer knows all of the object.
+/// Whether the write is the only sibling, so that its writer has seen the whole object.
 fn stands_alone(object: &Object, request: RequestId) -> bool {
     matches!(object.siblings(), [only] if only.request == request) || fault::is_on(Fault::ContextOfTheUnseen)
 }

@@ -32,7 +32,7 @@ enum Abandoned {
 }
 
 impl Coordinator {
-    /// None if a full read is necessary. Nothing has changed then.
+    /// Returns `None`, without any effect, if a full read is necessary.
     ///
     /// # Errors
     /// The node is overloaded.
@@ -49,7 +49,7 @@ impl Coordinator {
         }
         let primaries = request.ring.read().primaries_of(&get.key);
         let Some(peers) = self.peers_to_ask(&primaries, quorum) else { return Ok(None) };
-        // The other half of the time is left for a full read.
+        // Wait for at most half of the remaining time, and leave the other half for a full read.
         let patience = self.patience_with(&peers).min(request.time_left() / 2);
         let replies = try_join_all(peers.iter().map(|link| self.read_from(link, request, get, patience)));
         let own = tokio::time::timeout(patience, self.read_own_copy(request, get, admitted));
@@ -67,8 +67,9 @@ impl Coordinator {
         Ok(agreed(object, replies, quorum, self.cluster.expiry_time().now).filter(|answer| !may_be_elsewhere(answer)))
     }
 
-    /// The peers whose copies, with this node's, meet the quorum. None if this node is no primary, or if too few of the
-    /// others are up and have no hints waiting for them.
+    /// The peers to ask, so that their copies and this node's copy meet the quorum. Skips primaries that are down or
+    /// have hints waiting for them. `None` if too few peers remain, or if this node is not a primary or has hints
+    /// waiting for it.
     fn peers_to_ask(&self, primaries: &[NodeId], quorum: Quorum) -> Option<Vec<Arc<Link>>> {
         let own = self.cluster.id();
         if !primaries.contains(&own) || self.has_pending_hints(own) {
@@ -88,8 +89,8 @@ impl Coordinator {
         !self.cluster.holders_of_hints_for(primary).is_empty()
     }
 
-    /// How long the fast path waits before a full read begins: until a reply is unusually late if the budget for hedges allows
-    /// it, else for the whole `replica_timeout`.
+    /// How long the fast path waits before a full read begins. If the hedge budget allows, it waits only until a reply
+    /// is unusually late. Otherwise it waits for the whole `replica_timeout`.
     fn patience_with(&self, peers: &[Arc<Link>]) -> Duration {
         let usual = peers.iter().map(|link| link.reads.slow_after()).max();
         usual.filter(|_| self.hedges.earn()).unwrap_or(self.cluster.config.replica_timeout)
@@ -106,7 +107,7 @@ impl Coordinator {
         let read = self.cluster.store.read_copy(request.ring.epoch(), get.key.clone()).await.map_err(store_failure);
         leg.end(read.as_ref().err().copied());
         let (state, object) = read.map_err(|_| NoReply)?;
-        // Counted before the peers answer, because the object stays in memory until then.
+        // Charge the object to admission control before the peers answer, because it stays in memory until then.
         self.admission
             .enlarge(admitted, object.as_ref().map_or(0, Object::value_bytes))
             .map_err(Abandoned::Overloaded)?;

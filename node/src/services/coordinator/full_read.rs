@@ -33,7 +33,7 @@ impl Coordinator {
         let plan = task.read_plan(self, &get, quorum).map_err(invalid)?;
         self.counters.reads_coordinated.add(1);
         let ((reply, answer), coordinator) = (oneshot::channel(), Arc::clone(self));
-        // Admitted until the last repair has ended.
+        // The request holds its admission until the last repair has ended.
         let work = async move { task.read_and_repair(&coordinator, plan, &mut admitted, reply).await };
         let answer = self.cluster.tasks.run_until_answered(work.boxed(), answer).await;
         let answer = answer.unwrap_or_else(|| Err(RequestError::Internal("the read has ended early".to_owned())))?;

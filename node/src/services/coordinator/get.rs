@@ -1,7 +1,7 @@
 //! The steps of a client's get, in their order. HTTP and the native protocol both call [`Coordinator::get`].
 //!
 //! 1. **Coordinate** (here): work out the quorum, and admit the request. Any node coordinates a read, so nothing is routed.
-//! 2. **Fast read** (`fast_read.rs`): compare the own copy with the clocks of as few peers as the quorum needs.
+//! 2. **Fast read** (`fast_read.rs`): compare this node's copy with the clocks of as few peers as the quorum needs.
 //! 3. **Full read** (`full_read.rs`), if the fast read has no result: ask all primaries, merge, and repair.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::services::coordinator::response::{context_of, reply_to_get};
 use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::security::ContextSigner;
 
-/// The result of a read, and the ring by which it was made.
+/// The result of a read, and the ring that the read used.
 pub struct Found {
     pub ring: Arc<Ring>,
     pub answer: Answer,

@@ -1,5 +1,5 @@
-//! The budget for hedges: on average at most one for ten requests. Hedging helps against one slow node. When all nodes
-//! are slow, hedging would only add load.
+//! The budget for hedges (speculative retries to a further replica): on average at most one per ten requests. Hedging
+//! helps against one slow node. When all nodes are slow, hedging would only add load.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

@@ -3,9 +3,9 @@
 //! Each partition is read at a majority of its primaries, so that every write that a majority acknowledged is seen. A
 //! primary that was down may lack writes. Such a primary counts only together with the nodes that hold its hints.
 //!
-//! Each node lists all its partitions at once, in the order of keys. The pages are merged up to the smallest last key
-//! of the nodes that have more. Merging the outlines of the objects shows which keys are deleted or have expired. No node
-//! can tell this alone, because another node may have a newer write.
+//! Each node lists all its partitions at once, in the order of keys. If some nodes have more keys than they sent, the
+//! merge stops at the smallest of their last keys. Merging the outlines (objects without their values) shows which keys
+//! are deleted or have expired. No node can tell this alone, because another node may have a newer write.
 //!
 //! There can be any number of dead keys between two live keys, so a page is found in steps. In each step, a node sends what
 //! it can read in its share of the time ([`crate::local_store::listing`]). When the page is full or [`PAGE_TIME`] is over, the client
@@ -62,7 +62,7 @@ impl Coordinator {
             keys.after.clone_from(&page.next);
             records = (records * STEP_GROWTH).min(MAX_LISTED);
             let step = Arc::clone(&self).list_records(&mut request, &keys, records);
-            // What was found before is complete up to `next`, so it is the answer if this step fails or takes too long.
+            // If this step fails or takes too long, return the keys found so far. They are complete up to `next`.
             let Ok(Ok(more)) = tokio::time::timeout_at(time.until.into(), step).await else { break };
             page.keys.extend(more.keys);
             page.next = more.next;
@@ -162,7 +162,8 @@ impl Coordinator {
         Ok(listed.into_iter().flatten().collect())
     }
 
-    /// For each member, the nodes that may hold writes that it lacks, in partitions of which they are no primaries.
+    /// For each member, the nodes that may hold hints for it. A holder counts only if it is not a primary of some
+    /// partition of that member.
     fn hint_holders(&self, layout: &Layout, copies: ReplicaCount) -> HintHolders {
         let members = || layout.members().iter().map(|member| member.node);
         let unknown: BTreeSet<NodeId> = members().filter(|node| self.cluster.may_hold_unknown_hints(*node)).collect();
@@ -233,7 +234,8 @@ impl PageTime {
         PageTime { until: deadline.min(now + PAGE_TIME), step_began: now }
     }
 
-    /// Whether a step that begins now ends in time. It may take as long as the last one, and at least [`SCAN_TIME`].
+    /// Whether another step would end in time. The step is assumed to take as long as the previous step, and at least
+    /// [`SCAN_TIME`].
     fn allows_another_step(&mut self, now: Instant) -> bool {
         let last = now.saturating_duration_since(self.step_began);
         self.step_began = now;
@@ -328,7 +330,7 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
     let truncated = listed.iter().filter(|reply| reply.more).filter_map(|reply| reply.keys.last());
     let horizon: Option<Bytes> = truncated.map(|(key, _)| key.clone()).min();
     let is_merged = |key: &Bytes| horizon.as_ref().is_none_or(|horizon| key <= horizon);
-    // A key that is dead on each node is dead, without a merge.
+    // Merge only keys that may be live on some node. A key that is dead on every node is dead.
     let may_live = listed.iter().flat_map(|reply| &reply.keys).filter(|(_, outline)| outline.may_be_present(now));
     let may_live = may_live.map(|(key, _)| key).filter(|key| is_merged(key));
     let mut merged: BTreeMap<Bytes, Object> = may_live.map(|key| (key.clone(), Object::default())).collect();
@@ -398,7 +400,7 @@ mod tests {
         let began = Instant::now();
         let at = |millis| began + Duration::from_millis(millis);
         let mut time = PageTime::begin(began, at(5_000));
-        // A step takes as long as nodes may read, even if the last one was short.
+        // Allow a full `SCAN_TIME` for the next step, even if the last step was short.
         assert!(time.allows_another_step(at(10)) && time.allows_another_step(at(200)));
         assert!(time.allows_another_step(at(350)), "it ends just in time");
         assert!(!time.allows_another_step(at(400)));

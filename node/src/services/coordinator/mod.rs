@@ -1,8 +1,8 @@
 //! Coordinates requests: drives the core's state machines against real replicas and real time.
 //!
-//! [`put`] lists the steps of a write, and [`get`] those of a read. The decisions are in [`starling_core::write_routing`],
-//! [`starling_core::put`] and [`starling_core::get`]. A request continues after the client's answer until every replica has
-//! answered or was given up.
+//! [`put`] lists the steps of a write, and [`get`] those of a read. The decisions are in
+//! [`starling_core::write_routing`], [`starling_core::put`] and [`starling_core::get`]. A request continues after the
+//! client's answer until every replica has answered or timed out.
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
@@ -63,7 +63,7 @@ pub struct Coordinator {
     signer: ContextSigner,
     hedges: HedgeBudget,
     full_reads: ReadSampler,
-    /// How long this node's clients waited.
+    /// The read latencies that this node's clients saw.
     pub reads: ResponseTimes,
     pub writes: ResponseTimes,
     pub refused_writes: RecentRefusals,
@@ -134,7 +134,7 @@ impl Coordinator {
         let (epoch, mut rings) = (request.ring.epoch(), self.cluster.watch_ring());
         let newer = rings.wait_for(|ring| ring.as_ref().is_some_and(|ring| ring.epoch() > epoch));
         let ring = tokio::time::timeout(request.time_left().min(NEWS_TIMEOUT), newer).await.ok()?.ok()?.clone()?;
-        // By the newer ring this node may have left. Another node has to be asked then.
+        // This node may no longer be a member in the newer ring. The client then has to ask another node.
         self.cluster.serving_ring().ok()?;
         Some(Request { ring, fences: self.cluster.store.fences(), ..request.clone() })
     }
@@ -182,7 +182,7 @@ impl Task {
         Ok(Task { request, key, begun, latency: coordinator.hedges.earn().then_some(latency) })
     }
 
-    /// The nodes as they look now.
+    /// These nodes, each with whether it is believed to be down, and when it counts as slow.
     fn candidates(&self, cluster: &Cluster, nodes: &[NodeId]) -> Vec<Candidate> {
         let candidate = |&node: &NodeId| {
             let link = cluster.links.get(node, Class::Peer);
@@ -209,8 +209,8 @@ impl Task {
     }
 }
 
-/// When a request is answered at the latest. Both sides abort the call at the caller's deadline, so the answer has to leave
-/// earlier. An error for a missed quorum names the replicas that failed, which a timeout would not.
+/// The latest time at which a request is answered. Both sides abort the call at the caller's deadline, so the answer
+/// has to leave earlier. The client then gets a quorum error that names the failed replicas, instead of a bare timeout.
 fn answer_by(deadline: Instant, now: Instant) -> Instant {
     const MAX_MARGIN: Duration = Duration::from_millis(100);
     let left = deadline.saturating_duration_since(now);

@@ -4,7 +4,7 @@
 //! 2. **Read before the write** (here), if the write depends on what the key holds.
 //! 3. **Route** (`route.rs`): choose the coordinator. If that is another node, forward the put to it.
 //! 4. **Coordinate** (`coordinate.rs`): plan the write, and wait for its outcome.
-//! 5. **Replicate** (`replicate.rs`): apply the write to the own copy, and send the result to the other replicas.
+//! 5. **Replicate** (`replicate.rs`): apply the write to this node's copy, and send the result to the other replicas.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -109,7 +109,8 @@ impl Coordinator {
                 if object.siblings().iter().any(|sibling| time.doubts(sibling)) {
                     return Err(RequestError::Refused(Refusal::ClockDrift));
                 }
-                // Without this context, a key that is written again after each expiry would collect expired siblings.
+                // Give the write a context that covers the expired siblings. Otherwise a key that is written again
+                // after each expiry would collect them.
                 let seen = object.seen_at(&time);
                 put.context = (!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen));
             }
@@ -131,8 +132,9 @@ impl Coordinator {
 
     /// A context that covers the siblings that exist now, including those that a wrong clock may hide.
     ///
-    /// A repeated delete gets no context: its coordinator may lack the first attempt, and would remove what was written since
-    /// (R7). Instead, a read with repair makes a quorum store the first attempt.
+    /// A repeated delete gets no context. Its coordinator may not have seen the first attempt, and a new context would
+    /// then delete values that were written after that attempt (R7). Instead, a read with repair makes a quorum store
+    /// the first attempt.
     async fn context_to_delete(
         self: &Arc<Self>,
         request: &Request,

@@ -30,7 +30,7 @@ use crate::support::telemetry::labels::LegCall;
 type Outcome = Result<(Answer, Option<Arc<Minted>>), RequestError>;
 
 enum StepResult {
-    /// The own copy before its sync.
+    /// This node's copy, before it is synced.
     Unsynced(Minted),
     OwnCopy(Result<Minted, StoreError>),
     Replica(Event),
@@ -115,7 +115,8 @@ impl Task {
             let (store, began) = (&coordinator.cluster.store, Instant::now());
             let minted = store.coordinate_early(epoch, key, write, Some(deadline), early).await;
             leg.end(minted.as_ref().err().and_then(failure_of_store));
-            // A refused or repeated write waits for no sync, and would make the disk look fast.
+            // Measure only new writes. A refused or repeated write waits for no sync, and would make the disk look
+            // fast.
             if minted.as_ref().is_ok_and(|minted| minted.how == Coordinated::Minted) {
                 store.pace.note_request(LocalWork::Write, began);
             }
@@ -194,7 +195,7 @@ fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestErro
     }
 }
 
-/// None if the store has done its part, and the write is to blame.
+/// `None` if the write itself is invalid, and the store has not failed.
 fn failure_of_store(error: &StoreError) -> Option<Failure> {
     match error {
         StoreError::Refused(refusal) => Some(Failure::Refused(*refusal)),

@@ -6,12 +6,13 @@ use starling_proto::control::LatencyHistogram;
 
 use crate::runtime::counters::Counter;
 
-/// Longer latencies are counted as this value. In microseconds: almost three hours.
+/// Almost three hours, in microseconds. Longer latencies are counted as this value.
 const LONGEST: u64 = 9_900_000_000;
-/// Counters for each power of ten: 10 to 99.
+/// The number of counters for each power of ten: one for each pair of leading digits, from 10 to 99.
 const PER_DIGIT: usize = 90;
 
-/// Counts by microseconds, rounded down to two digits: a few hundred numbers, each exact to 10%.
+/// Counts latencies in microseconds, rounded down to two significant digits. That takes a few hundred counters, each
+/// accurate to 10%.
 #[derive(Debug)]
 pub struct ResponseTimes(Box<[Counter]>);
 

@@ -54,7 +54,8 @@ impl Coordinator {
             };
             let newer = match origin {
                 Origin::Client => self.retry_by_newer_ring(&request, result.as_ref().err()).await,
-                // The forwarding node cannot know that a GC round has ended here. It handles a newer ring itself.
+                // Retry a forwarded write only after a GC round, which the forwarding node cannot know about. That node
+                // handles a newer ring itself.
                 Origin::Peer => self.retry_after_gc(&request, result.as_ref().err()).await,
             };
             let Some(newer) = newer else {
@@ -97,7 +98,7 @@ impl Coordinator {
         others.map(seen).collect()
     }
 
-    /// This node's place among the primaries, if it has all data of the partition.
+    /// This node's position among the primaries, if it has all data of the partition.
     fn own_place(&self, request: &Request, key: &ObjectKey, primaries: &[NodeId]) -> Option<usize> {
         let place = primaries.iter().position(|node| *node == self.cluster.id());
         place.filter(|_| !self.cluster.store.may_lack_writes(&request.ring, key))
@@ -124,7 +125,7 @@ impl Coordinator {
         let call = |client: Arc<PeerClient>, mut context: CallContext| {
             context.deadline = deadline;
             let forwarded = async move { client.forward(context, put.into()).await };
-            // The primary may continue until the deadline when this node has lost patience.
+            // This node stops waiting after `patience`, but the primary may continue until the deadline.
             tokio::time::timeout(patience, forwarded).map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
         };
         self.counters.writes_forwarded.add(1);

@@ -54,8 +54,8 @@ impl Coordinator {
         }
     }
 
-    /// All replicas use the expiry time that this node sets (R12). So this node's clock must not differ much from its peers'
-    /// clocks: the value would expire before it was written, or much too late.
+    /// All replicas use the expiry time that this node sets (R12). So this node's clock must not differ much from its
+    /// peers' clocks. Otherwise the value could expire before it was written, or much too late.
     fn expire_after(&self, put: PutRequest, ttl: Lifetime) -> Result<PutRequest, RequestError> {
         let time = self.cluster.expiry_time();
         if time.own_error > self.cluster.config.max_clock_drift {
@@ -83,7 +83,7 @@ fn check_ttl(put: &PutRequest) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// A delete is always possible, because the key may have been written under higher limits.
+/// Deletes are exempt from the limits, because the key may have been written under higher limits.
 fn check_lengths(put: &PutRequest, limits: &IntakeLimits) -> Result<(), RequestError> {
     let Some(value) = put.value.bytes().map(Bytes::len) else { return Ok(()) };
     let check = |what, bytes, limit, setting| {

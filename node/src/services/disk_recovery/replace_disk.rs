@@ -3,8 +3,9 @@
 //! The cluster knows a member by its name, and its directory by an id. There are three ways to a new directory:
 //!
 //! - The disk was lost. A node with an empty directory finds its name in a cluster's layout log, and asks a member to
-//!   register the directory. A majority has to agree. The node may also be a stranger, or its disk may not be mounted, so
-//!   it waits until the member was away for longer than maintenance takes ([`starling_core::replacement`]).
+//!   register the directory. A majority has to agree. The node could also be a stranger with a copied configuration, or
+//!   its disk could be unmounted. So the node waits until the member has been down for `replace_disk_after`
+//!   ([`starling_core::replacement`]).
 //! - The directory turns out to be an old copy (R3). The node asks a member to register a new id, and starts empty.
 //! - A read finds damage on the disk. The node proposes the new directory itself, and copies the readable data into it.
 //!
@@ -101,7 +102,7 @@ impl DiskReplacement {
                 return restart.clone();
             }
             if restart.changed().await.is_err() {
-                // The sender, which is borrowed here, cannot be dropped.
+                // This cannot happen, because `self` holds the sender.
                 std::future::pending::<()>().await;
             }
         }
@@ -147,7 +148,7 @@ impl DiskReplacement {
     /// Waits until this directory turns out to be an old copy, and replaces it with an empty one.
     pub async fn replace_old_copy(self: Arc<Self>) {
         let mut health = self.cluster.store.health();
-        // The sender lives as long as the store, which this task holds.
+        // The wait cannot fail, because this task holds the store, which holds the sender.
         drop(health.wait_for(|health| matches!(health, Health::Retired { .. })).await);
         self.repeat(|| self.try_to_start_empty()).await;
     }
@@ -157,7 +158,7 @@ impl DiskReplacement {
     pub async fn replace_damaged(self: Arc<Self>) {
         let mut damage = self.cluster.store.damage();
         let found = async {
-            // The sender lives as long as the store, which this task holds.
+            // The wait cannot fail, because this task holds the store, which holds the sender.
             let reason = damage.wait_for(Option::is_some).await.ok()?.clone()?;
             tracing::error!(reason, "the disk is damaged");
             Some(())
@@ -220,7 +221,7 @@ impl DiskReplacement {
                 return;
             }
             if rings.changed().await.is_err() {
-                // The cluster, which is borrowed here, holds the sender.
+                // This cannot happen, because the borrowed cluster holds the sender.
                 std::future::pending::<()>().await;
             }
         }
@@ -281,7 +282,7 @@ impl DiskReplacement {
 
     async fn ask_to_register(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
         let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
-        // Longer than the member itself waits for a majority, so that its answer arrives in any case.
+        // Wait longer than the member waits for a majority, so that its answer always arrives in time.
         let timeout = PROPOSAL_TIMEOUT + INTERVAL;
         let answer =
             control.ask(call_within(timeout), &call::register(asked)).await.map_err(|error| error.to_string())?;

@@ -72,7 +72,8 @@ impl Restoration {
     /// Stores the layout log with which this copy will continue.
     ///
     /// # Errors
-    /// [`ControlError::Invalid`] if this node does not need it, or has no room for a second copy of its data.
+    /// [`ControlError::Invalid`] if this node does not need a restoration, or has no room for a second copy of its
+    /// data.
     pub async fn prepare(&self, log: Vec<LogEntry>) -> Result<(), ControlError> {
         let (ring, own) = (ring_of(&log)?, self.cluster.store.identity());
         if !ring.is_member(own.node) || self.cluster.store.cluster().is_none_or(|ours| ours == ring.cluster()) {

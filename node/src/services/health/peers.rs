@@ -1,8 +1,8 @@
 //! Whether this node and the other members reach each other.
 //!
-//! A restarted node connects to its peers at once, but they need longer to find it if its address has changed. If a rolling
-//! restart stops the next node meanwhile, the others miss two replicas. So a restarted node is ready only when each running
-//! member has connected to it.
+//! A restarted node connects to its peers at once, but the peers take longer to find the node if its address has
+//! changed. If a rolling restart stops the next node meanwhile, two replicas are unavailable at once. So a restarted
+//! node is ready only when each running member has connected to it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use starling_core::ids::NodeId;
 
 use crate::services::health::kinds::{Kind, Problem};
 
-/// A member that has not connected to this node this long after it began to serve is reported as a problem. The time is
-/// ample, because nodes resolve names every 5 s and redial every 2 s.
+/// Members get this long to connect after this node begins to serve. After that, a missing connection is reported as a
+/// problem. The time is ample, because nodes resolve names every 5 s and redial every 2 s.
 const START_PATIENCE: Duration = Duration::from_secs(30);
 /// A node must be cut off from its peers for this long before it reports unready and leaves the load balancer.
 const CUT_OFF_PATIENCE: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ pub struct Member {
     pub name: String,
     /// Whether this node's requests reach the member.
     pub is_reached: bool,
-    /// Whether the member is running, or may be because this node has not tried to connect to it yet.
+    /// Whether the member may be running. Also true if this node has not tried to connect to it yet.
     pub may_run: bool,
 }
 

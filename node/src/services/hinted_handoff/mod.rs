@@ -2,8 +2,8 @@
 //!
 //! For each target, page by page: offer the keys with their clocks, send the objects that the target lacks, and tell
 //! this node's store what the target has made durable. The store drops a hint, and finally the copy, only if the
-//! confirmed clock covers what it holds then (R9, R10). Handoff can stop at any point: hints are durable, and a lost
-//! confirmation is asked for again.
+//! confirmed clock covers the copy's current clock (R9, R10). Handoff can stop at any point: hints are durable, and a
+//! lost confirmation is asked for again.
 //!
 //! Targets are served in parallel, so that a slow target does not delay the others. An unreachable target is tried
 //! again later. An object that the target refuses is skipped for a while, so that it does not block the objects after

@@ -110,7 +110,7 @@ impl HintedHandoff {
         }
     }
 
-    /// Turns the copies of keys that this node is no longer a primary of into hints.
+    /// Turns this node's copies into hints, for keys of which it is no longer a primary.
     async fn retarget_partition(&self, ring: &Ring, partition: Partition) -> Result<(), Failure> {
         if ring.is_primary_of_all(self.cluster.id(), partition) {
             return Ok(());

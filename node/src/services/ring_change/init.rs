@@ -21,7 +21,7 @@ use starling_storage::AdoptError;
 use crate::cluster::Cluster;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long, a started node has heard of all live nodes.
+/// A new node has heard of all live nodes within this time after its start.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(3);
 const RESERVATION: Duration = Duration::from_secs(10);
 /// How long init waits until all members are connected, so that the first request finds a complete cluster.
@@ -78,7 +78,7 @@ impl ClusterInit {
         Ok(layout)
     }
 
-    /// This node as a member of `cluster`. Reserves it.
+    /// Reserves this node for `cluster`, and returns the member that it would be.
     pub fn candidate(&self, cluster: ClusterId) -> Result<Member, ControlError> {
         let store = &self.cluster.store;
         match self.cluster.standing() {

@@ -67,7 +67,8 @@ impl RingChanges {
         Ok(plan)
     }
 
-    /// Extends the error if the cause is an earlier staged change, which a ring change has made impossible since.
+    /// Builds the error for a failed `stage`. If a ring change has invalidated changes that were staged earlier, the
+    /// error names those changes as the cause.
     async fn explain(&self, reason: String, before: Vec<Change>) -> ControlError {
         let stale = if before.is_empty() { None } else { self.plan_of(before.clone()).await.err() };
         match stale {
@@ -115,8 +116,8 @@ impl RingChanges {
                 self.unstage_committed(&plan.changes).await?;
                 return Ok(Committed::Chosen(version));
             }
-            // Another entry was chosen first. It may leave the plan as it is, for example if it only says that a former
-            // member is empty.
+            // Another entry was chosen first. The plan may still be valid, for example if that entry only records that
+            // a former member is empty.
             ring = current_ring(&self.cluster)?;
             match self.plan().await {
                 Ok(Some(again)) if again.after.checksum() == shown && Instant::now() < deadline => plan = again,

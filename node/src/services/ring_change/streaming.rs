@@ -4,8 +4,8 @@
 //! the other sources, only objects that differ in the hash trees are fetched, so that little is sent twice. A page is
 //! durable before the progress is recorded, so an interrupted copy continues where it stopped.
 //!
-//! A source counts only if it was in this node's epoch when it read the data. Before the ring change, a source may
-//! still accept writes that go to the old layout alone. Any epoch of the same ring change is good enough.
+//! A source counts only if it had adopted this ring change, in any of its epochs, when it read the data. Until then,
+//! the source may still accept writes that go only to the old layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +55,7 @@ struct Remaining {
     has_one: bool,
 }
 
-/// The progress of one ring change since this process started with it.
+/// The progress of one ring change since this process began to work on it.
 struct ChangeProgress {
     version: LayoutVersion,
     since: Instant,
@@ -304,7 +304,8 @@ impl Streaming {
     /// A page of the objects that another node copies from this one.
     ///
     /// # Errors
-    /// [`PeerError`]; also if this node may still take writes of the old layout alone, which the copy would miss.
+    /// [`PeerError`]. It is also an error if this node may still accept writes that go only to the old layout, because
+    /// the copy would miss them.
     pub async fn answer_pull(
         &self,
         to: NodeId,

@@ -14,7 +14,7 @@ use starling_storage::{Store, StoreError};
 
 use super::first_seen::FirstSeen;
 
-/// Most tombstones in one round.
+/// Maximum number of tombstones in one round.
 const MAX_KEYS: usize = 256;
 /// A round takes no further tombstone once its tombstones have this encoded size.
 const MAX_BYTES: usize = 64 << 10;
@@ -23,7 +23,7 @@ const MAX_BYTES: usize = 64 << 10;
 const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
 /// Entries of the index that are read at once.
 const PAGE: usize = 1024;
-/// Most pages that are read in one search for a round. The next search continues after them.
+/// Maximum number of pages that are read in one search for a round. The next search continues after them.
 const MAX_PAGES: usize = 16;
 /// The status stops counting at about this number.
 const MAX_COUNTED: usize = 100_000;
@@ -112,7 +112,7 @@ impl Due {
 }
 
 /// Finds the tombstones and expired objects for one round, without their values. The search continues from `place` and
-/// updates it; after the end of the partition the next search begins at its start. Blocks on the disk.
+/// updates it; at the end of the partition, it wraps around for the next search. Blocks on the disk.
 pub fn collect_due(
     store: &Store,
     partition: Partition,

@@ -11,8 +11,8 @@ use std::time::Duration;
 use starling_core::hlc::Hlc;
 use starling_core::name::ObjectKey;
 
-/// Most tombstones that are remembered for a partition. Further tombstones begin to age only when there is room for
-/// them.
+/// Maximum number of tombstones that are remembered for a partition. Further tombstones begin to age only when there is
+/// room for them.
 const MAX_REMEMBERED: usize = 4096;
 
 /// When the tombstones of one partition were first found, by the hash of key and timestamp. Each search of the

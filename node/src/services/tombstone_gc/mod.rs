@@ -150,7 +150,7 @@ impl TombstoneGc {
     /// Does this node's part in a round, and returns the keys for which it is done.
     ///
     /// # Errors
-    /// Those of the store. The same request can be repeated.
+    /// Errors of the store. The same request can be repeated.
     pub async fn take_part(&self, ring: &Ring, request: GcStep) -> Result<BTreeSet<ObjectKey>, StoreError> {
         match request {
             GcStep::Ask(round) => self.promise(ring, round).await,

@@ -192,7 +192,7 @@ fn append(path: &Path, text: &str, max_bytes: u64) -> io::Result<()> {
         file = open_to_append(path)?;
     }
     let before = file.metadata()?;
-    // A partial line would corrupt the next line.
+    // Truncate after a failed write, because a partial line would corrupt the next line.
     file.write_all(text.as_bytes()).inspect_err(|_| drop(file.set_len(before.len())))?;
     // A pipe, such as standard output, cannot be synced.
     if before.is_file() { file.sync_data() } else { Ok(()) }

@@ -29,7 +29,7 @@ impl Security {
             return Ok(());
         }
         let verdict = self.present_rights(caller).and_then(|rights| match (caller.name(), need) {
-            // Otherwise an intruder could create a user under `prefer`.
+            // Refuse anonymous callers, or an intruder could create a user while `tls = "prefer"` allows plain text.
             (None, Need::Admin) => Err(unauthenticated("users, roles and keys need a login over TLS")),
             _ if rights.allows(need) => Ok(()),
             (name, _) => Err(forbidden(name, need)),

@@ -116,8 +116,8 @@ impl TlsState {
         Ok(NewToken { id, token, expires })
     }
 
-    /// A change also removes expired tokens on all nodes, so a single wrong clock must not decide what has expired
-    /// (R12).
+    /// Applies a change. A change also removes expired tokens on all nodes, so it removes none unless this node's time
+    /// is confirmed (R12).
     fn change(&self, change: AccessChange, time: ExpiryTime) -> Result<(), AccessError> {
         let now = if time.is_confirmed() { time.now } else { WallTime(0) };
         Ok(self.parts.store.update(|file| file.state.access.apply(change, ChangeId(rand::random()), now))?)

@@ -142,7 +142,7 @@ impl Passwords {
         }
         let waiting = Arc::clone(&self.waiting).try_acquire_owned().ok()?;
         let (passwords, password, hash, key) = (Arc::clone(self), password.clone(), hash.cloned(), fingerprint.clone());
-        // A task of its own records the result even if the caller disconnects.
+        // Verify in a separate task, so that the result is recorded even if the caller disconnects.
         let task = tokio::spawn(async move {
             let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await;
             passwords.attempts().settle(&guesser, key, is_right);

@@ -43,7 +43,7 @@ pub struct SecurityFile {
 impl SecurityFile {
     pub const NAME: &str = "security.json";
 
-    /// The file of a new node. It has its own keys, until the keys of its cluster replace them.
+    /// The file of a new node. The node generates its own keys, which the cluster's keys replace later.
     pub fn new(now: WallTime) -> SecurityFile {
         let keys = || Keyring::new(SecretKey(rand::random()), now);
         let state = SecurityState { access: Access::default(), gossip_keys: keys(), context_keys: keys() };

@@ -71,7 +71,8 @@ impl SecuritySync {
 
     pub fn is_caught_up(&self) -> bool {
         let (now, catch_up) = (self.store.now(), self.catch_up());
-        // One member's state is enough only until the node adopts a ring, and that may be before the next tick.
+        // A node without a ring needs the state of only one member. Check the ring here too, because the node may have
+        // adopted one since the last tick.
         catch_up.is_caught_up(now) && (catch_up.is_done() || self.cluster.store.ring().is_none())
     }
 
@@ -201,7 +202,8 @@ impl SecuritySync {
     async fn try_exchange(&self, target: &Target, opening: Opening) -> anyhow::Result<()> {
         let period = self.catch_up().tick(self.store.now());
         let (control, peer) = self.connect(target).await?;
-        // Completeness is read first, because the peer may catch up after it has sent a stale state.
+        // Read the peer's completeness before its state. Otherwise the peer could send a stale state, catch up, and
+        // then report that it is complete.
         let is_behind = !self.catch_up().is_done();
         let their_state = if is_behind { Some(completeness_of(&control).await?) } else { None };
         let theirs =

@@ -13,7 +13,7 @@ use crate::runtime::counters::Counter;
 const MAX_RECENT: usize = 4096;
 /// How many spans may wait for export. Further spans are dropped and counted.
 const MAX_UNEXPORTED: usize = 8192;
-/// For how many traces the `tracestate` is kept. The oldest are dropped first.
+/// Maximum number of traces whose `tracestate` is kept. The oldest are dropped first.
 const MAX_STATES: usize = 1024;
 
 pub struct Tracer {

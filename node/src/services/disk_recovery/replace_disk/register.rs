@@ -74,7 +74,7 @@ impl DiskReplacement {
         match not {
             NotNow::Alive => RegistrationError::Alive(name.clone()),
             NotNow::TooEarly { left } => {
-                // In whole minutes, so that the reason does not change, and is not logged, at each attempt.
+                // Round up to minutes, so that the message stays the same between attempts and is not logged each time.
                 let left = Duration::from_secs(left.as_secs().div_ceil(60) * 60);
                 RegistrationError::Unavailable(format!(
                     "`{name}` may still come back with its data. It counts as lost after {} away \
@@ -88,7 +88,7 @@ impl DiskReplacement {
         }
     }
 
-    /// Checks that a majority does not see the member. The gossip view of a single node may be wrong.
+    /// Checks that a majority considers the member down. The gossip view of a single node may be wrong.
     ///
     /// # Errors
     /// [`RegistrationError`] if no majority confirms that the member is down.

@@ -2,7 +2,7 @@
 //!
 //! - A node with a new directory waits while the member may come back. The operator says that the member's disk is lost.
 //! - A stranger was registered in place of a member, for example because it had a copy of the member's configuration.
-//!   The member is excluded when it returns, until the operator gives it its place back. It then continues under a new
+//!   The member is excluded when it returns, until the operator reinstates it. The member then continues under a new
 //!   directory id with all its data, and the stranger is excluded.
 
 use std::collections::BTreeSet;
@@ -26,8 +26,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl DiskReplacement {
-    /// Takes the place of the member whose name this node has. Returns the directory with which the node continues; it
-    /// restarts soon.
+    /// Takes the place of the member whose name this node has. Returns the directory with which the node continues. The
+    /// node restarts soon afterwards.
     ///
     /// # Errors
     /// [`ControlError::Invalid`] if the member is alive, or this node is the member.
@@ -100,9 +100,9 @@ impl DiskReplacement {
         answer.map_err(|error| error.to_string())?.map_err(|refused| refused.to_string())
     }
 
-    /// Records which partitions the successor of this directory must not take over. While another directory had the
-    /// member's place, tombstone GC continued without this directory, so deleted values would come back (R11). The
-    /// other replicas have every acknowledged write of these partitions.
+    /// Records which partitions the successor of this directory must not take over. While another directory was
+    /// registered for the member, tombstone GC ran without this directory. Its data in those partitions could bring
+    /// deleted values back (R11). The other replicas have every acknowledged write of these partitions.
     pub(super) async fn leave_out_collected(&self, successor: DirectoryId) -> Result<(), NotYet> {
         let own = self.cluster.store.identity().clone();
         let log = self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await?;

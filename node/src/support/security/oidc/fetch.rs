@@ -66,7 +66,7 @@ impl Fetcher {
     }
 
     fn read_token(&self) -> anyhow::Result<Option<Secret>> {
-        // The text of the error includes its cause.
+        // Keep only the message, which already includes its cause.
         self.token.as_deref().map(read_secret).transpose().map_err(|error| anyhow!("oidc_keys_token_file: {error}"))
     }
 

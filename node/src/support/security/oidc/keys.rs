@@ -52,7 +52,7 @@ struct Jwk {
 impl KeySet {
     /// Skips the keys that cannot verify a signature. An empty set is valid: the issuer has withdrawn all keys.
     pub fn parse(json: &[u8]) -> anyhow::Result<KeySet> {
-        // The parser's message could quote a file that was named by mistake.
+        // Discard the parser's message, because it could quote a file that was named by mistake.
         let document = serde_json::from_slice::<Document>(json).ok().context(r#"it is not a JWKS: {"keys": [...]}"#)?;
         let (mut keys, mut unusable) = (Vec::new(), Vec::new());
         for value in &document.keys {

@@ -178,7 +178,7 @@ impl Verifier {
             known.fetched = Some(Instant::now());
             known.failure = read.as_ref().err().map(|error| format!("{error:#}").into());
             match read {
-                // The present set remembers the tokens that it has verified.
+                // Keep the current set if the keys are unchanged, because it caches the tokens that it has verified.
                 Ok(keys) if known.keys.as_ref().is_some_and(|present| present.has_same_keys(&keys)) => {}
                 Ok(keys) => {
                     keys.log_unusable();
@@ -191,7 +191,8 @@ impl Verifier {
     }
 }
 
-/// With a symmetric algorithm, everybody who knows the issuer's public key could sign.
+/// Accepts only asymmetric algorithms. With a symmetric algorithm, anybody who knows the issuer's public key could sign
+/// tokens.
 fn asymmetric(name: &str) -> Result<Algorithm, String> {
     name.parse().ok().filter(|algorithm: &Algorithm| algorithm.family() != AlgorithmFamily::Hmac).ok_or_else(|| {
         format!(

@@ -8,7 +8,7 @@ use super::token::Rejection;
 use crate::config::{NameMap, Oidc};
 use crate::support::security::caller::Principal;
 
-/// The most ignored roles of one token that get a warning each. Further roles are only counted.
+/// Maximum number of warnings about ignored roles for one token. Further ignored roles are only counted.
 const MAX_WARNINGS: usize = 32;
 
 pub fn user(subject: &str, config: &Oidc) -> Result<Principal, Rejection> {
@@ -19,7 +19,7 @@ pub fn user(subject: &str, config: &Oidc) -> Result<Principal, Rejection> {
     match name.parse::<UserName>() {
         Ok(user) if user.is_root() => Err(Rejection::Root),
         Ok(user) => Ok(Principal::User(user)),
-        // The token has the roles, so Starling need not store the name.
+        // The token carries the roles, so the subject need not be a valid Starling user name.
         Err(_) if config.roles_claim.is_some() => Ok(Principal::Subject(name)),
         Err(_) => Err(Rejection::InvalidName(subject.to_owned())),
     }
