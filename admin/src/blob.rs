@@ -63,11 +63,14 @@ impl<'de> Deserialize<'de> for Blob {
 
 impl Blob {
     /// A word that a shell reads as these bytes. Binary data and control characters need the `$'…'` of bash and zsh.
+    /// The word contains no backtick, because messages put commands between backticks.
     pub fn shell_word(&self) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "_@%+=:,./-".contains(c);
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
-            Ok(text) if !text.chars().any(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
+            Ok(text) if !text.chars().any(|c| c.is_control() || c == '`') => {
+                format!("'{}'", text.replace('\'', r"'\''"))
+            }
             _ => format!("$'{}'", self.0.iter().map(|byte| ansi_c(*byte)).collect::<String>()),
         }
     }
@@ -99,7 +102,7 @@ impl Blob {
 fn ansi_c(byte: u8) -> String {
     match byte {
         b'\'' | b'\\' => format!("\\{}", char::from(byte)),
-        b' '..=b'~' => char::from(byte).to_string(),
+        b' '..=b'~' if byte != b'`' => char::from(byte).to_string(),
         other => format!("\\x{other:02x}"),
     }
 }
@@ -161,6 +164,7 @@ mod tests {
         assert_eq!(blob(b"alice").shell_word(), "alice");
         assert_eq!(blob(b"it's").shell_word(), r"'it'\''s'");
         assert_eq!(blob(b"\xff1").shell_word(), r"$'\xff1'");
+        assert_eq!(blob(b"a`b").shell_word(), r"$'a\x60b'");
     }
 
     #[test]

@@ -273,6 +273,7 @@ def test_the_dashboard_shows_the_findings_of_the_doctor(page: Page, cluster: Clu
         finding = doctor.get_by_role("listitem").filter(has_text="n3 does not answer")
         expect(finding).to_contain_text("failed")
         expect(finding.locator("code")).to_contain_text(["starling cluster remove n3"])
+        expect(finding.locator("code").first).to_have_css("white-space", "pre-wrap")
     finally:
         cluster.start(3)
     expect(finding).to_have_count(0)
