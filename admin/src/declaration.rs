@@ -9,6 +9,8 @@
 //!
 //! Every node then serves the report under `/v1/`, and a command of the CLI gets it from `AdminSession::report`.
 
+use std::time::Duration;
+
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use starling_core::access::{Need, Rights};
@@ -25,6 +27,9 @@ pub trait Declared: Serialize + JsonSchema {
 pub trait Surveyed: Declared + Sized + 'static {
     /// What the nodes have answered. Concurrent HTTP requests share these answers, and each gets a report of its own.
     type Answers: Clone + Send;
+
+    /// For how long later HTTP requests get the same answers. A report that is expensive to gather sets this.
+    const MAX_AGE: Duration = Duration::ZERO;
 
     /// `nodes` are the nodes that the caller has selected. A report about the cluster as a whole ignores them.
     fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> impl Future<Output = Result<Self::Answers, NoCluster>> + Send;

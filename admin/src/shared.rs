@@ -2,6 +2,7 @@
 //!
 //! Each survey opens a control connection to every node, and a node accepts only a few such connections. So only one
 //! survey runs at a time, and all requests that waited for it share its answers.
+//! Later requests share the answers too, for [`Surveyed::MAX_AGE`].
 
 use std::time::Instant;
 
@@ -47,7 +48,7 @@ impl<R: Surveyed> Latest<R> {
     async fn answers(&self, survey: OpenSurvey<'_>) -> Result<R::Answers, Unavailable> {
         let asked = Instant::now();
         let mut latest = self.0.lock().await;
-        if let Some((_, answers)) = latest.as_ref().filter(|(completed, _)| *completed > asked) {
+        if let Some((_, answers)) = latest.as_ref().filter(|(completed, _)| *completed + R::MAX_AGE > asked) {
             return Ok(answers.clone());
         }
         let survey = survey.await.map_err(Unavailable::Unreachable)?;
@@ -58,5 +59,25 @@ impl<R: Surveyed> Latest<R> {
         let answers = answers.map_err(|NoCluster| Unavailable::NoCluster)?;
         *latest = Some((Instant::now(), answers.clone()));
         Ok(answers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::doctor::DoctorReport;
+    use crate::doctor::examples::{examination, healthy};
+
+    #[test]
+    fn answers_are_reused_until_their_maximum_age() {
+        let is_reused = |completed: Instant| {
+            let latest = Latest::<DoctorReport>(Mutex::new(Some((completed, examination(&healthy())))));
+            // This survey never opens, so only reused answers are ready.
+            latest.answers(Box::pin(std::future::pending())).now_or_never().is_some()
+        };
+        assert!(is_reused(Instant::now()));
+        assert!(!is_reused(Instant::now().checked_sub(DoctorReport::MAX_AGE).unwrap()));
     }
 }

@@ -12,6 +12,8 @@ import { badge, empty, heading, notice, scroller, sentence } from "./widgets.js"
 /** @typedef {{nodes: {id: string, state: string, problems: string[] | null}[]}} Status The answer of `/v1/cluster`. */
 
 const INTERVAL_MS = 30_000;
+/** A node reuses its findings for this long, so the first answer after a change can still show the earlier state. */
+const MAX_AGE_MS = 3000;
 /** Longer than the time limits of the checks together. */
 const TIMEOUT_MS = 90_000;
 /** The tone of each verdict, in the order in which findings are listed. */
@@ -23,6 +25,7 @@ const TONES = { failed: "bad", warning: "warn", ok: "idle" };
  */
 let latest = {};
 let isAsking = false;
+let intervalMs = INTERVAL_MS;
 
 /**
  * Asks for a new report if the latest one is old, or if the state of a node has changed since then.
@@ -31,7 +34,7 @@ let isAsking = false;
  */
 export function refreshDoctor(status, signal) {
   const states = JSON.stringify(status.nodes.map(({ id, state, problems }) => [id, state, problems]));
-  const isCurrent = latest.at && Date.now() - latest.at.getTime() < INTERVAL_MS && states === latest.states;
+  const isCurrent = latest.at && Date.now() - latest.at.getTime() < intervalMs && states === latest.states;
   if (isAsking || isCurrent) return;
   isAsking = true;
   report("v1/doctor", signal, TIMEOUT_MS)
@@ -39,6 +42,7 @@ export function refreshDoctor(status, signal) {
     .then((answer) => {
       isAsking = false;
       if (signal.aborted) return;
+      intervalMs = states === latest.states ? INTERVAL_MS : MAX_AGE_MS;
       latest = { ...answer, at: new Date(), states };
       drawDoctor(true);
     });

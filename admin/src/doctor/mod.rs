@@ -4,7 +4,7 @@
 //! has its own file.
 
 #[cfg(test)]
-mod examples;
+pub(crate) mod examples;
 mod gossip;
 mod hosts;
 mod network;
@@ -18,6 +18,7 @@ mod state;
 mod zones;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use schemars::JsonSchema;
@@ -90,6 +91,9 @@ impl Declared for DoctorReport {
 
 impl Surveyed for DoctorReport {
     type Answers = Examination;
+
+    /// Each node connects to all others. `MAX_AGE_MS` in the dashboard's `doctor.js` has the same value.
+    const MAX_AGE: Duration = Duration::from_secs(3);
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
         Ok(Examination {
@@ -183,8 +187,6 @@ fn findings(check: &'static str, problems: Vec<Problem>, fine: String) -> Vec<Fi
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use starling_core::wall::ClockSkew;
     use starling_proto::control::NodeMetrics;
 
