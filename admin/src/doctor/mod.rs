@@ -106,11 +106,8 @@ impl Surveyed for DoctorReport {
         })
     }
 
-    fn combine(mut examination: Examination, viewer: Viewer<'_>) -> DoctorReport {
-        for probe in &mut examination.probes {
-            probe.refused_writes.retain(|refused| viewer.may_see(&refused.key));
-        }
-        let findings = diagnose(&examination);
+    fn combine(examination: Examination, viewer: Viewer<'_>) -> DoctorReport {
+        let findings = diagnose(&examination, viewer);
         DoctorReport { healthy: findings.iter().all(|finding| finding.verdict != Verdict::Failed), findings }
     }
 }
@@ -151,7 +148,7 @@ impl Problem {
 }
 
 /// Runs the checks. Each check has a name, a list of problems, and a finding to show if that list is empty.
-fn diagnose(examination: &Examination) -> Vec<Finding> {
+fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     let (Examination { probes, names, now, .. }, layout) = (examination, examination.layout.as_ref());
     let all_answer = format!("{}, and all members answer", plural(probes.len(), "node"));
     let mut checks = [
@@ -159,7 +156,11 @@ fn diagnose(examination: &Examination) -> Vec<Finding> {
         ("state", state::state_problems(examination), "no node is excluded, failed or full".into()),
         ("network", network::broken_connections(probes, names), network::connections(probes)),
         ("requests", requests::unanswered_requests(probes), "the nodes answer each other's requests".into()),
-        ("siblings", siblings::refused_writes(probes), "no key has recently refused a write for its siblings".into()),
+        (
+            "siblings",
+            siblings::refused_writes(probes, viewer),
+            "no key has recently refused a write for its siblings".into(),
+        ),
         ("gossip", gossip::unseen_nodes(probes), "every running node is seen by all others (UDP)".into()),
         ("clocks", hosts::clocks(probes), "the clocks agree".into()),
         ("disks", hosts::disks(probes), "every disk has free space".into()),

@@ -7,6 +7,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{KeyLimit, RefusedWrites};
 
 use crate::blob::Blob;
+use crate::declaration::Viewer;
 use crate::doctor::Problem;
 use crate::doctor::probe::NodeProbe;
 use crate::units::{age, plural};
@@ -19,7 +20,9 @@ struct Refusals<'a> {
 }
 
 /// One problem for each bucket that has recently refused writes because of what their keys hold.
-pub fn refused_writes(probes: &[NodeProbe]) -> Vec<Problem> {
+///
+/// Every viewer gets the warning: the report needs the permission `metrics`, which shows the names of all buckets.
+pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> {
     let mut buckets: BTreeMap<&BucketName, Refusals> = BTreeMap::new();
     for refused in probes.iter().flat_map(|probe| &probe.refused_writes) {
         let none = Refusals { latest: refused, count: 0, first: refused.first };
@@ -30,23 +33,28 @@ pub fn refused_writes(probes: &[NodeProbe]) -> Vec<Problem> {
             all.latest = refused;
         }
     }
-    buckets.into_iter().map(|(bucket, refusals)| problem(bucket, &refusals)).collect()
+    buckets.into_iter().map(|(bucket, refusals)| problem(bucket, &refusals, viewer)).collect()
 }
 
-fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals) -> Problem {
+fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, viewer: Viewer<'_>) -> Problem {
     let why = match latest.limit {
         KeyLimit::Siblings => "a key has too many siblings",
         KeyLimit::Bytes => "the siblings of a key are too large together",
     };
     let refused = plural(*count, "write");
     let (first, last) = (age(*first), age(latest.latest));
-    let key = shell_words(&latest.key);
-    Problem::warning(
-        format!("bucket {bucket} has refused {refused} in the last {first}, the latest {last} ago, because {why}"),
+    let resolve = if viewer.may_see(&latest.key) {
+        let key = shell_words(&latest.key);
         format!(
             "`starling get {key}` shows the values of the latest key, and `starling put {key} VALUE --resolve` replaces them by \
-             one; then have the application write with the context of its last read"
-        ),
+             one"
+        )
+    } else {
+        "ask a user with the permission `list` on this bucket to run `starling doctor`, which names the key".to_owned()
+    };
+    Problem::warning(
+        format!("bucket {bucket} has refused {refused} in the last {first}, the latest {last} ago, because {why}"),
+        format!("{resolve}; then have the application write with the context of its last read"),
     )
 }
 
@@ -61,7 +69,7 @@ mod tests {
     use starling_core::access::Rights;
 
     use super::*;
-    use crate::declaration::{Surveyed as _, Viewer};
+    use crate::declaration::Surveyed as _;
     use crate::doctor::DoctorReport;
     use crate::doctor::examples::{examination, examine, healthy};
 
@@ -96,6 +104,8 @@ mod tests {
             DoctorReport::combine(examination(&probes), Viewer::User(&rights)).text()
         };
         assert!(text("list:carts").contains("secret"));
-        assert_eq!(text("list:other"), examine(&healthy()).text());
+        let hidden = text("list:other");
+        assert!(hidden.contains("warning: siblings: bucket carts has refused 2 writes"), "{hidden}");
+        assert!(!hidden.contains("secret"), "{hidden}");
     }
 }

@@ -156,7 +156,8 @@ async fn the_doctor_names_a_key_only_to_users_who_may_list_its_bucket() {
     let mut clerk = Session::with_grants(&cluster, "clerk", &["metrics", "list:pay"]).await;
     let (shown, hidden) = tokio::join!(clerk.get("/v1/doctor"), watcher.get("/v1/doctor"));
     assert!(shown.expect(200).text().contains("salary"));
-    assert!(!hidden.expect(200).text().contains("salary"));
+    let hidden = hidden.expect(200).text();
+    assert!(hidden.contains("bucket pay has refused") && !hidden.contains("salary"), "{hidden}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
