@@ -2,6 +2,7 @@
 //!
 //! The text and the fields of a section come from the doc comments of its report. The examples are the reports of the unit tests.
 
+mod released;
 mod section;
 
 use std::{env, fs};
@@ -39,7 +40,7 @@ fn the_json_reference_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/json.md");
     let page = fs::read_to_string(path).unwrap();
     let (introduction, _) = page.split_once(GENERATED).unwrap();
-    let current = format!("{introduction}{GENERATED}{}", generated());
+    let current = format!("{introduction}{GENERATED}{}", markdown(&sections()));
     if env::var("STARLING_UPDATE_DOCS").is_ok_and(|value| value == "1") {
         fs::write(path, current).unwrap();
     } else {
@@ -47,7 +48,7 @@ fn the_json_reference_is_current() {
     }
 }
 
-fn generated() -> String {
+fn sections() -> Vec<Section> {
     let mut sections: Vec<Section> = [data(), administration(), security(), tools()].into_iter().flatten().collect();
     // A declared report gets a section even if it has no example above.
     for entry in catalog() {
@@ -60,7 +61,7 @@ fn generated() -> String {
         Section::of("Failures", &ErrorReport { error: &failure() }).and(&ErrorReport { error: &missed_quorum() }),
         Section::of_type::<Kind>("Kinds of failures").with_exit_codes(),
     ]);
-    markdown(&sections)
+    sections
 }
 
 fn data() -> Vec<Section> {

@@ -24,7 +24,7 @@ pub struct Section {
     /// The text of a section whose schema has no description.
     text: &'static str,
     schema: fn(&mut SchemaGenerator) -> Schema,
-    examples: Vec<String>,
+    pub examples: Vec<String>,
     has_exit_codes: bool,
 }
 
