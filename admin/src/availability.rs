@@ -125,7 +125,7 @@ mod tests {
     fn serving(number: u64, connected: &[u64]) -> (PeerView, Answer) {
         let connected = connected.iter().copied().map(NodeId).collect();
         let status = NodeStatus { connected, ..status(number, NodeStanding::Serving) };
-        (peer(number, true), Ok(NodeStats { status, metrics: None }))
+        (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
     }
 
     fn full(number: u64, connected: &[u64]) -> (PeerView, Answer) {

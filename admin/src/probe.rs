@@ -15,8 +15,8 @@ pub const STATUS_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStats {
     pub status: NodeStatus,
-    /// None if the node returned its status but no metrics.
-    pub metrics: Option<NodeMetrics>,
+    /// This call can fail although the node has reported its status.
+    pub metrics: Result<NodeMetrics, String>,
 }
 
 /// The error says why the node did not answer. [`is_denial`] tells a refusal from silence.
@@ -44,7 +44,7 @@ pub async fn ask_stats(address: &str) -> Answer {
 
 pub(crate) async fn stats_of(control: &ControlClient) -> Answer {
     let (status, metrics) = tokio::join!(control.status(STATUS_LIMIT), control.metrics(STATUS_LIMIT));
-    Ok(NodeStats { status: status.map_err(reason)?, metrics: metrics.ok() })
+    Ok(NodeStats { status: status.map_err(reason)?, metrics: metrics.map_err(reason) })
 }
 
 pub async fn ask_moves(peers: &[PeerView]) -> Vec<PeerMoves> {

@@ -239,7 +239,7 @@ impl Node {
             Err(reason) => (State::Silent, Some(reason.clone())),
         };
         let status = answer.as_ref().ok().map(|stats| &stats.status);
-        let metrics = answer.as_ref().ok().and_then(|stats| stats.metrics.as_ref());
+        let metrics = answer.as_ref().ok().and_then(|stats| stats.metrics.as_ref().ok());
         let away = metrics_of(all).filter_map(|metrics| metrics.absent.get(&peer.node)).max();
         let share = layout.and_then(|layout| share_of(peer.node, layout));
         let chaos = match status.map(|status| status.conditions().chaos) {
@@ -317,7 +317,7 @@ fn takes_hints(answer: &Answer) -> bool {
 }
 
 fn metrics_of(answers: &[(PeerView, Answer)]) -> impl Iterator<Item = &NodeMetrics> {
-    answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()?.metrics.as_ref())
+    answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()?.metrics.as_ref().ok())
 }
 
 impl PendingHints {

@@ -121,10 +121,10 @@ impl TopReport {
 
 impl Activity {
     fn new(before: Option<&NodeStats>, now: &NodeStats) -> Result<Activity, String> {
-        let metrics = now.metrics.as_ref().ok_or("its build is too old to report this")?;
+        let metrics = now.metrics.as_ref().map_err(Clone::clone)?;
         // A node that was restarted in between counts from zero.
         let (zero, no_counters) = (NodeMetrics::default(), BTreeMap::new());
-        let before = before.and_then(|stats| Some((stats.metrics.as_ref()?, &stats.status.counters)));
+        let before = before.and_then(|stats| Some((stats.metrics.as_ref().ok()?, &stats.status.counters)));
         let (past, past_counters) =
             before.filter(|(past, _)| past.uptime <= metrics.uptime).unwrap_or((&zero, &no_counters));
         let elapsed = metrics.uptime.saturating_sub(past.uptime);

@@ -112,7 +112,7 @@ mod tests {
         let stats = probe.answer.as_mut().unwrap();
         stats.status.uptime = Duration::from_secs(uptime);
         let absent = unseen.iter().map(|(node, _)| (NodeId(*node), Duration::from_secs(1))).collect();
-        stats.metrics = Some(NodeMetrics { absent, ..NodeMetrics::default() });
+        stats.metrics = Ok(NodeMetrics { absent, ..NodeMetrics::default() });
         let health = |gossip| PeerHealth { gossip, requests: RecentRequests::default() };
         probe.health = unseen.iter().map(|(node, gossip)| (NodeId(*node), health(*gossip))).collect();
     }

@@ -13,7 +13,7 @@ const CLOCK_FAILURE_MS: u64 = 10_000;
 
 pub fn clocks(probes: &[NodeProbe]) -> Vec<Problem> {
     let problem = |NodeStats { status, metrics }: &NodeStats| {
-        let ms = clock_ms(metrics.as_ref()?)?;
+        let ms = clock_ms(metrics.as_ref().ok()?)?;
         let finding = clock_finding(status.name.as_str(), ms);
         let advice = "synchronise it (chrony, or systemd-timesyncd)";
         match ms.unsigned_abs() {
@@ -47,7 +47,7 @@ pub fn disks(probes: &[NodeProbe]) -> Vec<Problem> {
 
 pub fn limits(probes: &[NodeProbe]) -> Vec<Problem> {
     let problem = |NodeStats { status, metrics }: &NodeStats| {
-        let metrics = metrics.as_ref()?;
+        let metrics = metrics.as_ref().ok()?;
         let (accepted, wanted) = (metrics.accepted_connections, metrics.max_connections);
         (accepted < wanted).then(|| {
             Problem::warning(

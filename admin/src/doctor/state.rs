@@ -153,13 +153,13 @@ mod tests {
     fn a_member_that_takes_no_requests_fails_and_a_spare_node_does_not() {
         let with = |status| {
             let mut probes = healthy();
-            probes[1].answer = Ok(NodeStats { status, metrics: None });
+            probes[1].answer = Ok(NodeStats { status, metrics: Err(String::new()) });
             examine(&probes).healthy
         };
         let drained = NodeStatus { counters: [("drained".to_owned(), 1)].into(), ..status(2, NodeStanding::Serving) };
         assert!(!with(drained) && !with(status(2, NodeStanding::Stopping)));
         assert!(with(status(7, NodeStanding::Uninitialised)) && with(status(7, NodeStanding::Left)));
-        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: None };
+        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: Err(String::new()) };
         let alone = [NodeProbe { answer: Ok(new), ..probe(1, metrics()) }];
         assert!(!diagnose(Examination { layout: None, ..examination(&alone) }).healthy, "nothing serves");
     }
@@ -168,7 +168,7 @@ mod tests {
     fn a_member_that_waits_for_a_majority_needs_only_the_others() {
         let mut probes = healthy();
         let waits = status(2, NodeStanding::Excluded("it takes 3 of 5 members".to_owned()));
-        probes[1].answer = Ok(NodeStats { status: waits, metrics: None });
+        probes[1].answer = Ok(NodeStats { status: waits, metrics: Err(String::new()) });
         probes[0].reached.as_mut().unwrap()[0].outcome = Err("another node".to_owned());
         let text = examine(&probes).text();
         assert!(
@@ -183,7 +183,7 @@ mod tests {
         let mut probes: Vec<NodeProbe> = (1..=5).map(|number| probe(number, metrics())).collect();
         for (number, probe) in (1..).zip(&mut probes).take(4) {
             let copy = status(number, NodeStanding::Excluded("this directory is an old copy".to_owned()));
-            probe.answer = Ok(NodeStats { status: copy, metrics: None });
+            probe.answer = Ok(NodeStats { status: copy, metrics: Err(String::new()) });
         }
         let text = examine(&probes).text();
         assert!(text.contains("`starling cluster restore-copies`") && !text.contains("that are down"), "{text}");
@@ -194,7 +194,7 @@ mod tests {
         let mut probes: Vec<NodeProbe> = (1..=5).map(|number| probe(number, metrics())).collect();
         for (number, probe) in (1..).zip(&mut probes).take(3) {
             let copy = status(number, NodeStanding::Excluded("this directory is an old copy".to_owned()));
-            probe.answer = Ok(NodeStats { status: copy, metrics: None });
+            probe.answer = Ok(NodeStats { status: copy, metrics: Err(String::new()) });
         }
         probes[4].answer = Err("connection refused".to_owned());
         let text = examine(&probes).text();
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn no_second_cluster_is_suggested_while_the_members_of_the_first_are_down() {
-        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: None };
+        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: Err(String::new()) };
         let peer = PeerView { cluster: Some(ClusterId(0xc1)), ..peer(2, false) };
         let member = NodeProbe { peer, answer: Err("connection refused".to_owned()), ..probe(2, metrics()) };
         let probes = [NodeProbe { answer: Ok(new), ..probe(1, metrics()) }, member];
@@ -217,7 +217,7 @@ mod tests {
     fn a_new_directory_under_a_known_name_needs_an_operator_or_time() {
         let mut probes = healthy();
         let waits = NodeStanding::Excluded("`n2` may come back".to_owned());
-        probes[1].answer = Ok(NodeStats { status: status(2, waits), metrics: None });
+        probes[1].answer = Ok(NodeStats { status: status(2, waits), metrics: Err(String::new()) });
         probes.extend([4, 5].map(|number| probe(number, NodeMetrics { absent: BTreeMap::new(), ..metrics() })));
         let text = examine(&probes).text();
         assert!(text.contains("if the disk of n2 is lost, `starling node replace-disk n2`"), "{text}");
@@ -240,7 +240,7 @@ mod tests {
         let mut namesake = probe(2, metrics());
         let excluded = NodeStanding::Excluded("another node named `n2` is alive".to_owned());
         let status = NodeStatus { node: NodeId(91), address: "10.0.0.1:7401".to_owned(), ..status(2, excluded) };
-        (namesake.peer.node, namesake.answer) = (NodeId(91), Ok(NodeStats { status, metrics: None }));
+        (namesake.peer.node, namesake.answer) = (NodeId(91), Ok(NodeStats { status, metrics: Err(String::new()) }));
         probes.push(namesake);
         let text = examine(&probes).text();
         assert!(

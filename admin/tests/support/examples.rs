@@ -92,7 +92,7 @@ pub fn metrics() -> NodeMetrics {
 }
 
 pub fn answer(number: u64, metrics: NodeMetrics) -> Answer {
-    Ok(NodeStats { status: status(number, NodeStanding::Serving), metrics: Some(metrics) })
+    Ok(NodeStats { status: status(number, NodeStanding::Serving), metrics: Ok(metrics) })
 }
 
 /// A node with the name of another one, at its own address.

@@ -132,7 +132,7 @@ n2: could not be reached
     fn writes_succeed_while_a_quorum_of_nodes_serves() {
         let just_started = |number| {
             let status = NodeStatus { uptime: Duration::from_secs(1), ..status(number, NodeStanding::Serving) };
-            (peer(number, true), Ok(NodeStats { status, metrics: None }))
+            (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
         };
         let text = seen(Some(layout()), &[just_started(1), just_started(4)]).text();
         let expected = "except those written during the outage; listings fail too, writes succeed. `--r one`";
@@ -144,7 +144,7 @@ n2: could not be reached
         let connected_to = |number: u64, others: &[u64]| {
             let connected = others.iter().copied().map(NodeId).collect();
             let status = NodeStatus { connected, ..status(number, NodeStanding::Serving) };
-            (peer(number, true), Ok(NodeStats { status, metrics: None }))
+            (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
         };
         let text =
             seen(Some(layout()), &[connected_to(1, &[2, 3]), connected_to(2, &[1]), connected_to(3, &[])]).text();
@@ -158,7 +158,7 @@ n2: could not be reached
         let text = |uptime| {
             let uptime = Duration::from_secs(uptime);
             let asked = NodeStatus { uptime, ..status(1, NodeStanding::Serving) };
-            let asked = (peer(1, true), Ok(NodeStats { status: asked, metrics: None }));
+            let asked = (peer(1, true), Ok(NodeStats { status: asked, metrics: Err(String::new()) }));
             seen(Some(layout()), &[asked, (peer(2, false), answer(2, metrics()))]).text()
         };
         assert!(text(60).contains("127.0.0.1:7402  up, unseen "), "{}", text(60));
@@ -196,7 +196,7 @@ n2: could not be reached
         let answers = [
             (peer(1, true), answer(1, NodeMetrics { clock, ..NodeMetrics::default() })),
             (peer(2, true), answer(2, metrics())),
-            (peer(3, true), Ok(NodeStats { status: older, metrics: None })),
+            (peer(3, true), Ok(NodeStats { status: older, metrics: Err(String::new()) })),
         ];
         let text = seen(Some(layout()), &answers).text();
         assert_eq!(text.matches("\nthe clock of n1 is 12.00 s ahead\n").count(), 1, "{text}");
@@ -220,7 +220,7 @@ n2: could not be reached
         let answer = |number, chaos| {
             let counters = NodeConditions { chaos, ..NodeConditions::default() }.counters();
             let status = NodeStatus { counters, ..status(number, NodeStanding::Serving) };
-            (peer(number, true), Ok(NodeStats { status, metrics: None }))
+            (peer(number, true), Ok(NodeStats { status, metrics: Err(String::new()) }))
         };
         let (idle, faulty) = (ChaosMode::NoFaults, ChaosMode::HasFaults);
         let text = seen(Some(layout()), &[answer(1, idle), answer(2, faulty), answer(3, idle)]).text();
@@ -231,7 +231,8 @@ n2: could not be reached
     #[test]
     fn an_open_node_beyond_loopback_is_flagged() {
         let status = protection::tests::status(1, Protection::Exposed, None);
-        let text = seen(Some(layout()), &[(peer(1, true), Ok(NodeStats { status, metrics: None }))]).text();
+        let text =
+            seen(Some(layout()), &[(peer(1, true), Ok(NodeStats { status, metrics: Err(String::new()) }))]).text();
         assert!(text.contains("3 replicas\nprotection: exposed (no TLS, open to the network)\n"), "{text}");
         assert!(text.contains("\nlistening beyond loopback without TLS"), "{text}");
     }
@@ -258,7 +259,7 @@ n2: could not be reached
 
     #[test]
     fn without_a_cluster_the_next_step_is_named() {
-        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: None };
+        let new = NodeStats { status: status(1, NodeStanding::Uninitialised), metrics: Err(String::new()) };
         let text = seen(None, &[(peer(1, true), Ok(new))]).text();
         assert!(text.starts_with("no cluster yet: 1 node seen by n1\n"), "{text}");
         let next = "\nnext: if these nodes are new, `starling cluster init` makes them a cluster.";
@@ -270,7 +271,7 @@ n2: could not be reached
         let mut status = status(1, NodeStanding::Uninitialised);
         status.counters.insert("sees_cluster".to_owned(), 1);
         let view = ClusterView { seen_by: "n1".parse().unwrap(), layout: None, peers: Vec::new() };
-        let answers = [(peer(1, true), Ok(NodeStats { status, metrics: None }))];
+        let answers = [(peer(1, true), Ok(NodeStats { status, metrics: Err(String::new()) }))];
         let text = StatusReport::new(&view, None, &answers).text();
         assert!(!text.contains("cluster init") && text.contains("`starling cluster join NAME`"), "{text}");
     }

@@ -55,7 +55,7 @@ pub mod tests {
             ..NodeMetrics::default()
         };
         let status = starling_proto::control::NodeStatus { counters, ..status(1, NodeStanding::Serving) };
-        Sample { node: "n1".to_owned(), answer: Ok(NodeStats { status, metrics: Some(metrics) }) }
+        Sample { node: "n1".to_owned(), answer: Ok(NodeStats { status, metrics: Ok(metrics) }) }
     }
 
     pub fn report() -> TopReport {
@@ -80,5 +80,12 @@ n2: could not be reached
         let restarted = TopReport::new(&[sample(10, &[(100, 1_000)], 7)], &[sample(1, &[(100, 20)], 5)]);
         assert_eq!(restarted.nodes[0].reads.unwrap().a_second, 20.0);
         assert_eq!(restarted.nodes[0].moved_a_second, Some(5.0));
+    }
+
+    #[test]
+    fn a_failed_call_for_metrics_is_reported_with_its_reason() {
+        let stats = NodeStats { status: status(1, NodeStanding::Serving), metrics: Err("timed out".to_owned()) };
+        let report = TopReport::new(&[], &[Sample { node: "n1".to_owned(), answer: Ok(stats) }]);
+        assert_eq!(report.nodes[0].reason.as_deref(), Some("timed out"));
     }
 }
