@@ -7,7 +7,7 @@ use serde::Serialize;
 use starling_core::access::{self, Accounts, RoleAccount, TokenAccount, UserAccount};
 use starling_proto::access::{AccessReply, NewToken, OidcLogin, WhoamiReply};
 
-use crate::declaration::{Declaration, Declared, Permission, Topic};
+use crate::declaration::{Declaration, Declared, Right, Topic};
 use crate::units::moment;
 
 const USER_NAME: &str = "^[A-Za-z0-9._@+|-]{1,128}$";
@@ -134,22 +134,22 @@ impl std::fmt::Debug for CreatedToken {
 
 impl Declared for WhoamiReport {
     const DECLARATION: Declaration =
-        Declaration::new("whoami", "Show the login and its rights", Topic::Access, Permission::Login).command("whoami");
+        Declaration::new("whoami", "Show the login and its rights", Topic::Access, Right::Login).command("whoami");
 }
 
 impl Declared for UsersReport {
     const DECLARATION: Declaration =
-        Declaration::new("users", "List the users", Topic::Access, Permission::Admin).command("user list");
+        Declaration::new("users", "List the users", Topic::Access, Right::Admin).command("user list");
 }
 
 impl Declared for RolesReport {
     const DECLARATION: Declaration =
-        Declaration::new("roles", "List the roles", Topic::Access, Permission::Admin).command("role list");
+        Declaration::new("roles", "List the roles", Topic::Access, Right::Admin).command("role list");
 }
 
 impl Declared for TokensReport {
     const DECLARATION: Declaration =
-        Declaration::new("tokens", "List the tokens", Topic::Access, Permission::Admin).command("token list");
+        Declaration::new("tokens", "List the tokens", Topic::Access, Right::Admin).command("token list");
 }
 
 impl WhoamiReport {

@@ -9,7 +9,7 @@ use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::settings::{Registers, Settings};
 
-use crate::declaration::{Declaration, Declared, Parameters, Permission, Topic};
+use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
 use crate::units::moment;
 
@@ -61,13 +61,13 @@ pub struct BucketSetting {
 
 impl Declared for BucketsReport {
     const DECLARATION: Declaration =
-        Declaration::new("buckets", "List the rules and settings of buckets", Topic::Buckets, Permission::Login)
+        Declaration::new("buckets", "List the rules and settings of buckets", Topic::Buckets, Right::Login)
             .command("bucket list");
 }
 
 impl Declared for BucketReport {
     const DECLARATION: Declaration =
-        Declaration::new("buckets", "Show the rules and settings of a bucket", Topic::Buckets, Permission::See)
+        Declaration::new("buckets", "Show the rules and settings of a bucket", Topic::Buckets, Right::See)
             .parameters(Parameters::Bucket)
             .command("bucket show");
 }

@@ -55,7 +55,7 @@ pub struct Declaration {
     /// The command that prints the report, without `starling`.
     pub command: Option<&'static str>,
     pub topic: Topic,
-    pub permission: Permission,
+    pub right: Right,
     pub parameters: Parameters,
 }
 
@@ -69,18 +69,23 @@ pub enum Topic {
     Access,
 }
 
-/// The permission that an HTTP request for the report needs. In the native protocol, each node checks the calls that it
-/// gets.
+/// The permission that an HTTP route requires, for reports and for all other routes. Bucket permissions apply to the bucket
+/// in the URL. In the native protocol, each node checks the calls that it gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Permission {
-    /// Any user. The report shows only what the user's permissions cover.
+pub enum Right {
+    /// No authentication is needed, and the handler does not learn who the caller is.
+    Public,
+    /// Any authenticated user. The handler filters its response by the user's permissions.
     Login,
-    /// Any permission on the bucket, or `metrics`.
-    See,
-    /// `read` on the bucket.
     Read,
+    Write,
+    List,
+    /// Any permission on the bucket, or the `metrics` permission.
+    See,
+    Settings,
     Metrics,
+    Operate,
     Admin,
 }
 
@@ -118,13 +123,13 @@ pub struct Entry {
 }
 
 impl Declaration {
-    pub const fn new(name: &'static str, summary: &'static str, topic: Topic, permission: Permission) -> Declaration {
-        Declaration { name, summary, command: None, topic, permission, parameters: Parameters::None }
+    pub const fn new(name: &'static str, summary: &'static str, topic: Topic, right: Right) -> Declaration {
+        Declaration { name, summary, command: None, topic, right, parameters: Parameters::None }
     }
 
     /// A report about the cluster, for users with the permission `metrics`.
     pub const fn of_cluster(name: &'static str, summary: &'static str) -> Declaration {
-        Declaration::new(name, summary, Topic::Cluster, Permission::Metrics)
+        Declaration::new(name, summary, Topic::Cluster, Right::Metrics)
     }
 
     pub const fn command(self, command: &'static str) -> Declaration {

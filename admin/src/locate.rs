@@ -10,7 +10,7 @@ use starling_core::name::ObjectKey;
 use starling_proto::data::{Location, ReplicaContent};
 
 use crate::blob::Blob;
-use crate::declaration::{Declaration, Declared, Parameters, Permission, Topic};
+use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
 
 #[derive(Serialize, JsonSchema)]
@@ -68,7 +68,7 @@ pub struct ClockEntry {
 
 impl Declared for LocateReport {
     const DECLARATION: Declaration =
-        Declaration::new("locate", "Show what each replica of a key holds", Topic::Cluster, Permission::Read)
+        Declaration::new("locate", "Show what each replica of a key holds", Topic::Cluster, Right::Read)
             .parameters(Parameters::Key)
             .command("locate");
 }

@@ -12,6 +12,7 @@ use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri};
+use starling_admin::declaration::Right;
 use starling_core::access::Need;
 
 use crate::config::TlsMode;
@@ -20,24 +21,6 @@ use crate::http::target::bucket_of;
 use crate::http::transport::Peer;
 use crate::http::{Answer, Api};
 use crate::support::security::Caller;
-
-/// The permission that a route requires. Bucket permissions apply to the bucket in the URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Right {
-    /// No authentication is needed. The handler gets no [`Authorized`].
-    Public,
-    /// Any authenticated user. The handler filters its response by the user's permissions.
-    Login,
-    Read,
-    Write,
-    List,
-    /// Any permission on the bucket, or the `metrics` permission.
-    See,
-    Settings,
-    Metrics,
-    Operate,
-    Admin,
-}
 
 /// A caller who has the permission that the route requires. Handlers get it as a request extension.
 #[derive(Clone)]

@@ -60,7 +60,7 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
         "tags": [declaration.topic],
         "summary": declaration.summary,
         "parameters": parameters,
-        "x-right": declaration.permission,
+        "x-right": declaration.right,
         "responses": responses,
     })
 }

@@ -9,7 +9,6 @@ use axum::Extension;
 use axum::extract::State;
 use hyper::Uri;
 use starling_admin::bucket::{BucketReport, BucketsReport};
-use starling_admin::declaration::Permission;
 use starling_admin::names::Names;
 use starling_admin::ring::{RingReport, RingsReport};
 use starling_admin::shared::{SharedReport, Unavailable};
@@ -18,21 +17,9 @@ use starling_client::ClientError;
 use starling_core::ring::Ring;
 
 use crate::http::error::HttpError;
-use crate::http::guard::{Authorized, Right};
+use crate::http::guard::Authorized;
 use crate::http::target::bucket_of;
 use crate::http::{Answer, Api, JSON, json, response};
-
-impl From<Permission> for Right {
-    fn from(permission: Permission) -> Right {
-        match permission {
-            Permission::Login => Right::Login,
-            Permission::See => Right::See,
-            Permission::Read => Right::Read,
-            Permission::Metrics => Right::Metrics,
-            Permission::Admin => Right::Admin,
-        }
-    }
-}
 
 pub async fn surveyed(report: Arc<dyn SharedReport>, api: Arc<Api>, who: Authorized) -> Answer {
     let rights = api.node.security.rights(&who.caller);

@@ -11,13 +11,15 @@ use serde_json::json;
 use starling_admin::access::{RolesReport, TokensReport, UsersReport, WhoamiReport};
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::catalog;
+use starling_admin::declaration::Right::{
+    self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write,
+};
 use starling_admin::declaration::{Declared, Entry};
 use starling_admin::locate::LocateReport;
 use starling_admin::ring::RingsReport;
 use starling_admin::shared::SharedReport;
 
 use crate::http::error::HttpError;
-use crate::http::guard::Right::{self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write};
 use crate::http::guard::{Authorized, Resource, Routes};
 use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
@@ -54,7 +56,7 @@ fn routes() -> Routes {
 impl Routes {
     /// Adds a report that has a handler of its own, with the path and the permission of its declaration.
     fn report<R: Declared, T: 'static>(self, handler: impl Handler<T, Arc<Api>>) -> Routes {
-        self.route(&R::DECLARATION.path(), get(R::DECLARATION.permission.into(), handler))
+        self.route(&R::DECLARATION.path(), get(R::DECLARATION.right, handler))
     }
 }
 
@@ -63,7 +65,7 @@ fn with_surveyed_report(routes: Routes, Entry { declaration, serve, .. }: Entry)
     let report: Arc<dyn SharedReport> = serve().into();
     let handler =
         move |State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>| reports::surveyed(report, api, who);
-    routes.route(&declaration.path(), get(declaration.permission.into(), handler))
+    routes.route(&declaration.path(), get(declaration.right, handler))
 }
 
 fn with_accounts(routes: Routes) -> Routes {
