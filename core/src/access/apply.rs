@@ -70,6 +70,7 @@ impl Access {
     fn set_role(&mut self, name: RoleName, grants: BTreeSet<Permission>, id: ChangeId) -> Outcome {
         require(built_in_grants(&name).is_none(), InvalidChange::BuiltInRole(name.clone()))?;
         require(grants.len() <= MAX_GRANTS_OF_ROLE, InvalidChange::TooManyGrants)?;
+        grants.iter().try_for_each(Permission::check_known)?;
         if let Some(role) = self.roles.get_mut(&name) {
             role.grants.write(grants, id);
             return Ok(());

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Permission, TokenId, TokenRecord};
+use super::{InvalidGrant, Permission, TokenId, TokenRecord};
 use crate::name::{RoleName, UserName};
 use crate::secret::Secret;
 
@@ -91,6 +91,8 @@ pub enum InvalidChange {
     TooManyTokens,
     #[error("a token's label has at most {MAX_TOKEN_LABEL_BYTES} bytes, and no control characters")]
     Label,
+    #[error(transparent)]
+    UnknownPermission(#[from] InvalidGrant),
 }
 
 impl InvalidChange {

@@ -26,7 +26,7 @@ mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 pub use self::accounts::{Accounts, RoleAccount, TokenAccount, UserAccount};
 pub use self::change::{
@@ -66,7 +66,15 @@ type HeldRoles = BTreeMap<RoleName, Incarnation>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Role {
+    #[serde(deserialize_with = "known_grants")]
     grants: Register<BTreeSet<Permission>>,
+}
+
+/// A node cannot enforce a permission that its build lacks, so it refuses a file or a peer's copy that contains one.
+fn known_grants<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Register<BTreeSet<Permission>>, D::Error> {
+    let grants = Register::<BTreeSet<Permission>>::deserialize(deserializer)?;
+    grants.values().flatten().try_for_each(Permission::check_known).map_err(de::Error::custom)?;
+    Ok(grants)
 }
 
 impl Access {

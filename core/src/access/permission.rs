@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::name::BucketName;
 
 /// One permission. It is stored and sent as text, such as `read:carts`, `write:shop-*` or `metrics`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(into = "String")]
 #[non_exhaustive]
 pub enum Permission {
     Read(BucketPattern),
@@ -26,6 +26,9 @@ pub enum Permission {
     Operate,
     /// Allows managing users, roles, tokens and keys. Includes every other permission.
     Admin,
+    /// The text of a permission that only a later build has. It allows nothing. A client can get it in a node's answer, but
+    /// parsing never returns it, and a node keeps it out of its roles.
+    Unknown(String),
 }
 
 /// The buckets to which a permission applies.
@@ -44,6 +47,11 @@ pub struct BucketPattern {
 pub struct InvalidGrant(pub(crate) String);
 
 impl Permission {
+    /// Fails for [`Permission::Unknown`].
+    pub(super) fn check_known(&self) -> Result<(), InvalidGrant> {
+        if let Permission::Unknown(text) = self { Err(InvalidGrant(text.clone())) } else { Ok(()) }
+    }
+
     /// Whether this permission allows everything that `other` allows.
     pub fn includes(&self, other: &Permission) -> bool {
         match (self, other) {
@@ -105,11 +113,14 @@ impl FromStr for Permission {
     }
 }
 
-impl TryFrom<String> for Permission {
-    type Error = InvalidGrant;
-
-    fn try_from(text: String) -> Result<Permission, InvalidGrant> {
-        text.parse()
+impl<'de> Deserialize<'de> for Permission {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Permission, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        // An unknown permission reaches terminals and the audit log.
+        if text.chars().any(char::is_control) {
+            return Err(de::Error::custom("a permission contains a control character"));
+        }
+        Ok(text.parse().unwrap_or(Permission::Unknown(text)))
     }
 }
 
@@ -129,6 +140,7 @@ impl fmt::Display for Permission {
             Permission::Metrics => f.write_str("metrics"),
             Permission::Operate => f.write_str("operate"),
             Permission::Admin => f.write_str("admin"),
+            Permission::Unknown(text) => f.write_str(text),
         }
     }
 }

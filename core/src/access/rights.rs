@@ -66,6 +66,7 @@ impl Rights {
             | Permission::List(buckets)
             | Permission::Settings(buckets) => buckets.matches(bucket),
             Permission::Metrics | Permission::Operate | Permission::Admin => true,
+            Permission::Unknown(_) => false,
         })
     }
 

@@ -1,13 +1,13 @@
 //! What permissions allow, and what a caller gets to see.
 
-use starling_core::access::{Access, Need, Permission, Rights};
+use starling_core::access::{Access, AccessChange, Need, Permission, Rights};
 use starling_core::codec;
 use starling_core::ids::DirectoryId;
 use starling_core::layout::{BucketRules, Layout, NextLayout};
 use starling_core::name::{BucketName, MAX_USER_BYTES, UserName};
 use starling_core::settings::{Changes, Settings};
 
-use super::{NOW, add_user, after, name, set, shop};
+use super::{NOW, add_user, after, name, set, shop, try_at};
 use crate::support::rings::ring_of;
 
 /// A letter for each need that is allowed: log in, read, write, list, settings, metrics, operate, admin.
@@ -56,6 +56,28 @@ fn a_user_has_the_rights_of_all_its_roles_and_a_stranger_has_none() {
     assert_eq!(access.rights_of(&UserName::root()), Some(Rights::all()));
     assert_eq!(access.rights_of(&name("Root")), None);
     assert_eq!(allowed(&Rights::default(), "carts"), "");
+}
+
+#[test]
+fn a_permission_of_a_later_build_is_shown_and_allows_nothing() {
+    let decode = |text: &str| codec::decode::<Permission>(&codec::encode(&text), 100, "a permission");
+    let later = decode("watch:carts").unwrap();
+    assert_eq!((later.to_string(), later.clone().view()), ("watch:carts".to_owned(), None));
+    let rights = Rights::of_user([later]);
+    assert_eq!(allowed(&rights, "carts"), allowed(&Rights::of_user([]), "carts"));
+    assert!(!rights.sees(&name("carts")));
+    assert!(decode("watch\n").is_err());
+}
+
+#[test]
+fn a_node_keeps_an_unknown_permission_out_of_its_roles() {
+    let grants = [Permission::Unknown("watch:carts".to_owned())].into();
+    let refused = try_at(&mut shop(), AccessChange::SetRole { role: name("shop"), grants }, NOW).unwrap_err();
+    assert!(refused.to_string().starts_with("`watch:carts` is not a grant"), "{refused}");
+
+    let stored = serde_json::to_string(&shop()).unwrap();
+    assert!(serde_json::from_str::<Access>(&stored).is_ok());
+    assert!(serde_json::from_str::<Access>(&stored.replace("write:", "watch:")).is_err());
 }
 
 #[test]
