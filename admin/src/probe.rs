@@ -55,8 +55,11 @@ pub async fn ask_moves(peers: &[PeerView]) -> Vec<PeerMoves> {
 pub async fn ask_moves_and_denials(peers: &[PeerView]) -> (Vec<PeerMoves>, BTreeMap<String, String>) {
     let ask = async |peer: &PeerView| {
         let control = connect(&peer.address).await?;
-        let (status, transfers) = futures::try_join!(control.status(STATUS_LIMIT), control.transfers(STATUS_LIMIT))?;
-        let rebuild = control.rebuild_progress(STATUS_LIMIT).await.unwrap_or_default();
+        let (status, transfers, rebuild) = futures::try_join!(
+            control.status(STATUS_LIMIT),
+            control.transfers(STATUS_LIMIT),
+            control.rebuild_progress(STATUS_LIMIT)
+        )?;
         Ok::<_, ClientError>(NodeMoves { status, transfers, rebuild })
     };
     let (mut all, mut denials) = (Vec::new(), BTreeMap::new());

@@ -35,13 +35,6 @@ const REPLACE_DISK_AFTER: &str = "--replace-disk-after";
 
 const HTTP_LISTEN: &str = "--http-listen";
 
-/// The `--help` text of the binary, which shows the flags that it knows. `STARLING_NODE_BIN` may name an older build,
-/// which would refuse to start with an unknown flag.
-fn help_of(binary: &Path) -> String {
-    let help = Command::new(binary).arg("--help").stderr(Stdio::null()).output();
-    help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default()
-}
-
 impl Launch {
     /// Makes the path absolute, because later commands may run in another directory.
     pub(crate) fn with_absolute_binary(self) -> Launch {
@@ -91,13 +84,11 @@ impl Start<'_> {
         if !launch.args.iter().any(|arg| arg == "--seeds") {
             command.args(["--seeds", &self.seeds]);
         }
-        // Pass these flags even to a build that does not know them: such a build must fail instead of running without
         // TLS.
         if let Some(dir) = &self.certs_dir {
             command.args(["--tls", "require", "--certs-dir"]).arg(dir);
         }
-        let help = help_of(self.binary);
-        let is_ours_to_set = |flag: &str| help.contains(flag) && !launch.args.iter().any(|arg| arg.starts_with(flag));
+        let is_ours_to_set = |flag: &str| !launch.args.iter().any(|arg| arg.starts_with(flag));
         // Replace a wiped disk at once. In a local cluster, no stranger can start a node under the name of a member.
         if is_ours_to_set(REPLACE_DISK_AFTER) {
             command.args([REPLACE_DISK_AFTER, "0s"]);

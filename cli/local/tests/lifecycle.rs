@@ -58,11 +58,13 @@ fn a_node_is_started_with_its_name_zone_address_and_all_seeds() {
     let ready = wait_ready(&cluster, 2);
     let (data, addresses) = (cluster.view().data_dir(2).unwrap(), cluster.view().addresses());
     let expected = format!(
-        "ready: --name n2 --zone z2 --data-dir {} --listen {} --seeds {},{}",
+        "ready: --name n2 --zone z2 --data-dir {} --listen {} --seeds {},{} --replace-disk-after 0s --http-listen {}:{}",
         data.display(),
         addresses[1],
         addresses[0],
-        addresses[1]
+        addresses[1],
+        addresses[1].ip(),
+        addresses[1].port() + starling_local::HTTP_PORT_OFFSET
     );
     assert_eq!(ready, expected);
     assert!(data.is_dir());

@@ -20,7 +20,7 @@ while [ $# -gt 0 ]; do
     case "$1" in
         --name) name=$2; shift 2 ;;
         --data-dir) data=$2; shift 2 ;;
-        --zone | --listen | --seeds) shift 2 ;;
+        --zone | --listen | --seeds | --replace-disk-after | --http-listen) shift 2 ;;
         --deaf) deaf=yes; shift ;;
         --fail) echo "$name: no such option" >&2; exit 3 ;;
         *) echo "what is $1?" >&2; exit 2 ;;
