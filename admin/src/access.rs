@@ -39,7 +39,7 @@ pub struct WhoamiReport {
 pub struct Oidc {
     /// The issuer's name for the user, before any mapping (docs/guide/openid-connect.md).
     pub subject: String,
-    /// For roles in the JWT that grant nothing: the reason.
+    /// One warning for each role in the JWT that grants no permission, and one if the roles claim is missing.
     pub warnings: Vec<String>,
 }
 

@@ -137,7 +137,7 @@ faults! {
     LostDotMeansCopy = "lost-dot-means-copy",
     /// R2: a replica continues a history after its disk has refused a write that was already sent.
     ContinueAfterRefusal = "continue-after-refusal",
-    /// R3: a node counts a peer as a witness of its restart, although a full disk has kept that peer from recording it.
+    /// R3: a restarted node assumes that a peer has recorded the restart, although the peer's disk was full.
     CountUnrecordedRun = "count-unrecorded-run",
 }
 

@@ -27,7 +27,7 @@ fn batch_with_small_quota(fences: &GcFences) -> BatchContext<'_> {
     BatchContext { hints: HintQuota { held: BTreeMap::new(), limit: 1 }, ..batch(MINTER, fences) }
 }
 
-/// Sends this node a new key in place of the primary with the smallest id.
+/// Stores a new key on this node, which acts as the fallback for the primary with the smallest id.
 fn stand_in(batch: &mut BatchContext, owners: Ownership) -> Result<Replica, Rejected> {
     let role = Role::Fallback { stands_in_for: *owners.confirmers.first().unwrap() };
     let mut replica = Replica::missing(owners, None);

@@ -199,7 +199,7 @@ impl Shared {
     }
 
     pub fn retire(&self, reason: &str) {
-        // Every peer reports an old copy, again and again. Only the first report counts.
+        // Peers report repeatedly that this directory is an old copy. Keep only the first reason.
         if matches!(*self.health.borrow(), Health::Retired { .. }) {
             return;
         }

@@ -103,8 +103,8 @@ impl Session {
     pub fn prove(&mut self, challenge: u64, counter: u64, time: WallTime, now: WallTime) {
         let is_answered = |open: &mut OpenChallenges| open.is_current(now) && challenge >= open.first_counter;
         if let Some(open) = self.open_challenges.take_if(is_answered) {
-            // Measure from when the challenge was sent, not from now. An attacker who delays the proof then cannot make
-            // later datagrams look younger.
+            // Measure from when the challenge was sent, not from now. Otherwise an attacker could delay the proof to
+            // make later datagrams look younger.
             self.offset = Some(difference(time, open.first_sent));
             self.window.raise_floor(counter);
         }

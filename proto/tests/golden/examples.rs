@@ -1,4 +1,4 @@
-//! Examples that several services send.
+//! Sample values that the golden tests of several services share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -31,7 +31,7 @@ impl Table {
         self.one_way(name, example);
     }
 
-    /// Adds an example that decodes to something else.
+    /// Adds an example without checking that decoding returns the same value.
     pub fn one_way<T: Serialize>(&mut self, name: &str, example: &T) {
         writeln!(self.text, "{name:<20} {}", hex(&codec::encode(example))).expect("writing to a string cannot fail");
     }

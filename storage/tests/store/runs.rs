@@ -156,7 +156,7 @@ fn closing_applies_queued_changes_and_refuses_new_ones(machine: &dyn Machine) {
     let queued = queue(store.coordinate(EPOCH, key.clone(), put(1, "a"), None));
     std::thread::scope(|scope| {
         let closing = scope.spawn(|| store.close());
-        // Until the queues are closed, requests are queued and dropped, or refused because a queue is full.
+        // Retry until the store refuses with `Stopping`. Earlier attempts are never awaited, or find the queue full.
         let stopping = Poll::Ready(Err(StoreError::Refused(Refusal::Stopping)));
         while poll(pin!(store.coordinate(EPOCH, other.clone(), put(2, "too late"), None))) != stopping {
             std::thread::yield_now();

@@ -21,7 +21,8 @@ const MAX_DATAGRAMS: usize = 256;
 /// The first retransmission timeout of TCP: RFC 6298 says one second, but Linux starts lower.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_RETRANSMISSION_TIMEOUT: Duration = Duration::from_secs(4);
-/// A host counts as active for this long after it sends or receives: longer than most disk syncs take.
+/// After a host sends or receives, the simulator runs it on every tick for this long. Idle hosts skip ticks. Most disk
+/// syncs finish within this time.
 const ACTIVE_FOR: Duration = Duration::from_millis(5);
 /// TCP gives up a silenced connection after this time (`proto/src/network.rs` sets it).
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
