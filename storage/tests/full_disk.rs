@@ -78,7 +78,8 @@ fn a_store_with_a_small_reserve_keeps_room_for_compactions_and_deletes() {
         assert_eq!(refused, FULL, "after {written} writes");
         written > 1_000
     });
-    assert!(store.disk_space().reserve() > 8 * MIB);
+    // The reserve covers only what a running compaction has yet to write, so it dips just before a compaction ends.
+    wait_until("the reserve exceeds the configured one", || store.disk_space().reserve() > 8 * MIB);
     for n in 0..written {
         // A compaction can use up the free space for a moment.
         wait_until("a delete is taken", || delete(&store, n) != FULL);
