@@ -29,7 +29,7 @@
 //!
 //! # Stability
 //!
-//! Programs keep compiling with later releases of this crate. Of the re-exports [`core`](crate::core) and [`proto`], this promise
+//! Programs keep compiling with later releases of this crate. Of the re-exports `core` and `proto`, this promise
 //! covers only:
 //!
 //! - the types that the signatures of this crate name,

@@ -24,7 +24,7 @@ const HELLO: Format = Format { magic: b"STARLING", max_bytes: MAX_HELLO_BYTES, w
 /// Longest body of a hello. An acceptor reads no more than this before it knows the dialer.
 pub const MAX_HELLO_BYTES: usize = 4096;
 
-/// The protocol versions of this build. Version 1 is in [`compat`](crate::compat).
+/// The protocol versions of this build. Version 1 is in [`compat`].
 pub const PROTOCOLS: ProtocolRange = ProtocolRange { oldest: compat::PROTOCOL, newest: 2 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The diagnosis of a cluster, for `starling doctor`, `/v1/doctor` and the dashboard.
 //!
-//! `probe.rs` asks each node. [`diagnose`] then runs the checks on the answers, without any connection. Each subject
+//! `probe.rs` asks each node. `diagnose` then runs the checks on the answers, without any connection. Each subject
 //! has its own file.
 
 #[cfg(test)]

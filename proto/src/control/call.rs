@@ -1,4 +1,4 @@
-//! Every call of the control service. Each declaration makes a function that returns the [`Call`](super::Call), and a method
+//! Every call of the control service. Each declaration makes a function that returns the [`Call`], and a method
 //! of [`ControlService`], which the node implements.
 //!
 //! ```text
