@@ -13,7 +13,7 @@ use crate::port_holder::{PortHolder, find_port_holder};
 /// The range of automatically chosen ports. It lies below Linux's ephemeral ports (32768 and up), so an outgoing
 /// connection cannot take the port of a node that is down.
 const FREE_RANGE: Range<u16> = 20_000..32_000;
-/// The loopback address for port reservations. By convention, whoever binds a UDP port here has reserved the same port
+/// The loopback address for port reservations. By convention, a process that binds a UDP port here has reserved the same port
 /// on 127.0.0.1. No node listens on this address, so a reservation blocks no node, and the kernel releases it when the
 /// process ends.
 const RESERVATIONS: Ipv4Addr = Ipv4Addr::new(127, 83, 84, 82);

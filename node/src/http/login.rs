@@ -1,4 +1,4 @@
-//! Authenticates requests. Every request is authenticated anew, so a revocation also affects open connections.
+//! Authenticates each request separately, so a revocation also affects open connections.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

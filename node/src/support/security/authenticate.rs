@@ -147,7 +147,7 @@ fn by_certificate(certified: Option<&Certified>, now: WallTime) -> Result<Identi
     Ok(match subject {
         Subject::Node(name) => Identity::Node(Some(name)),
         Subject::AnyNode => Identity::Node(None),
-        // Check the expiry again, because an HTTP request logs in anew, possibly long after the handshake.
+        // Check the expiry again, because each HTTP request is authenticated, possibly long after the handshake.
         Subject::User(_) if expires <= now => return Err(unauthenticated("the certificate has expired: renew it")),
         Subject::User(name) => {
             Identity::User { name: Principal::User(name), credential: Credential::Certificate, expires: Some(expires) }
