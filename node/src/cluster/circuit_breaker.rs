@@ -4,8 +4,10 @@
 //! The breaker opens after [`FAILURES`] unanswered calls in a row. While it is open, fallbacks replace the peer at
 //! once, and one call in each [`PROBE_INTERVAL`] tests the peer. The first answer closes the breaker.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::runtime::lock;
 
 const FAILURES: u32 = 8;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,12 +25,12 @@ struct State {
 
 impl CircuitBreaker {
     pub fn is_open(&self) -> bool {
-        self.state().failures >= FAILURES
+        lock(&self.0).failures >= FAILURES
     }
 
     /// Whether a call may be made now.
     pub fn admits(&self, now: Instant) -> bool {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let is_probe_due = state.probed.is_none_or(|probed| now.saturating_duration_since(probed) >= PROBE_INTERVAL);
         match (state.failures >= FAILURES, is_probe_due) {
             (false, _) => true,
@@ -42,18 +44,14 @@ impl CircuitBreaker {
 
     /// Any answer counts, even a refusal.
     pub fn note_answer(&self) {
-        *self.state() = State::default();
+        *lock(&self.0) = State::default();
     }
 
     /// Returns whether this failure has opened the breaker.
     pub fn note_silence(&self) -> bool {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.failures = state.failures.saturating_add(1);
         state.failures == FAILURES
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,12 +2,13 @@
 //! node after 15 minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::ids::NodeId;
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 
 #[derive(Debug, Default)]
 pub struct DownSince(Mutex<Seen>);
@@ -23,7 +24,7 @@ struct Seen {
 impl DownSince {
     /// Updates the records. `members` lists all other members, and whether each is up now.
     fn update(&self, members: impl Iterator<Item = (NodeId, bool)>, now: Instant) {
-        let mut seen = self.seen();
+        let mut seen = lock(&self.0);
         let before = std::mem::take(&mut *seen);
         for (member, is_up) in members {
             if is_up || before.up.contains(&member) {
@@ -37,17 +38,13 @@ impl DownSince {
 
     /// Whether a member was up at some time since the start of this node.
     pub fn was_seen(&self, member: NodeId) -> bool {
-        self.seen().up.contains(&member)
+        lock(&self.0).up.contains(&member)
     }
 
     /// For each member that is down: how long it has been down.
     pub fn durations(&self, now: Instant) -> BTreeMap<NodeId, Duration> {
         let down = |(node, since): (&NodeId, &Instant)| (*node, now.saturating_duration_since(*since));
-        self.seen().down.iter().map(down).collect()
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).down.iter().map(down).collect()
     }
 }
 

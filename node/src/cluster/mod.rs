@@ -22,7 +22,7 @@ pub mod standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -42,6 +42,7 @@ use crate::cluster::link::wall_at_start;
 use crate::cluster::links::Links;
 use crate::config::{Config, TlsMode};
 use crate::local_store::LocalStore;
+use crate::runtime::lock;
 use crate::runtime::tasks::Tasks;
 
 pub struct Cluster {
@@ -235,7 +236,7 @@ impl Cluster {
 
     /// Notes that a peer has recorded this run, and returns how many peers have done so.
     fn count_run_recorded(&self, by: NodeId) -> usize {
-        let mut recorded_by = self.run_recorded_by.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded_by = lock(&self.run_recorded_by);
         recorded_by.insert(by);
         recorded_by.len()
     }

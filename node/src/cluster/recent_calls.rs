@@ -3,10 +3,12 @@
 //!
 //! The counts belong to one run of the peer. A restart leaves calls unanswered, which says nothing about the new run.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_proto::control::RecentRequests;
+
+use crate::runtime::lock;
 
 /// The counts cover the last [`SLOTS`] periods of this length, so up to a minute.
 const SLOT: Duration = Duration::from_secs(10);
@@ -52,24 +54,24 @@ impl Default for RecentCalls {
 impl RecentCalls {
     /// Forgets the calls to other runs of the peer.
     pub fn begin_run(&self, run: u64) {
-        let mut counts = self.counts();
+        let mut counts = lock(&self.counts);
         if counts.run != run {
             *counts = Counts { run, ..Counts::default() };
         }
     }
 
     pub fn begin_call(&self) -> CallInFlight<'_> {
-        CallInFlight { calls: self, run: self.counts().run, begun: Instant::now(), is_served: None }
+        CallInFlight { calls: self, run: lock(&self.counts).run, begun: Instant::now(), is_served: None }
     }
 
     pub fn count(&self, now: Instant) -> RecentRequests {
-        let (newest, counts) = (self.slot_at(now), self.counts());
+        let (newest, counts) = (self.slot_at(now), lock(&self.counts));
         let recent = counts.slots.iter().filter(|slot| slot.number + SLOTS > newest);
         recent.map(|slot| slot.requests).sum()
     }
 
     fn note(&self, run: u64, is_served: bool, now: Instant) {
-        let (number, mut counts) = (self.slot_at(now), self.counts());
+        let (number, mut counts) = (self.slot_at(now), lock(&self.counts));
         if counts.run != run {
             return;
         }
@@ -84,10 +86,6 @@ impl RecentCalls {
     fn slot_at(&self, now: Instant) -> usize {
         let slots = now.saturating_duration_since(self.begun).as_secs() / SLOT.as_secs();
         usize::try_from(slots).unwrap_or(usize::MAX - SLOTS)
-    }
-
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,7 +9,7 @@
 //! reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LocalStore;
+use crate::runtime::lock;
 
 /// The target duration of a whole batch.
 const BATCH_TIME: Duration = Duration::from_micros(500);
@@ -104,10 +105,6 @@ async fn answer(store: LocalStore, batch: Arc<Batch>) {
         // The caller may have gone.
         drop(reply.send(found));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

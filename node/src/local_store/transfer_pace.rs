@@ -3,11 +3,13 @@
 //!
 //! The rate drops while requests wait for this node's disk ([`starling_core::pacing`]).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::pacing::{LocalWork, Pacing};
 use tokio::sync::Mutex as AsyncMutex;
+
+use crate::runtime::lock;
 
 /// The longest delay of a peer's page request while client requests have priority.
 const MAX_PAGE_DELAY: Duration = Duration::from_secs(1);
@@ -29,7 +31,7 @@ impl TransferPace {
     pub async fn wait_for(&self, bytes: usize) {
         let mut next = self.next.lock().await;
         tokio::time::sleep_until((*next).into()).await;
-        let rate = self.pacing().rate(self.began.elapsed());
+        let rate = lock(&self.pacing).rate(self.began.elapsed());
         *next = Instant::now().max(*next) + Duration::from_secs_f64(bytes as f64 / rate);
     }
 
@@ -43,17 +45,12 @@ impl TransferPace {
 
     /// Records how long the disk took for a request.
     pub fn note_request(&self, part: LocalWork, began: Instant) {
-        self.pacing().note(part, began.elapsed());
+        lock(&self.pacing).note(part, began.elapsed());
     }
 
     fn reduced_rate(&self) -> Option<f64> {
-        let mut pacing = self.pacing();
+        let mut pacing = lock(&self.pacing);
         let rate = pacing.rate(self.began.elapsed());
         pacing.gives_way().then_some(rate)
-    }
-
-    fn pacing(&self) -> MutexGuard<'_, Pacing> {
-        // Poisoning is harmless here, because a panic cannot leave the state half-changed.
-        self.pacing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

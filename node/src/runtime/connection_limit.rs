@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
+
+use crate::runtime::lock;
 
 /// A client connection can be evicted after it has been idle for this time, or for twice the request timeout if that is
 /// longer. The client reconnects when it needs to.
@@ -55,7 +57,7 @@ impl ConnectionLimit {
     /// Takes a slot, and evicts an idle connection if necessary. Returns `None` if the limit is reached and no
     /// connection is idle.
     pub fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
-        let (mut open, now) = (self.open(), Instant::now());
+        let (mut open, now) = (lock(&self.open), Instant::now());
         if open.by_number.len() >= self.max {
             let is_idle =
                 |connection: &Connection| now.saturating_duration_since(connection.last_active) >= self.min_idle;
@@ -82,18 +84,13 @@ impl ConnectionLimit {
     /// The number of open connections.
     #[cfg(feature = "http")]
     pub fn count(&self) -> usize {
-        self.open().by_number.len()
-    }
-
-    fn open(&self) -> MutexGuard<'_, Open> {
-        // Poisoning is harmless here, because a panic cannot leave the state half-changed.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open).by_number.len()
     }
 }
 
 impl ConnectionSlot {
     pub fn note_activity(&self) {
-        if let Some(connection) = self.limit.open().by_number.get_mut(&self.number) {
+        if let Some(connection) = lock(&self.limit.open).by_number.get_mut(&self.number) {
             connection.last_active = Instant::now();
         }
     }
@@ -101,7 +98,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.limit.open().by_number.remove(&self.number);
+        lock(&self.limit.open).by_number.remove(&self.number);
     }
 }
 

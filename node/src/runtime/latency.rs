@@ -4,8 +4,9 @@
 //! it takes longer than the mean plus four deviations.
 
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
+
+use crate::runtime::lock;
 
 /// The threshold before the first measurement.
 const FIRST_GUESS: Duration = Duration::from_millis(250);
@@ -27,7 +28,7 @@ impl Latency {
 
     pub fn note(&self, took: Duration) {
         let took = took.as_secs_f64();
-        let mut smoothed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut smoothed = lock(&self.0);
         *smoothed = Some(match *smoothed {
             None => Smoothed { mean: took, deviation: took / 2.0 },
             Some(Smoothed { mean, deviation }) => Smoothed {
@@ -39,7 +40,7 @@ impl Latency {
 
     /// The usual time of a call; zero before the first measurement.
     pub fn mean(&self) -> Duration {
-        let smoothed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let smoothed = lock(&self.0);
         smoothed.as_ref().map_or(Duration::ZERO, |smoothed| Duration::from_secs_f64(smoothed.mean.max(0.0)))
     }
 
@@ -50,7 +51,7 @@ impl Latency {
 
     /// Like [`Latency::slow_after`], but returns `None` before the first measurement.
     pub fn measured(&self) -> Option<Duration> {
-        let Smoothed { mean, deviation } = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let Smoothed { mean, deviation } = (*lock(&self.0))?;
         Some(Duration::from_secs_f64(mean + 4.0 * deviation).clamp(Latency::LEAST, MAX))
     }
 }

@@ -1,8 +1,10 @@
 //! Rate-limits a log message, so that it cannot fill the disk. Allows one line per interval, and counts the suppressed
 //! lines.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use crate::runtime::lock;
 
 #[derive(Debug)]
 pub struct LogThrottle {
@@ -23,7 +25,7 @@ impl LogThrottle {
 
     /// If a line may be logged now, returns how many lines were suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         if state.last.is_some_and(|last| now.saturating_duration_since(last) < self.interval) {
             state.left_out += 1;
             return None;

@@ -13,8 +13,8 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Debug};
 use std::io::{self, IsTerminal, Write as _};
 use std::panic::PanicHookInfo;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -28,6 +28,7 @@ use tracing_subscriber::fmt::{FmtContext, Subscriber as Logger};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::config::Log;
+use crate::runtime::lock;
 use crate::runtime::logging::queue::LineQueue;
 use crate::runtime::logging::repeats::{Kind, Repeats};
 
@@ -160,7 +161,7 @@ where
             return self.format.format_event(context, writer, event);
         }
         let admitted = {
-            let mut repeats = self.repeats.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut repeats = lock(&self.repeats);
             repeats.admit(Kind::of(event), Instant::now())
         };
         match admitted {

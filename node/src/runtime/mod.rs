@@ -11,3 +11,10 @@ pub(crate) mod log_throttle;
 pub mod logging;
 pub mod memory;
 pub(crate) mod tasks;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex even if it is poisoned, so that the panic of one task does not spread to the other tasks.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

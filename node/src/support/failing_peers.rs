@@ -1,12 +1,14 @@
 //! Peers that fail while data is copied from them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
 use starling_core::report::Failure;
 use tokio::time::Instant;
+
+use crate::runtime::lock;
 
 /// A peer is reported after this long. Shorter failures are normal, such as a connection that is not established yet.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
@@ -26,7 +28,7 @@ impl FailedSources {
     }
 
     pub fn get(&self) -> MutexGuard<'_, BTreeMap<NodeId, Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -18,6 +18,7 @@ use starling_proto::trace::Trace;
 use starling_storage::{AdoptError, NoVote, Store};
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 
 /// How long a caller waits for a decree to be chosen.
 pub const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -165,7 +166,7 @@ impl LayoutProposer {
             match vote {
                 Vote::Event(event) => actions = proposer.step(event),
                 Vote::BoundByForce(node) => {
-                    bound.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+                    lock(bound).insert(node);
                 }
                 Vote::Ahead(peer) => {
                     if let Err(error) = self.cluster.catch_up_with(peer).await {

@@ -6,8 +6,10 @@
 
 use std::collections::VecDeque;
 use std::io::Write;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
+
+use crate::runtime::lock;
 
 /// The capacity of the queue. Further lines are dropped.
 const MAX_BYTES: usize = 1 << 20;
@@ -48,19 +50,19 @@ impl LineQueue {
 
     /// Queues a line, or drops it if the queue is full. Never waits for the output.
     pub fn push(&self, line: Vec<u8>) {
-        self.pending().push(line);
+        lock(&self.pending).push(line);
         self.filled.notify_one();
     }
 
     /// Queues a line even while ordinary lines are being dropped.
     pub fn push_urgent(&self, line: Vec<u8>) {
-        self.pending().push_urgent(line);
+        lock(&self.pending).push_urgent(line);
         self.filled.notify_one();
     }
 
     /// Waits until everything is written, but not longer than `limit`.
     pub fn flush(&self, limit: Duration) {
-        let waited = self.written.wait_timeout_while(self.pending(), limit, |pending| !pending.is_written());
+        let waited = self.written.wait_timeout_while(lock(&self.pending), limit, |pending| !pending.is_written());
         drop(waited);
     }
 
@@ -79,7 +81,7 @@ impl LineQueue {
 
     /// Waits for the next item.
     fn next(&self) -> Item {
-        let mut pending = self.pending();
+        let mut pending = lock(&self.pending);
         loop {
             let next = pending.take();
             pending.is_writing = next.is_some();
@@ -89,10 +91,6 @@ impl LineQueue {
             self.written.notify_all();
             pending = self.filled.wait(pending).unwrap_or_else(PoisonError::into_inner);
         }
-    }
-
-    fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -237,7 +235,7 @@ mod tests {
             queue.push(number.to_string().into_bytes());
         }
         queue.flush(Duration::from_secs(60));
-        assert!(queue.pending().is_written());
+        assert!(lock(&queue.pending).is_written());
         assert_eq!(reader.join().unwrap().len(), 100);
     }
 }

@@ -11,7 +11,7 @@ pub mod repair;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -31,6 +31,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::Link;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 use crate::support::admission::Admission;
 use crate::support::tree_sync::{KEYS_PER_FETCH, PartitionSync, TreeSync};
 
@@ -61,7 +62,7 @@ struct LastCompared(Mutex<BTreeMap<(Partition, NodeId), Instant>>);
 
 impl LastCompared {
     fn note(&self, partition: Partition, peer: NodeId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert((partition, peer), Instant::now());
+        lock(&self.0).insert((partition, peer), Instant::now());
     }
 
     /// Keeps the records of these pairs, and forgets all other pairs.
@@ -69,7 +70,7 @@ impl LastCompared {
         let is_due = |partition: &Partition, peer: &NodeId| {
             pairs.get(peer).is_some_and(|partitions| partitions.iter().any(|(due, _)| due == partition))
         };
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = lock(&self.0);
         noted.retain(|(partition, peer), _| is_due(partition, peer));
         for (peer, partitions) in pairs {
             for (partition, _) in partitions {
@@ -79,7 +80,7 @@ impl LastCompared {
     }
 
     fn oldest(&self) -> Option<Duration> {
-        let noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = lock(&self.0);
         noted.values().min().map(Instant::elapsed)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use starling_core::ids::NodeId;
 use starling_core::ring::Ring;
@@ -10,6 +10,7 @@ use starling_core::tree::Pairs;
 use starling_proto::control::{ControlError, RepairProgress, RepairScope};
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 use crate::services::anti_entropy::{AntiEntropy, Scope};
 use crate::services::disk_check::check_partition;
 
@@ -32,11 +33,11 @@ struct Repair {
 
 impl Repair {
     fn end(&self, peer: NodeId, result: Result<(), String>) {
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, result);
+        lock(&self.ended).insert(peer, result);
     }
 
     fn progress(&self) -> RepairProgress {
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = lock(&self.ended);
         let failed = ended.iter().filter_map(|(peer, result)| Some((*peer, result.as_ref().err()?.clone())));
         RepairProgress {
             compared: self.by_peer.values().map(|scope| scope.compared.load(Relaxed)).sum(),
@@ -82,7 +83,7 @@ impl Repairs {
 
     /// None if the repair is unknown or forgotten.
     pub fn progress(&self, number: u64) -> Option<RepairProgress> {
-        self.lock().get(&number).map(|repair| repair.progress())
+        lock(&self.repairs).get(&number).map(|repair| repair.progress())
     }
 
     async fn run(&self, ring: &Ring, pairs: &Pairs, repair: &Repair) {
@@ -98,17 +99,13 @@ impl Repairs {
     }
 
     fn remember(&self, repair: Arc<Repair>) -> u64 {
-        let mut repairs = self.lock();
+        let mut repairs = lock(&self.repairs);
         let number = repairs.last_key_value().map_or(1, |(last, _)| last + 1);
         repairs.insert(number, repair);
         if repairs.len() > MAX_REPAIRS {
             repairs.pop_first();
         }
         number
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Repair>>> {
-        self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

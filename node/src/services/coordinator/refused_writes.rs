@@ -2,12 +2,14 @@
 //! application that writes without a context, so that each write adds a sibling.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::coordinate::WriteRefused;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{KeyLimit, RefusedWrites};
+
+use crate::runtime::lock;
 
 /// After this time without a refusal, a bucket is no longer reported, and its count starts again.
 const PAUSE: Duration = Duration::from_secs(600);
@@ -41,12 +43,12 @@ pub fn exceeded_limit(refused: &WriteRefused) -> Option<KeyLimit> {
 
 impl RecentRefusals {
     pub fn note(&self, key: &ObjectKey, limit: KeyLimit, now: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(key, limit, now);
+        lock(&self.0).note(key, limit, now);
     }
 
     /// One entry for each bucket.
     pub fn recent(&self, now: Instant) -> Vec<RefusedWrites> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).recent(now)
+        lock(&self.0).recent(now)
     }
 }
 

@@ -4,7 +4,7 @@
 //! Progress is durable, so a rebuild continues after a restart. A peer that fails is skipped for the rest of a round.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -20,6 +20,7 @@ use starling_proto::hello::Class;
 use crate::cluster::Cluster;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
 use crate::support::tree_sync::{KEYS_PER_FETCH, PartitionSync, SyncError, TreeSync};
 
@@ -70,7 +71,7 @@ impl Rebuild {
         let left = self.cluster.store.left_to_compare();
         let mut by_peer: BTreeMap<NodeId, usize> = BTreeMap::new();
         left.values().flatten().for_each(|peer| *by_peer.entry(*peer).or_default() += 1);
-        let stalled = if left.is_empty() { BTreeMap::new() } else { self.failing().report() };
+        let stalled = if left.is_empty() { BTreeMap::new() } else { lock(&self.failing).report() };
         RebuildProgress { partitions: left.len(), left: by_peer, stalled }
     }
 
@@ -81,7 +82,7 @@ impl Rebuild {
         let left = stream::iter(self.cluster.store.left_to_compare());
         let at_once = self.cluster.config.memory.parallel_partitions;
         let rebuilt = left.map(rebuild).buffer_unordered(at_once).try_collect::<()>().await;
-        self.failing().end_round(&failed.get());
+        lock(&self.failing).end_round(&failed.get());
         rebuilt
     }
 
@@ -153,9 +154,5 @@ impl Rebuild {
         let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
         let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;
         if adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
-    }
-
-    fn failing(&self) -> MutexGuard<'_, FailingPeers> {
-        self.failing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ mod peers;
 mod security;
 mod watch;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
@@ -24,6 +24,7 @@ use self::peers::{Member, PeerContact};
 use self::watch::{DiskState, Inspection};
 use crate::cluster::Cluster;
 use crate::runtime::environment::Environment;
+use crate::runtime::lock;
 use crate::services::coordinator::Coordinator;
 use crate::support::security::Security;
 
@@ -153,8 +154,4 @@ impl Health {
             ))
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,9 +8,10 @@ use starling_core::replica::DiskRoom;
 use starling_proto::problems::Impact;
 use tokio::time::{sleep, timeout};
 
+use crate::runtime::lock;
 use crate::runtime::log_throttle::LogThrottle;
+use crate::services::health::Health;
 use crate::services::health::kinds::{Area, Declaration, Kind, Problem};
-use crate::services::health::{Health, lock};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(15);

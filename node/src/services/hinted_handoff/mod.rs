@@ -14,7 +14,7 @@
 mod retarget;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
@@ -34,6 +34,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 
 /// Hints in one offer.
 const PAGE: usize = 128;
@@ -100,7 +101,7 @@ impl HintedHandoff {
 
     /// How long the delivery of this number of hints takes at the present speed. None if there is no delivery.
     pub fn time_left(&self, target: NodeId, hints: u64, now: Instant) -> Option<Duration> {
-        self.deliveries().get(&target)?.time_left(hints, now)
+        lock(&self.deliveries).get(&target)?.time_left(hints, now)
     }
 
     /// Delivers hints to all targets.
@@ -141,9 +142,9 @@ impl HintedHandoff {
             return Ok(());
         }
         let link = self.cluster.links.get(target, Class::Bulk).ok_or(Failure::Unreachable)?;
-        self.deliveries().insert(target, Delivery { began: Instant::now(), confirmed: 0 });
+        lock(&self.deliveries).insert(target, Delivery { began: Instant::now(), confirmed: 0 });
         let delivered = self.deliver_all(&link).await;
-        self.deliveries().remove(&target);
+        lock(&self.deliveries).remove(&target);
         delivered
     }
 
@@ -176,7 +177,7 @@ impl HintedHandoff {
 
     /// Sends the object if the target wants it, and drops the hint when the target has it.
     async fn deliver_hint(&self, link: &Link, epoch: Epoch, hint: Hint, wanted: bool) -> Result<(), Failure> {
-        if wanted && self.skipped().is_recent(link.node, &hint.key, Instant::now()) {
+        if wanted && lock(&self.skipped).is_recent(link.node, &hint.key, Instant::now()) {
             return Ok(());
         }
         let confirmed = match wanted {
@@ -187,7 +188,7 @@ impl HintedHandoff {
             Ok(None) => Ok(()),
             Ok(Some(clock)) => {
                 self.cluster.store.confirm(epoch, hint.key, link.node, clock).await.map_err(store_failure)?;
-                if let Some(delivery) = self.deliveries().get_mut(&link.node) {
+                if let Some(delivery) = lock(&self.deliveries).get_mut(&link.node) {
                     delivery.confirmed = delivery.confirmed.saturating_add(1);
                 }
                 Ok(())
@@ -195,7 +196,7 @@ impl HintedHandoff {
             Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                 self.counters.hints_not_taken.add(1);
                 tracing::debug!(target = %link.node, %refusal, key = ?hint.key, "the target refused a hinted object");
-                self.skipped().note(link.node, hint.key, Instant::now());
+                lock(&self.skipped).note(link.node, hint.key, Instant::now());
                 Ok(())
             }
             Err(failure) => Err(failure),
@@ -220,7 +221,7 @@ impl HintedHandoff {
         let stored = link.store(store, Trace::random(), CALL_TIMEOUT).await;
         if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
             // Skip this object next time, so that the objects after it get through.
-            self.skipped().note(link.node, key.clone(), Instant::now());
+            lock(&self.skipped).note(link.node, key.clone(), Instant::now());
         }
         stored?;
         self.counters.hints_delivered.add(1);
@@ -240,14 +241,6 @@ impl HintedHandoff {
             confirmed.map_err(store_failure)?;
         }
         Ok(())
-    }
-
-    fn skipped(&self) -> MutexGuard<'_, Skipped> {
-        self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn deliveries(&self) -> MutexGuard<'_, BTreeMap<NodeId, Delivery>> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

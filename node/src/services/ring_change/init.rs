@@ -8,7 +8,7 @@
 //! adopted, and brings it to the others. A member that has adopted a layout never adopts another cluster's.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use starling_core::ids::ClusterId;
@@ -19,6 +19,7 @@ use starling_proto::control::{ControlError, Init, NodeStanding, call};
 use starling_storage::AdoptError;
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A new node has heard of all live nodes within this time after its start.
@@ -35,7 +36,7 @@ pub struct Reservation(Mutex<Option<(ClusterId, Instant)>>);
 impl Reservation {
     /// Reserves the node for `cluster`, or extends the reservation. False if it is reserved for another cluster.
     pub fn take(&self, cluster: ClusterId, now: Instant) -> bool {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.0);
         let free = held.is_none_or(|(holder, until)| holder == cluster || until <= now);
         if free {
             *held = Some((cluster, now + RESERVATION));
@@ -44,7 +45,7 @@ impl Reservation {
     }
 
     fn is_for(&self, cluster: ClusterId, now: Instant) -> bool {
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = lock(&self.0);
         held.is_some_and(|(holder, until)| holder == cluster && until > now)
     }
 }

@@ -8,7 +8,7 @@
 //! the source may still accept writes that go only to the old layout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -36,6 +36,7 @@ use crate::cluster::capacity::Capacity;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
 use crate::support::tree_sync::{
     CALL_TIMEOUT, KEYS_PER_FETCH, PAGE_BYTES, PartitionSync, SyncError, TreeSync, unreadable,
@@ -117,7 +118,7 @@ impl Streaming {
         let (done, all) = self.pulls_done().await;
         let ring = self.cluster.store.ring();
         let version = ring.as_ref().map(|ring| ring.newest().version());
-        let progress = self.progress();
+        let progress = lock(&self.progress);
         let progress = progress.as_ref().filter(|progress| Some(progress.version) == version);
         let copying = (all > 0).then(|| CopyProgress {
             done,
@@ -146,8 +147,8 @@ impl Streaming {
         let wanted = ring.pulls_of(self.cluster.id());
         let begun = self.cluster.store.read(move |store| store.pulls(version)).await.map_err(store_failure)?;
         let partitions = remaining(&wanted, &begun);
-        self.progress().take_if(|progress| progress.version != version);
-        self.progress().get_or_insert_with(|| ChangeProgress::begin(version));
+        lock(&self.progress).take_if(|progress| progress.version != version);
+        lock(&self.progress).get_or_insert_with(|| ChangeProgress::begin(version));
         self.copy_round(version, partitions.into_values().collect()).await?;
         self.cluster.store.change(move |store| store.note_copied(version)).await.map_err(store_failure)?;
         tracing::info!(%version, "copied all new partitions");
@@ -327,13 +328,9 @@ impl Streaming {
     }
 
     fn update_progress(&self, change: impl FnOnce(&mut ChangeProgress)) {
-        if let Some(progress) = self.progress().as_mut() {
+        if let Some(progress) = lock(&self.progress).as_mut() {
             change(progress);
         }
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Option<ChangeProgress>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

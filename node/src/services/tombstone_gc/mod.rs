@@ -13,7 +13,7 @@ mod due;
 mod first_seen;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
@@ -37,6 +37,7 @@ use crate::cluster::Cluster;
 use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
+use crate::runtime::lock;
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// Rounds that a node leads at once.
@@ -69,7 +70,7 @@ struct Step {
 
 impl LedRounds {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, LedRound>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     fn ids(&self) -> Vec<RoundId> {
@@ -424,7 +425,7 @@ impl TombstoneGc {
 
     /// The time of day, if the clock is reliable.
     fn check_clock(&self) -> Option<WallTime> {
-        let mut watch = self.wall_watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watch = lock(&self.wall_watch);
         let before = self.started.elapsed();
         let wall = self.cluster.store.wall();
         let passed = self.started.elapsed();

@@ -9,7 +9,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::environment::Environment;
+use crate::runtime::lock;
 use crate::runtime::log_throttle::LogThrottle;
 use crate::support::security::caller::{Caller, Origin};
 use crate::support::security::certificates::rfc3339;
@@ -110,7 +111,7 @@ impl AuditLog {
     }
 
     pub fn record(&self, record: &Record<'_>) {
-        let (mut waiting, (outcome, reason)) = (self.waiting(), record.outcome.name_and_reason());
+        let (mut waiting, (outcome, reason)) = (lock(&self.waiting), record.outcome.name_and_reason());
         if waiting.lines.len() >= MAX_WAITING || !waiting.rates.take(outcome, Instant::now()) {
             *waiting.suppressed.entry(outcome).or_default() += 1;
             return;
@@ -153,7 +154,7 @@ impl AuditLog {
 
     async fn write_waiting(&self, with_counts: bool) -> io::Result<()> {
         let (lines, mut counts) = {
-            let mut waiting = self.waiting();
+            let mut waiting = lock(&self.waiting);
             (
                 std::mem::take(&mut waiting.lines),
                 if with_counts { std::mem::take(&mut waiting.suppressed) } else { Counts::new() },
@@ -170,17 +171,13 @@ impl AuditLog {
         let written = self.environment.block(move || append(&path, &text, MAX_FILE_BYTES)).await;
         written.map_err(io::Error::other).flatten().inspect_err(|_| {
             lines.iter().for_each(|(outcome, _)| *counts.entry(outcome).or_default() += 1);
-            let mut waiting = self.waiting();
+            let mut waiting = lock(&self.waiting);
             counts.into_iter().for_each(|(outcome, count)| *waiting.suppressed.entry(outcome).or_default() += count);
         })
     }
 
     fn time(&self) -> String {
         rfc3339(self.environment.wall.now()).to_string()
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

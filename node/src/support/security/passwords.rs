@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use argon2::Argon2;
@@ -27,6 +27,7 @@ use starling_proto::login::{Denied, DeniedKind};
 use tokio::sync::Semaphore;
 
 use crate::runtime::environment::Environment;
+use crate::runtime::lock;
 use crate::support::security::throttle::Throttle;
 
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1024;
@@ -112,7 +113,7 @@ impl Passwords {
     pub async fn forget_wrong_passwords(self: Arc<Self>) {
         loop {
             tokio::time::sleep(FORGET_INTERVAL).await;
-            self.attempts().forget_wrong(Instant::now());
+            lock(&self.attempts).forget_wrong(Instant::now());
         }
     }
 
@@ -125,7 +126,7 @@ impl Passwords {
     ) -> Option<Verification> {
         let fingerprint =
             hmac::sign(&self.fingerprint_key, &codec::encode(&(&guesser.1, password, hash))).as_ref().to_vec();
-        let (mut attempts, now) = (self.attempts(), Instant::now());
+        let (mut attempts, now) = (lock(&self.attempts), Instant::now());
         if attempts.of_user.is_exhausted(&guesser, now) || attempts.of_source.is_exhausted(&guesser.0, now) {
             return None;
         }
@@ -145,7 +146,7 @@ impl Passwords {
         // Verify in a separate task, so that the result is recorded even if the caller disconnects.
         let task = tokio::spawn(async move {
             let is_right = passwords.run_exclusively(move || matches(&password, hash.as_ref())).await;
-            passwords.attempts().settle(&guesser, key, is_right);
+            lock(&passwords.attempts).settle(&guesser, key, is_right);
             drop(waiting);
             is_right.unwrap_or(false)
         });
@@ -162,10 +163,6 @@ impl Passwords {
         let turn = Arc::clone(&self.hashing).lock_owned().await;
         let done = self.environment.block(move || (work(), turn)).await;
         done.ok().map(|(outcome, _turn)| outcome)
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, Attempts> {
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -262,8 +259,8 @@ mod tests {
         drop(hashing);
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), proxy).await, Ok(true));
 
-        passwords.attempts().forget_wrong(Instant::now() + REMEMBER_WRONG_FOR);
-        assert!(passwords.attempts().wrong.is_empty());
+        lock(&passwords.attempts).forget_wrong(Instant::now() + REMEMBER_WRONG_FOR);
+        assert!(lock(&passwords.attempts).wrong.is_empty());
     }
 
     #[tokio::test]
@@ -281,7 +278,7 @@ mod tests {
         let guesser = from("10.0.0.1");
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), guesser).await, Ok(true));
         let never_forgiven = Instant::now() + Duration::from_secs(3600);
-        while passwords.attempts().of_source.take(source_of(guesser), never_forgiven) {}
+        while lock(&passwords.attempts).of_source.take(source_of(guesser), never_forgiven) {}
         assert!(passwords.verify(&alice, &password, Some(&hash), guesser).await.is_err());
     }
 
@@ -290,8 +287,8 @@ mod tests {
         let (passwords, alice, password, hash) = with_password().await;
         let (guesser, never_forgiven) = (source_of(from("10.0.0.1")), Instant::now() + Duration::from_secs(3600));
         let mut made_up = (0..).map(|number| format!("user{number}").parse().unwrap());
-        while passwords.attempts().of_user.take((guesser, made_up.next().unwrap()), never_forgiven) {}
-        assert!(passwords.attempts().of_user.is_full());
+        while lock(&passwords.attempts).of_user.take((guesser, made_up.next().unwrap()), never_forgiven) {}
+        assert!(lock(&passwords.attempts).of_user.is_full());
         assert_eq!(passwords.verify(&alice, &password, Some(&hash), from("10.0.0.2")).await, Ok(true));
     }
 

@@ -5,7 +5,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
@@ -22,6 +22,7 @@ use starling_security::write_secret;
 
 use crate::config::TlsMode;
 use crate::runtime::environment::Environment;
+use crate::runtime::lock;
 use crate::support::security::contexts::ContextKeys;
 
 const FORMAT: u32 = 1;
@@ -155,7 +156,7 @@ impl SecurityStore {
 
     /// The change takes effect at once. [`SecurityStore::persist`] makes it durable.
     pub fn update<T>(&self, change: impl FnOnce(&mut SecurityFile) -> T) -> T {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = lock(&self.changing);
         let before = self.current();
         let mut file = before.file.clone();
         let outcome = change(&mut file);

@@ -7,7 +7,7 @@
 //! The state holds the keys, so it travels only over mutual TLS, also under `tls = "prefer"`.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -21,6 +21,7 @@ use starling_security::PlainText;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
+use crate::runtime::lock;
 use crate::runtime::log_throttle::LogThrottle;
 use crate::support::security::SecurityParts;
 use crate::support::security::catch_up::{CatchUp, Completeness, Voters};
@@ -70,7 +71,7 @@ impl SecuritySync {
     }
 
     pub fn is_caught_up(&self) -> bool {
-        let (now, catch_up) = (self.store.now(), self.catch_up());
+        let (now, catch_up) = (self.store.now(), lock(&self.catch_up));
         // A node without a ring needs the state of only one member. Check the ring here too, because the node may have
         // adopted one since the last tick.
         catch_up.is_caught_up(now) && (catch_up.is_done() || self.cluster.store.ring().is_none())
@@ -137,9 +138,9 @@ impl SecuritySync {
     async fn catch_up_when_behind(&self) {
         loop {
             let unheard: Vec<Target> = match self.cluster.store.ring() {
-                _ if self.catch_up().is_done() => Vec::new(),
+                _ if lock(&self.catch_up).is_done() => Vec::new(),
                 Some(_) => {
-                    let (members, catch_up) = (self.other_members(), self.catch_up());
+                    let (members, catch_up) = (self.other_members(), lock(&self.catch_up));
                     members
                         .into_iter()
                         .filter(|node| !catch_up.has_complete_state_of(*node))
@@ -200,17 +201,17 @@ impl SecuritySync {
     }
 
     async fn try_exchange(&self, target: &Target, opening: Opening) -> anyhow::Result<()> {
-        let period = self.catch_up().tick(self.store.now());
+        let period = lock(&self.catch_up).tick(self.store.now());
         let (control, peer) = self.connect(target).await?;
         // Read the peer's completeness before its state. Otherwise the peer could send a stale state, catch up, and
         // then report that it is complete.
-        let is_behind = !self.catch_up().is_done();
+        let is_behind = !lock(&self.catch_up).is_done();
         let their_state = if is_behind { Some(completeness_of(&control).await?) } else { None };
         let theirs =
             control.ask(call_within(EXCHANGE_TIMEOUT), &call::exchange_security(self.offer(opening))).await??;
         self.learn(&theirs)?;
         if let Some(their_state) = their_state.filter(|_| theirs.cluster.is_some() && peer != self.cluster.id()) {
-            self.catch_up().hear(peer, their_state, period);
+            lock(&self.catch_up).hear(peer, their_state, period);
             self.judge();
         }
         if opening == Opening::Checksum && theirs.checksum != self.store.current().checksum {
@@ -258,7 +259,7 @@ impl SecuritySync {
             if self.store.current().is_complete { Completeness::Complete } else { Completeness::Incomplete };
         let own = self.cluster.id();
         let voters = self.cluster.store.ring().map(|ring| Voters { all: ring.acceptors(), own, own_state });
-        let mut catch_up = self.catch_up();
+        let mut catch_up = lock(&self.catch_up);
         catch_up.tick(self.store.now());
         catch_up.judge(voters.as_ref());
         if catch_up.is_done() && own_state == Completeness::Incomplete {
@@ -274,10 +275,6 @@ impl SecuritySync {
     /// The first id of the cluster, which stays the same after a forced removal.
     fn origin(&self) -> Option<ClusterId> {
         self.cluster.store.ring().map(|ring| ring.origin())
-    }
-
-    fn catch_up(&self) -> MutexGuard<'_, CatchUp> {
-        self.catch_up.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

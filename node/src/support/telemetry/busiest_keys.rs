@@ -4,12 +4,14 @@
 //! for any other key lowers all weights, and keys whose weight reaches zero are evicted. This finds every key that gets
 //! more than one in [`COUNTERS`] requests.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
 use starling_core::token::Token;
 use starling_proto::control::{BusiestKeys, BusyKey};
+
+use crate::runtime::lock;
 
 const COUNTERS: usize = 64;
 /// The length of a counting window. Reports cover the current and the previous window.
@@ -45,7 +47,7 @@ impl KeyCounts {
     }
 
     pub fn busiest(&self, now: Instant) -> BusiestKeys {
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = lock(&self.0);
         windows.advance(now);
         let both = || windows.previous.iter().chain(&windows.present);
         let window = both().map(|window| now.saturating_duration_since(window.began)).max().unwrap_or_default();

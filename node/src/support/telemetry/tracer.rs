@@ -1,13 +1,14 @@
 //! Records the spans of sampled requests. A request that is not sampled allocates nothing here, and reads no clock.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use starling_proto::trace::{Span, SpanKind, Trace};
 use tokio::sync::mpsc;
 
 use crate::runtime::counters::Counter;
+use crate::runtime::lock;
 
 /// How many spans are kept for `--trace`. The oldest are dropped first.
 const MAX_RECENT: usize = 4096;
@@ -64,7 +65,7 @@ impl Tracer {
     pub fn note_state(&self, trace: Trace, state: impl FnOnce() -> Option<String>) {
         let is_exported = trace.is_sampled && self.exporter.get().is_some();
         let Some(state) = is_exported.then(state).flatten() else { return };
-        let mut states = self.states();
+        let mut states = lock(&self.states);
         if states.len() == MAX_STATES {
             states.pop_front();
         }
@@ -93,7 +94,7 @@ impl Tracer {
 
     /// The spans of a trace that are still kept.
     pub fn spans_of(&self, trace: u128) -> Vec<Span> {
-        self.recent().iter().filter(|span| span.trace == trace).cloned().collect()
+        lock(&self.recent).iter().filter(|span| span.trace == trace).cloned().collect()
     }
 
     /// Subscribes to the spans that end from now on. Only the first subscriber receives spans.
@@ -106,24 +107,16 @@ impl Tracer {
     fn record(&self, span: Span) {
         if let Some(exporter) = self.exporter.get() {
             let trace_state =
-                self.states().iter().rfind(|(id, _)| *id == span.trace).map(|(_, state)| Arc::clone(state));
+                lock(&self.states).iter().rfind(|(id, _)| *id == span.trace).map(|(_, state)| Arc::clone(state));
             if exporter.try_send(Unexported { span: span.clone(), trace_state }).is_err() {
                 self.dropped.add(1);
             }
         }
-        let mut recent = self.recent();
+        let mut recent = lock(&self.recent);
         if recent.len() == MAX_RECENT {
             recent.pop_front();
         }
         recent.push_back(span);
-    }
-
-    fn states(&self) -> MutexGuard<'_, VecDeque<(u128, Arc<str>)>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn recent(&self) -> MutexGuard<'_, VecDeque<Span>> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

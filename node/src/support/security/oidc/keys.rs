@@ -1,7 +1,7 @@
 //! The public keys of the issuer (a JWKS, RFC 7517), and the tokens that they have verified.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::claims::VerifiedClaims;
 use super::token::{Rejection, Token, decode};
+use crate::runtime::lock;
 
 /// The most keys of a set. Further keys are ignored.
 const MAX_KEYS: usize = 64;
@@ -98,11 +99,11 @@ impl KeySet {
     }
 
     pub fn recall(&self, hash: &[u8]) -> Option<VerifiedClaims> {
-        self.verified().get(hash).cloned()
+        lock(&self.verified).get(hash).cloned()
     }
 
     pub fn remember(&self, hash: &[u8], identity: VerifiedClaims) {
-        let mut verified = self.verified();
+        let mut verified = lock(&self.verified);
         if verified.len() >= MAX_REMEMBERED
             && let Some(any) = verified.keys().nth(rand::random_range(0..MAX_REMEMBERED)).cloned()
         {
@@ -119,10 +120,6 @@ impl KeySet {
             None => fitting.next().filter(|_| fitting.next().is_none()),
         };
         found.map(|(_, key)| key)
-    }
-
-    fn verified(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, VerifiedClaims>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
