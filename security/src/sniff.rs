@@ -1,11 +1,9 @@
 //! Tells TLS from plain text on one port.
 
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::io;
 
 use starling_proto::network::BoxedStream;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 /// The type of a handshake record (RFC 8446, section 5.1). Neither an HTTP request nor Starling's hello can begin with
 /// this byte.
@@ -16,55 +14,16 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 ///
 /// # Errors
 /// The connection has ended before its first byte.
-pub async fn sniff(mut stream: BoxedStream) -> io::Result<(BoxedStream, bool)> {
-    let first = stream.read_u8().await?;
-    Ok((Box::new(Rewound { first: Some(first), stream }), first == HANDSHAKE_RECORD))
-}
-
-struct Rewound {
-    first: Option<u8>,
-    stream: BoxedStream,
-}
-
-impl AsyncRead for Rewound {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if let Some(first) = self.first.take_if(|_| buffer.remaining() > 0) {
-            buffer.put_slice(&[first]);
-            return Poll::Ready(Ok(()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for Rewound {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
+pub async fn sniff(stream: BoxedStream) -> io::Result<(BoxedStream, bool)> {
+    // Later reads bypass a buffer of one byte, so nothing else is copied.
+    let mut stream = BufReader::with_capacity(1, stream);
+    let first = *stream.fill_buf().await?.first().ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok((Box::new(stream), first == HANDSHAKE_RECORD))
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
