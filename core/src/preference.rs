@@ -191,18 +191,12 @@ impl Preference {
         &self.fallbacks
     }
 
-    /// # Errors
-    /// See [`Primaries::write_quorums`].
-    pub fn write_quorums(&self, w: Level, pw: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
-        self.primaries.write_quorums(w, pw)
-    }
-
     /// The quorums that a read with `wait_for_repair` needs in the layouts that receive writes but serve no reads.
     ///
     /// # Errors
     /// [`InvalidQuorum`] if the layout that reads use can never satisfy the quorum.
     pub fn repair_quorums(&self, r: Level, pr: Level) -> Result<Vec<LayoutQuorum>, InvalidQuorum> {
-        let mut all = self.write_quorums(r, pr)?;
+        let mut all = self.primaries.write_quorums(r, pr)?;
         all.retain(|layout| layout.primaries != self.reads.primaries);
         Ok(all)
     }
@@ -217,12 +211,6 @@ const FAR_SLOWER: u32 = 4;
 
 /// Moves nodes that are much slower than the fastest node to the end, and keeps the order of the other nodes. Each node
 /// is given with its usual latency. Without this, several requests in a row would wait for the same slow node.
-pub fn slow_ones_last(mut nodes: Vec<(NodeId, Duration)>) -> Vec<NodeId> {
-    move_slow_ones_last(&mut nodes);
-    nodes.into_iter().map(|(node, _)| node).collect()
-}
-
-/// Like [`slow_ones_last`], in place.
 pub fn move_slow_ones_last<T>(nodes: &mut [(T, Duration)]) {
     let far_longer = nodes.iter().map(|(_, usual)| *usual).min().unwrap_or_default() * FAR_SLOWER;
     nodes.sort_by_key(|(_, usual)| *usual > far_longer);
@@ -264,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_write_level_above_the_number_of_replicas_is_rejected() {
-        let quorums = |w| while_n4_replaces_n1().write_quorums(Level::Count(w), Level::Default);
+        let quorums = |w| while_n4_replaces_n1().primaries().write_quorums(Level::Count(w), Level::Default);
         assert_eq!(quorums(3).unwrap().len(), 2, "one for each layout");
         assert!(quorums(4).is_err());
     }
@@ -279,8 +267,9 @@ mod tests {
     #[test]
     fn a_node_that_is_much_slower_than_the_fastest_is_asked_last() {
         let order = |usual: [u64; 3]| {
-            let nodes = (1..).map(NodeId).zip(usual.map(Duration::from_millis)).collect();
-            slow_ones_last(nodes).into_iter().map(|node| node.0).collect::<Vec<_>>()
+            let mut nodes: Vec<_> = (1..).zip(usual.map(Duration::from_millis)).collect();
+            move_slow_ones_last(&mut nodes);
+            nodes.into_iter().map(|(node, _)| node).collect::<Vec<_>>()
         };
         assert_eq!(
             order([200, 50, 60]),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::fault::{self, Fault};
 use crate::ids::NodeId;
-use crate::preference::slow_ones_last;
+use crate::preference::move_slow_ones_last;
 
 /// A primary as seen by the node that received the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,10 +61,9 @@ impl RoutingPlan {
             }
             (None, true) => available.into_iter().chain(unavailable).collect(),
             (None, false) => {
-                let order =
-                    slow_ones_last(available.iter().map(|primary| (primary.node, primary.slow_after)).collect());
-                let sorted = order.iter().filter_map(|node| available.iter().find(|primary| primary.node == *node));
-                sorted.copied().chain(unavailable).collect()
+                let mut order: Vec<_> = available.iter().map(|primary| (*primary, primary.slow_after)).collect();
+                move_slow_ones_last(&mut order);
+                order.into_iter().map(|(primary, _)| primary).chain(unavailable).collect()
             }
         }
     }

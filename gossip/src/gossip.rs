@@ -80,13 +80,8 @@ impl Gossip {
         self.view.clone()
     }
 
-    /// Replaces this node's announcement. Returns immediately; the next rounds of gossip deliver what changed. Other
-    /// nodes may miss an announcement that is soon replaced by another one.
-    pub fn announce(&self, announcement: Announcement) {
-        self.update(|current| *current = announcement);
-    }
-
-    /// Changes a part of the announcement, like [`Gossip::announce`]. `change` must not block or use this handle.
+    /// Changes this node's announcement. Returns immediately; the next rounds of gossip deliver what changed. Other
+    /// nodes may miss an announcement that is soon replaced by another one. `change` must not block or use this handle.
     pub fn update(&self, change: impl FnOnce(&mut Announcement)) {
         self.announcement.send_if_modified(|current| {
             let before = current.clone();

@@ -77,7 +77,7 @@ impl Running {
     pub fn start_with_security(parts: Parts, secured: Option<SecurityParts>) -> Running {
         assert!(secured.is_some() || parts.config.security.mode == TlsMode::Off, "TLS is configured, but not loaded");
         let Parts { config, environment, store, gossip, listener } = parts;
-        let node = Node::with_security(config, environment, store, gossip.view(), secured);
+        let node = Node::new(config, environment, store, gossip.view(), secured);
         let tasks = &node.cluster.tasks;
         tasks.span().in_scope(|| log_start(&node.cluster));
         tasks.spawn_until_stopped(accept_connections(Arc::clone(&node), listener));

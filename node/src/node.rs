@@ -77,17 +77,8 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(
-        config: Config,
-        environment: Environment,
-        store: Arc<Store>,
-        gossip: watch::Receiver<Arc<View>>,
-    ) -> Arc<Node> {
-        Node::with_security(config, environment, store, gossip, None)
-    }
-
     /// Without `secured`, the node is open to everybody.
-    pub fn with_security(
+    pub fn new(
         config: Config,
         environment: Environment,
         store: Arc<Store>,

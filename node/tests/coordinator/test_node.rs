@@ -99,7 +99,7 @@ impl TestNode {
         let store = open_store(&config, &disk, members, directory, &machine);
         let (_, announcement) = gossip_parts(&config, &store, &environment).await.unwrap();
         let gossip = watch::Sender::new(Arc::new(all_alive(&announcement)));
-        let node = Node::new(config, environment, Arc::new(store), gossip.subscribe());
+        let node = Node::new(config, environment, Arc::new(store), gossip.subscribe(), None);
         node.cluster.clone().introduce().await;
         tokio::spawn(node.cluster.clone().follow_layout_log());
         let peers: Vec<MockPeer> = (2..=members).map(NodeId).map(MockPeer::new).collect();

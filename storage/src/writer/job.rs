@@ -62,11 +62,9 @@ impl Job {
     pub(super) fn is_abandoned(&self) -> bool {
         match &self.change {
             Change::Coordinate { reply, .. } => reply.is_closed(),
-            Change::Merge { reply, .. } => reply.is_closed(),
+            Change::Merge { reply, .. } | Change::Copy { reply, .. } => reply.is_closed(),
             Change::Confirm { reply, .. } => reply.is_closed(),
-            Change::RetargetHints { reply } => reply.is_closed(),
-            Change::Copy { reply, .. } => reply.is_closed(),
-            Change::Collect { reply, .. } => reply.is_closed(),
+            Change::RetargetHints { reply } | Change::Collect { reply, .. } => reply.is_closed(),
         }
     }
 
@@ -87,11 +85,9 @@ impl Job {
         let error = StoreError::Refused(refusal);
         match self.change {
             Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
-            Change::Merge { reply, .. } => drop(reply.send(Err(error))),
+            Change::Merge { reply, .. } | Change::Copy { reply, .. } => drop(reply.send(Err(error))),
             Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
-            Change::RetargetHints { reply } => drop(reply.send(Err(error))),
-            Change::Copy { reply, .. } => drop(reply.send(Err(error))),
-            Change::Collect { reply, .. } => drop(reply.send(Err(error))),
+            Change::RetargetHints { reply } | Change::Collect { reply, .. } => drop(reply.send(Err(error))),
         }
     }
 

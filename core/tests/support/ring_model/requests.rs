@@ -74,7 +74,8 @@ impl Run {
         let What::Write(write) = pending.what else { return };
         pending.answered.insert(by);
         let is_met = |pw| {
-            let quorums = pending.preference.write_quorums(Level::Quorum, pw).expect("a majority is possible");
+            let quorums =
+                pending.preference.primaries().write_quorums(Level::Quorum, pw).expect("a majority is possible");
             quorums.iter().all(|layout| layout.is_met(pending.answered.iter().copied()))
         };
         let is_strict = is_met(Level::Quorum);
