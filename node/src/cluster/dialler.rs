@@ -14,11 +14,11 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run, RunVerdict};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_proto::data::WithOptions;
-use starling_proto::hello::{Class, Features, Hello, HelloError, HelloRefused, PROTOCOLS, ServerHello};
+use starling_proto::hello::{Class, Features, Hello, HelloError, HelloRefused, ServerHello};
 use starling_proto::liveness::{Liveness, SILENCE, Watched, WhenIdle};
 use starling_proto::network::{ByteStream, dial};
 use starling_proto::peer::{PeerClient, spawn_client};
-use starling_proto::{BUILD, RpcError, call_within};
+use starling_proto::{RpcError, call_within};
 use starling_storage::StoreError;
 
 use crate::cluster::Cluster;
@@ -138,14 +138,7 @@ impl Cluster {
 
     async fn dial_at(self: &Arc<Self>, address: &str, link: &Link) -> Result<Option<Connection>, HelloError> {
         let cluster = self.store.cluster();
-        let hello = Hello {
-            class: link.class,
-            protocols: PROTOCOLS,
-            cluster,
-            from: Some(self.node_identity()),
-            features: Features::ALL,
-            build: BUILD.to_owned(),
-        };
+        let hello = Hello { from: Some(self.node_identity()), ..Hello::of_client(link.class, cluster) };
         let dialled = tokio::select! {
             dialled = dial(&*self.network, address, &hello, DIAL_TIMEOUT) => dialled,
             () = self.tasks.stopping.cancelled() => return Ok(None),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use starling_core::report::Refusal;
+use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Membership, Ring};
 use starling_proto::control::NodeStanding;
 use starling_proto::data::RequestError;
@@ -47,6 +47,12 @@ pub fn old_copy(reason: &str) -> String {
 impl From<NotServing> for RequestError {
     fn from(not: NotServing) -> RequestError {
         RequestError::NotServing(not.reason)
+    }
+}
+
+impl From<NotServing> for Failure {
+    fn from(not: NotServing) -> Failure {
+        Failure::Refused(not.refusal)
     }
 }
 

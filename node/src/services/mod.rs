@@ -12,3 +12,15 @@ pub mod replica;
 pub mod ring_change;
 pub(crate) mod stats;
 pub(crate) mod tombstone_gc;
+
+use std::fmt::Display;
+
+use starling_proto::control::ControlError;
+
+fn invalid(error: impl Display) -> ControlError {
+    ControlError::Invalid(error.to_string())
+}
+
+fn internal(error: impl Display) -> ControlError {
+    ControlError::Internal(error.to_string())
+}

@@ -151,7 +151,7 @@ impl Rebuild {
     /// # Errors
     /// The store may still accept writes of an earlier ring. A comparison would miss those writes.
     fn adopted_ring(&self) -> Result<Arc<Ring>, Failure> {
-        let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
+        let ring = self.cluster.serving_ring()?;
         let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;
         if adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
     }

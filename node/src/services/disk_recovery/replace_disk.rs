@@ -27,7 +27,7 @@ use starling_core::replacement::difference;
 use starling_core::ring::{Epoch, LogDecree, Ring};
 use starling_gossip::Peer;
 use starling_proto::call_within;
-use starling_proto::control::{Registration, call};
+use starling_proto::control::{Call, Registration, RegistrationError, call};
 use starling_storage::{Health, Identity, StoreError};
 use tokio::sync::watch;
 
@@ -113,7 +113,7 @@ impl DiskReplacement {
     pub async fn ask_to_replace(&self, ring: &Ring, member: &Member, address: &str) {
         let (own, cluster) = (self.cluster.store.identity().clone(), ring.cluster());
         let asked = Registration { name: own.name.clone(), directory: own.directory, in_place_of: None };
-        match self.ask_to_register(address, asked).await {
+        match self.ask_to_register(address, call::register(asked)).await {
             // The answering member knows a newer log, which names this directory.
             Ok(node) if node == own.node => {}
             Ok(node) => {
@@ -195,7 +195,7 @@ impl DiskReplacement {
             |peer: &Peer| peer.announcement.cluster == Some(ring.cluster()) || ring.is_member(peer.node);
         for address in self.live_peers(may_be_member) {
             let (name, in_place_of) = (own.name.clone(), Some(own.directory));
-            match self.ask_to_register(&address, Registration { name, directory, in_place_of }).await {
+            match self.ask_to_register(&address, call::register(Registration { name, directory, in_place_of })).await {
                 Ok(node) => {
                     tracing::warn!(%directory, "an empty directory replaces this one");
                     let identity = Identity { node, directory, ..own };
@@ -280,13 +280,15 @@ impl DiskReplacement {
         others.map(|peer| peer.announcement.address.as_str().to_owned()).collect()
     }
 
-    async fn ask_to_register(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
+    async fn ask_to_register(
+        &self,
+        address: &str,
+        register: Call<Result<NodeId, RegistrationError>>,
+    ) -> Result<NodeId, String> {
         let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
         // Wait longer than the member waits for a majority, so that its answer always arrives in time.
-        let timeout = PROPOSAL_TIMEOUT + INTERVAL;
-        let answer =
-            control.ask(call_within(timeout), &call::register(asked)).await.map_err(|error| error.to_string())?;
-        answer.map_err(|refused| refused.to_string())
+        let answer = control.ask(call_within(PROPOSAL_TIMEOUT + INTERVAL), &register).await;
+        answer.map_err(|error| error.to_string())?.map_err(|refused| refused.to_string())
     }
 }
 

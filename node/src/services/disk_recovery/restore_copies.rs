@@ -24,6 +24,7 @@ use starling_storage::Identity;
 
 use crate::cluster::Cluster;
 use crate::services::disk_recovery::{DiskReplacement, RestartAs};
+use crate::services::{internal, invalid};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -57,10 +58,9 @@ impl Restoration {
         }
         let Reports { states, logs } = self.ask_members(&ring, own).await;
         let ring = newest_ring(&logs, cluster).unwrap_or(ring);
-        let copies = check_copies(&ring, &states, &without).map_err(|not| ControlError::Invalid(not.to_string()))?;
+        let copies = check_copies(&ring, &states, &without).map_err(invalid)?;
         let directories = copies.iter().map(|node| (*node, DirectoryId(rand::random()))).collect();
-        let log = log_of_copies(&ring, ClusterId(rand::random()), &directories);
-        let log = log.map_err(|error| ControlError::Internal(error.to_string()))?;
+        let log = log_of_copies(&ring, ClusterId(rand::random()), &directories).map_err(internal)?;
         self.prepare_all(&ring, &copies, &log).await?;
         let restored = ring_of(&log)?.cluster();
         tracing::warn!(%cluster, %restored, "an operator restores all members from copies, as a new cluster");
@@ -79,9 +79,8 @@ impl Restoration {
         if !ring.is_member(own.node) || self.cluster.store.cluster().is_none_or(|ours| ours == ring.cluster()) {
             return Err(ControlError::Invalid(format!("this is no copy of the directory of `{}`", own.name)));
         }
-        self.disks.check_space().map_err(|not| ControlError::Invalid(not.to_string()))?;
-        let noted = self.cluster.store.change(move |store| store.note_restored_log(&log)).await;
-        noted.map_err(|error| ControlError::Internal(error.to_string()))
+        self.disks.check_space().map_err(invalid)?;
+        self.cluster.store.change(move |store| store.note_restored_log(&log)).await.map_err(internal)
     }
 
     /// Waits until another copy has continued as the new cluster, and follows it.
@@ -119,8 +118,7 @@ impl Restoration {
     }
 
     async fn own_log(&self) -> Result<Vec<LogEntry>, ControlError> {
-        let log = self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await;
-        log.map_err(|error| ControlError::Internal(error.to_string()))
+        self.cluster.store.read(|store| store.entries(Epoch(0), usize::MAX)).await.map_err(internal)
     }
 
     /// Asks each member of this ring. Copies that were made later may know of further members, which count as

@@ -162,7 +162,7 @@ impl HintedHandoff {
     }
 
     async fn deliver_page(&self, link: &Link, page: Vec<Hint>) -> Result<(), Failure> {
-        let epoch = self.epoch()?;
+        let epoch = self.cluster.ring_for_handoff()?.epoch();
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
         let offer = Offer { epoch, hints };
         let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer.into()).await };
@@ -228,17 +228,12 @@ impl HintedHandoff {
         Ok(Some(clock))
     }
 
-    fn epoch(&self) -> Result<Epoch, Failure> {
-        let ring = self.cluster.ring_for_handoff().map_err(|not| Failure::Refused(not.refusal))?;
-        Ok(ring.epoch())
-    }
-
     /// The deliberate fault [`Fault::DropCopyForDeparted`]: treats a silent target as if it had left the cluster.
     async fn drop_hints_unconfirmed(&self, target: NodeId) -> Result<(), Failure> {
         let page = self.cluster.store.read(move |store| store.hints_for(target, None, PAGE)).await;
         for hint in page.map_err(store_failure)? {
-            let confirmed = self.cluster.store.confirm(self.epoch()?, hint.key, target, hint.clock).await;
-            confirmed.map_err(store_failure)?;
+            let epoch = self.cluster.ring_for_handoff()?.epoch();
+            self.cluster.store.confirm(epoch, hint.key, target, hint.clock).await.map_err(store_failure)?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use starling_core::change::{Change, ChangeError};
+use starling_core::change::Change;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::layout::Layout;
 use starling_core::name::NodeName;
@@ -22,6 +22,7 @@ use starling_proto::control::{ControlError, ForceRemove, ForceRemoved, NodeStand
 use crate::cluster::Cluster;
 use crate::cluster::standing::IF_ALL_ARE_COPIES;
 use crate::services::ring_change::current_ring;
+use crate::services::{internal, invalid};
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,8 +92,7 @@ impl ForcedRemoval {
         let mut ring: Option<Ring> = None;
         loop {
             let known = ring.as_ref().map_or(Epoch(0), Ring::epoch);
-            let page = self.cluster.store.read(move |store| store.entries(known, LOG_PAGE)).await;
-            let page = page.map_err(|error| ControlError::Internal(error.to_string()))?;
+            let page = self.cluster.store.read(move |store| store.entries(known, LOG_PAGE)).await.map_err(internal)?;
             if page.is_empty() {
                 return Ok(None);
             }
@@ -108,7 +108,7 @@ impl ForcedRemoval {
                         ring.after(&entry)
                     }
                 };
-                ring = Some(next.map_err(|error| ControlError::Internal(error.to_string()))?);
+                ring = Some(next.map_err(internal)?);
             }
         }
     }
@@ -120,7 +120,6 @@ impl ForcedRemoval {
         dead: &BTreeSet<NodeName>,
         cluster: ClusterId,
     ) -> Result<LogDecree, ControlError> {
-        let invalid = |error: ChangeError| ControlError::Invalid(error.to_string());
         let decree = ring.force_of(dead, cluster).map_err(invalid)?;
         let removed = decree.excluded().cloned().unwrap_or_default();
         let survivors = ring.survivors(&removed);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use starling_core::change::{Change, ChangeError};
+use starling_core::change::Change;
 use starling_core::layout::{LayoutChecksum, LayoutVersion, Member};
 use starling_core::name::NodeName;
 use starling_core::ring::{LogDecree, Ring};
@@ -21,12 +21,12 @@ use starling_core::transition::Waiting;
 use starling_gossip::Peer;
 use starling_proto::call_within;
 use starling_proto::control::{Committed, ControlError, Plan, Transition, call};
-use starling_storage::StoreError;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::cluster::Cluster;
 use crate::services::ring_change::phases::Phases;
 use crate::services::ring_change::streaming::Streaming;
+use crate::services::{internal, invalid};
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,8 +130,7 @@ impl RingChanges {
     /// entry of the log came first.
     pub async fn commit_alone(&self, change: Change) -> Result<Option<LayoutVersion>, ControlError> {
         let ring = current_ring(&self.cluster)?;
-        let decree =
-            ring.decree_of(&[change], &BTreeMap::new()).map_err(|error| ControlError::Invalid(error.to_string()))?;
+        let decree = ring.decree_of(&[change], &BTreeMap::new()).map_err(invalid)?;
         let chosen = self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?;
         Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
     }
@@ -174,7 +173,6 @@ impl RingChanges {
                 joining.extend(self.candidate_named(&ring, name).await?.map(|member| (name.clone(), member)));
             }
         }
-        let invalid = |error: ChangeError| ControlError::Invalid(error.to_string());
         let LogDecree::Begin { layout, dead } = ring.decree_of(&changes, &joining).map_err(invalid)? else {
             return Err(ControlError::Internal("staged changes did not result in a layout".to_owned()));
         };
@@ -243,10 +241,6 @@ fn only_address<'a>(name: &NodeName, new: &BTreeSet<&'a str>) -> Result<Option<&
 fn current_ring(cluster: &Cluster) -> Result<Arc<Ring>, ControlError> {
     let none = || ControlError::Invalid(format!("{} does not belong to a cluster yet", cluster.config.name));
     cluster.store.ring().ok_or_else(none)
-}
-
-fn internal(error: StoreError) -> ControlError {
-    ControlError::Internal(error.to_string())
 }
 
 #[cfg(test)]

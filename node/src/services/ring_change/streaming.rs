@@ -28,7 +28,7 @@ use starling_proto::control::{CopyProgress, Transfers};
 use starling_proto::hello::Class;
 use starling_proto::peer::{PeerClient, PeerError, PullPage, PulledPage};
 use starling_proto::trace::Trace;
-use starling_storage::{Pulled, Store};
+use starling_storage::{Page, Pulled, Store};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::Cluster;
@@ -138,7 +138,7 @@ impl Streaming {
     }
 
     async fn copy_for_next_layout(&self) -> Result<(), Failure> {
-        let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
+        let ring = self.cluster.serving_ring()?;
         let version = ring.newest().version();
         let copied = self.cluster.store.progress().map_err(store_failure)?.copied;
         if ring.phase() != Phase::Dual || copied == Some(version) {
@@ -228,7 +228,7 @@ impl Streaming {
         loop {
             let epoch = self.epoch_of_change(version).map_err(SyncError::Local)?;
             let Some(found) = partition.next(epoch).await? else { break };
-            let ring = self.cluster.serving_ring().map_err(|not| SyncError::Local(Failure::Refused(not.refusal)))?;
+            let ring = self.cluster.serving_ring().map_err(|not| SyncError::Local(not.into()))?;
             let theirs = found.into_iter().filter(|difference| difference.theirs.is_some());
             let theirs = theirs.map(|difference| difference.key).filter(|key| ring.is_pulled(key, self.cluster.id()));
             let mut wanted: Vec<ObjectKey> = theirs.collect();
@@ -249,7 +249,7 @@ impl Streaming {
     /// The ring change has ended, or the store may still accept writes of an earlier epoch. A comparison would miss
     /// those writes.
     fn epoch_of_change(&self, version: LayoutVersion) -> Result<Epoch, Failure> {
-        let ring = self.cluster.serving_ring().map_err(|not| Failure::Refused(not.refusal))?;
+        let ring = self.cluster.serving_ring()?;
         let is_under_way = ring.phase() == Phase::Dual && ring.newest().version() == version;
         let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;
         if is_under_way && adopted >= ring.epoch() {
@@ -288,7 +288,13 @@ impl Streaming {
         let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request.into()).await };
         let pulled = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
         self.cluster.store.pace.wait_for(pulled.objects.len()).await;
-        let page = Page::decode(&pulled).ok_or(Failure::Refused(Refusal::Damaged))?;
+        let damaged = Failure::Refused(Refusal::Damaged);
+        if xxh3_64(&pulled.objects) != pulled.checksum {
+            tracing::error!("a page of a partition does not match its checksum");
+            return Err(damaged);
+        }
+        let objects = codec::decode(&pulled.objects, MAX_LARGE_BYTES, "a page of a copy").map_err(|_| damaged)?;
+        let page = Page { objects, next: pulled.next };
         self.count_copied(page.objects.len(), pulled.objects.len());
         Ok(page)
     }
@@ -331,24 +337,6 @@ impl Streaming {
         if let Some(progress) = lock(&self.progress).as_mut() {
             change(progress);
         }
-    }
-}
-
-/// A page of a partition, as its source sent it.
-struct Page {
-    objects: Vec<(ObjectKey, Object)>,
-    next: Option<ObjectKey>,
-}
-
-impl Page {
-    /// None if the page was damaged on its way.
-    fn decode(page: &PulledPage) -> Option<Page> {
-        if xxh3_64(&page.objects) != page.checksum {
-            tracing::error!("a page of a partition does not match its checksum");
-            return None;
-        }
-        let objects = codec::decode(&page.objects, MAX_LARGE_BYTES, "a page of a copy").ok()?;
-        Some(Page { objects, next: page.next.clone() })
     }
 }
 

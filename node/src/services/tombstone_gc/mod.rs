@@ -38,6 +38,7 @@ use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
+use crate::services::internal;
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
 /// Rounds that a node leads at once.
@@ -168,8 +169,7 @@ impl TombstoneGc {
         let not_serving = |reason| ControlError::Invalid(format!("this node does not serve: {reason}"));
         let ring = self.cluster.serving_ring().map_err(|not| not_serving(not.reason))?;
         let (led, due) = (self.led_partitions(&ring), self.due());
-        let counted = self.cluster.store.read(move |store| count(store, &led, due)).await;
-        let counted = counted.map_err(|error| ControlError::Internal(error.to_string()))?;
+        let counted = self.cluster.store.read(move |store| count(store, &led, due)).await.map_err(internal)?;
         let incomplete = self.cluster.store.rebuilding_count();
         let held_up = match ring.phase() {
             Phase::Settled if !ring.handing_off().is_empty() => {

@@ -18,9 +18,9 @@ use starling_proto::call_within;
 use starling_proto::control::{ControlError, Registration, call};
 use starling_storage::{Health, Identity};
 
-use super::{DiskReplacement, INTERVAL, NotYet};
+use super::{DiskReplacement, NotYet};
 use crate::cluster::standing::old_copy;
-use crate::support::proposer::PROPOSAL_TIMEOUT;
+use crate::services::{internal, invalid};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,17 +54,15 @@ impl DiskReplacement {
         let asked = Registration { name: own.name.clone(), directory: own.directory, in_place_of: None };
         let node = self.register_anywhere(&asked, |peer| peer.announcement.cluster.is_some()).await?;
         let directory = own.directory;
-        self.restart_as_member(node).await.map_err(|error| ControlError::Internal(error.to_string()))?;
+        self.restart_as_member(node).await.map_err(internal)?;
         Ok(directory)
     }
 
     /// Registers the successor of this directory. As soon as the registration appears in this node's log, the node
     /// restarts with the successor ([`DiskReplacement::replace_damaged`]).
     async fn take_back_place(&self, own: Identity, registered: DirectoryId) -> Result<DirectoryId, ControlError> {
-        let invalid = |not: NotYet| ControlError::Invalid(not.to_string());
         self.check_space().map_err(invalid)?;
-        let directory = self.cluster.store.change(|store| store.replacement()).await;
-        let directory = directory.map_err(|error| ControlError::Internal(error.to_string()))?;
+        let directory = self.cluster.store.change(|store| store.replacement()).await.map_err(internal)?;
         let asked = Registration { name: own.name, directory, in_place_of: Some(registered) };
         self.register_anywhere(&asked, |peer| peer.announcement.cluster == self.cluster.store.cluster()).await?;
         tracing::warn!(%directory, given_up = %registered, "an operator has given this node its place back");
@@ -86,18 +84,12 @@ impl DiskReplacement {
         drop(tokio::time::timeout(GOSSIP_TIMEOUT, gossip.wait_for(sees_one)).await);
         let mut last = NotYet::Alone.to_string();
         for address in self.live_peers(is_wanted) {
-            match self.ask_to_register_confirmed(&address, asked.clone()).await {
+            match self.ask_to_register(&address, call::register_confirmed(asked.clone())).await {
                 Ok(node) => return Ok(node),
                 Err(reason) => last = reason,
             }
         }
         Err(ControlError::Invalid(last))
-    }
-
-    async fn ask_to_register_confirmed(&self, address: &str, asked: Registration) -> Result<NodeId, String> {
-        let control = self.cluster.control_at(address).await.map_err(|error| error.to_string())?;
-        let answer = control.ask(call_within(PROPOSAL_TIMEOUT + INTERVAL), &call::register_confirmed(asked)).await;
-        answer.map_err(|error| error.to_string())?.map_err(|refused| refused.to_string())
     }
 
     /// Records which partitions the successor of this directory must not take over. While another directory was
