@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::transcript::name;
-use crate::support::{cases, copies, ms};
+use crate::support::{cases, copies, ms, rings};
 use proptest::prelude::*;
 use starling_core::codec;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
@@ -17,14 +17,8 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::token::{Partition, PartitionCount, Token};
 
 fn member(number: u64, zone: u64, weight: u32) -> Member {
-    Member {
-        node: NodeId(number),
-        directory: DirectoryId(100 + number),
-        name: format!("n{number}").parse().expect("a name"),
-        zone: format!("z{zone}").parse().expect("a zone"),
-        weight,
-        address: format!("127.0.0.1:{}", 7400 + number),
-    }
+    let zone = format!("z{zone}").parse().expect("a zone");
+    Member { zone, weight, address: format!("127.0.0.1:{}", 7400 + number), ..rings::member(number) }
 }
 
 fn first(members: Vec<Member>) -> FirstLayout {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::support::{cases, copies};
+use crate::support::{cases, copies, rings};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
@@ -11,14 +11,8 @@ use starling_core::quorum::ReplicaCount;
 use starling_core::token::{Partition, PartitionCount};
 
 fn member(number: u64, zone: u8, weight: u32) -> Member {
-    Member {
-        node: NodeId(number),
-        directory: DirectoryId(number),
-        name: format!("n{number}").parse().expect("a name"),
-        zone: format!("z{zone}").parse().expect("a zone"),
-        weight,
-        address: format!("127.0.0.1:{number}"),
-    }
+    let zone = format!("z{zone}").parse().expect("a zone");
+    Member { directory: DirectoryId(number), zone, weight, ..rings::member(number) }
 }
 
 /// Members of equal weight, spread over the zones.

@@ -33,7 +33,7 @@ use self::messages::Message;
 use self::requests::{Acknowledged, Request};
 use self::scenarios::Step;
 pub use self::scenarios::{Scenario, scenarios};
-use super::{UNLIMITED, copies as replica_count};
+use super::{UNLIMITED, copies as replica_count, rings};
 
 type WriteNumber = usize;
 type Writes = BTreeSet<WriteNumber>;
@@ -104,14 +104,8 @@ impl Scenario {
 }
 
 fn member(number: u64) -> Member {
-    Member {
-        node: NodeId(number),
-        directory: DirectoryId(number),
-        name: format!("n{number}").parse().expect("a name"),
-        zone: format!("z{}", number % 3).parse().expect("a zone"),
-        weight: 1,
-        address: format!("127.0.0.1:{number}"),
-    }
+    let zone = format!("z{}", number % 3).parse().expect("a zone");
+    Member { directory: DirectoryId(number), zone, ..rings::member(number) }
 }
 
 fn minter(directory: DirectoryId) -> DotGenerator {

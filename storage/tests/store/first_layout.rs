@@ -6,7 +6,7 @@ use starling_storage::{AdoptError, Health, Store, StoreError, StoreLimits};
 
 use crate::support::gate::{Fate, Gate};
 use crate::support::machine::{Machine, on_every_machine};
-use crate::support::{identity, layout, layout_of, open};
+use crate::support::{identity, layout, layout_of, open, open_as_it_is};
 
 on_every_machine![
     an_adopted_layout_survives_a_restart,
@@ -16,17 +16,13 @@ on_every_machine![
     a_layout_whose_sync_failed_is_not_used,
 ];
 
-fn unadopted(machine: &dyn Machine) -> Store {
-    Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
-}
-
 fn an_adopted_layout_survives_a_restart(machine: &dyn Machine) {
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     assert!(store.layout().is_none());
     store.adopt(layout()).unwrap();
     assert_eq!(store.layout().as_deref(), Some(&layout()));
     drop(store);
-    assert_eq!(unadopted(machine).layout().as_deref(), Some(&layout()));
+    assert_eq!(open_as_it_is(machine).layout().as_deref(), Some(&layout()));
 }
 
 fn adopting_the_same_layout_again_changes_nothing(machine: &dyn Machine) {
@@ -48,7 +44,7 @@ fn another_layout_of_the_same_version_is_a_fork(machine: &dyn Machine) {
     let store = open(machine.engine());
     assert!(matches!(store.adopt(layout_of(1, 4)), Err(AdoptError::Forked(LayoutVersion(1)))));
     drop(store);
-    assert_eq!(unadopted(machine).layout().as_deref(), Some(&layout()));
+    assert_eq!(open_as_it_is(machine).layout().as_deref(), Some(&layout()));
 }
 
 fn a_layout_whose_sync_failed_is_not_used(machine: &dyn Machine) {
@@ -59,7 +55,7 @@ fn a_layout_whose_sync_failed_is_not_used(machine: &dyn Machine) {
     assert!(store.layout().is_none());
     assert!(matches!(*store.health().borrow(), Health::Failed { .. }));
     drop((store, gate));
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     assert_eq!(store.layout().as_deref(), Some(&layout()), "the layout has survived the failed sync");
     store.adopt(layout()).unwrap();
 }

@@ -9,7 +9,7 @@ use starling_core::ring::{LogDecree, LogEntry, Ring};
 use starling_storage::{Identity, OpenError, Store, StoreError, StoreLimits};
 
 use crate::support::machine::{Machine, on_every_machine};
-use crate::support::{OUR_DIRECTORY, US, identity, layout, open};
+use crate::support::{OUR_DIRECTORY, US, identity, layout, open, open_as_it_is};
 
 on_every_machine![
     a_replacement_is_rebuilt_until_each_partition_was_compared_with_all_primaries,
@@ -42,12 +42,8 @@ fn layout_with(directory: DirectoryId) -> Layout {
     .unwrap()
 }
 
-fn unadopted(machine: &dyn Machine) -> Store {
-    Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
-}
-
 fn registered(machine: &dyn Machine) -> Store {
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     store.adopt_log(&log_with_a_replacement()).unwrap();
     store
 }
@@ -71,7 +67,7 @@ fn a_replacement_is_rebuilt_until_each_partition_was_compared_with_all_primaries
     others.into_iter().for_each(|peer| store.note_compared(partition, peer).unwrap());
     assert!(store.is_rebuilding(partition), "one primary was not compared");
     drop(store);
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     assert_eq!(store.left_to_compare()[&partition], BTreeSet::from([last]), "the rebuild continues where it was");
     store.note_compared(partition, last).unwrap();
     assert!(!store.is_rebuilding(partition));
@@ -79,7 +75,7 @@ fn a_replacement_is_rebuilt_until_each_partition_was_compared_with_all_primaries
 }
 
 fn a_joining_directory_needs_no_rebuild(machine: &dyn Machine) {
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     store.adopt_log(&[Ring::first_entry(layout())]).unwrap();
     assert_eq!(store.rebuilding_count(), 0);
 }
@@ -89,11 +85,11 @@ fn a_finished_rebuild_stays_finished(machine: &dyn Machine) {
     fill_all(&store);
     assert_eq!(store.rebuilding_count(), 0);
     drop(store);
-    assert_eq!(unadopted(machine).rebuilding_count(), 0);
+    assert_eq!(open_as_it_is(machine).rebuilding_count(), 0);
 }
 
 fn a_new_directory_can_replace_that_of_a_member(machine: &dyn Machine) {
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     store.replace_directory_of(NodeId(77)).unwrap();
     drop(store);
     let as_before = Store::open_engine(machine.engine(), identity(), StoreLimits::default());
@@ -117,6 +113,6 @@ fn the_id_of_the_replacement_is_drawn_once(machine: &dyn Machine) {
     store.retire("an old copy");
     assert_eq!(store.replacement(), Ok(drawn), "a retired store still knows it");
     drop(store);
-    let store = unadopted(machine);
+    let store = open_as_it_is(machine);
     assert_eq!(store.replacement(), Ok(drawn));
 }

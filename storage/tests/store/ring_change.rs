@@ -16,8 +16,8 @@ use starling_storage::{AdoptError, NoVote, Store, StoreError, StoreLimits};
 use crate::support::gate::{Gate, Point};
 use crate::support::machine::{Machine, on_every_machine};
 use crate::support::{
-    CLUSTER, EPOCH, NONE_OVER, OUR_DIRECTORY, Peer, US, assert_hints_agree, block_on, foreign_keys, identity, key,
-    open, open_with, our_keys, put, queue, raw_record, stored, successor,
+    CLUSTER, EPOCH, NONE_OVER, OUR_DIRECTORY, Peer, US, assert_hints_agree, block_on, foreign_keys, key, open,
+    open_as_it_is, open_with, our_keys, put, queue, raw_record, stored, successor,
 };
 
 on_every_machine![
@@ -40,10 +40,6 @@ on_every_machine![
     an_object_copied_onto_a_confirmed_one_needs_new_confirmations,
     a_copied_object_that_is_then_replicated_needs_hints,
 ];
-
-fn reopened(machine: &dyn Machine) -> Store {
-    Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
-}
 
 fn decree(store: &Store, decree: LogDecree) -> Result<(), AdoptError> {
     let entry = store.ring().unwrap().entry(decree);
@@ -76,7 +72,7 @@ fn the_log_survives_a_restart(machine: &dyn Machine) {
     let ring = store.ring();
     assert_eq!(ring.as_ref().unwrap().phase(), Phase::Dual);
     drop(store);
-    let store = reopened(machine);
+    let store = open_as_it_is(machine);
     assert_eq!(store.ring(), ring);
     settle(&store);
     let entries = store.entries(Epoch(0), 9).unwrap();
@@ -84,7 +80,7 @@ fn the_log_survives_a_restart(machine: &dyn Machine) {
     assert_eq!(store.entries(Epoch(0), 2).unwrap(), entries[..2]);
     assert_eq!(store.entries(Epoch(2), 9).unwrap(), entries[2..]);
     drop(store);
-    assert_eq!(reopened(machine).layout().unwrap().version(), LayoutVersion(2));
+    assert_eq!(open_as_it_is(machine).layout().unwrap().version(), LayoutVersion(2));
 }
 
 fn entries_are_adopted_once_and_in_order(machine: &dyn Machine) {
@@ -133,7 +129,7 @@ fn an_epoch_is_adopted_after_all_batches_of_the_earlier_one(machine: &dyn Machin
     assert_eq!(store.progress(), Ok(progress(2)));
     drop(store);
     drop(gate);
-    assert_eq!(reopened(machine).progress(), Ok(progress(2)), "at a start no batch is under way");
+    assert_eq!(open_as_it_is(machine).progress(), Ok(progress(2)), "at a start no batch is under way");
 }
 
 fn a_vote_survives_a_restart(machine: &dyn Machine) {
@@ -143,7 +139,7 @@ fn a_vote_survives_a_restart(machine: &dyn Machine) {
     assert_eq!(store.promise(CLUSTER, Epoch(2), ballot(1)), Ok(None));
     store.accept(CLUSTER, Epoch(2), ballot(2), begin.clone()).unwrap();
     drop(store);
-    let store = reopened(machine);
+    let store = open_as_it_is(machine);
     assert!(matches!(store.promise(CLUSTER, Epoch(2), ballot(1)), Err(NoVote::Overtaken(_))));
     assert_eq!(store.accepted().unwrap(), Some(begin.clone()));
     assert_eq!(store.promise(CLUSTER, Epoch(2), ballot(3)), Ok(Some((ballot(2), begin))));
@@ -191,7 +187,7 @@ fn after_agreeing_to_a_forced_change_a_node_adopts_nothing_else(machine: &dyn Ma
     assert_eq!(store.promise(CLUSTER, Epoch(2), by_force), Ok(None));
     store.accept(CLUSTER, Epoch(2), by_force, agreed.clone()).unwrap();
     drop(store);
-    let store = reopened(machine);
+    let store = open_as_it_is(machine);
     assert!(matches!(store.promise(CLUSTER, Epoch(2), ballot(u64::MAX >> 1)), Err(NoVote::Overtaken(_))));
     assert_eq!(store.is_bound_by_force(), Ok(true));
     assert!(matches!(decree(&store, begin.clone()), Err(AdoptError::BoundByForce(Epoch(2)))));
@@ -215,7 +211,7 @@ fn after_agreeing_to_a_forced_change_a_node_adopts_nothing_else(machine: &dyn Ma
     );
     assert_eq!(store.promise(ClusterId(4242), later, ballot(1)), Ok(None));
     drop(store);
-    assert_eq!(reopened(machine).cluster(), Some(ClusterId(4242)));
+    assert_eq!(open_as_it_is(machine).cluster(), Some(ClusterId(4242)));
 }
 
 fn a_forced_change_is_void_if_a_member_it_needs_has_adopted_another_entry(machine: &dyn Machine) {
@@ -241,7 +237,7 @@ fn the_copied_layout_survives_a_restart(machine: &dyn Machine) {
     store.note_copied(LayoutVersion(3)).unwrap();
     store.note_copied(LayoutVersion(2)).unwrap();
     drop(store);
-    assert_eq!(reopened(machine).progress().unwrap().copied, Some(LayoutVersion(3)));
+    assert_eq!(open_as_it_is(machine).progress().unwrap().copied, Some(LayoutVersion(3)));
 }
 
 fn the_progress_can_be_read_while_the_copied_layout_is_written(machine: &dyn Machine) {
@@ -305,7 +301,7 @@ fn moved_hints_do_not_count_towards_the_limit(machine: &dyn Machine) {
     let held = store.hint_backlogs()[&target];
     assert_eq!((held.count, held.moved), (2, 1));
     drop(store);
-    let store = reopened(machine);
+    let store = open_as_it_is(machine);
     let held = store.hint_backlogs()[&target];
     assert_eq!((held.count, held.moved), (2, 1), "the index has both numbers");
 }

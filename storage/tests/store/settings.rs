@@ -7,10 +7,10 @@ use starling_core::quorum::Level;
 use starling_core::report::Refusal;
 use starling_core::settings::{Changes, InvalidSetting, Settings};
 use starling_core::wall::WallTime;
-use starling_storage::{SetError, Store, StoreError, StoreLimits};
+use starling_storage::{SetError, StoreError};
 
 use crate::support::machine::{Machine, on_every_machine};
-use crate::support::{EPOCH, block_on, identity, open, our_keys, put};
+use crate::support::{EPOCH, block_on, open, open_as_it_is, our_keys, put};
 
 on_every_machine![
     settings_survive_a_restart,
@@ -19,10 +19,6 @@ on_every_machine![
     an_invalid_setting_changes_nothing,
     a_store_that_does_not_serve_accepts_no_settings,
 ];
-
-fn reopened(machine: &dyn Machine) -> Store {
-    Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
-}
 
 fn to(name: &str, text: &str) -> Changes {
     Changes::from([(name.to_owned(), Some(text.to_owned()))])
@@ -41,7 +37,7 @@ fn settings_survive_a_restart(machine: &dyn Machine) {
     assert_eq!((before.of(&bucket()).r, before.of(&bucket()).w), (Some(Level::One), Some(Level::All)));
     store.close();
     drop(store);
-    assert_eq!(reopened(machine).settings(), before);
+    assert_eq!(open_as_it_is(machine).settings(), before);
 }
 
 fn limits_of_a_bucket_replace_those_of_the_node(machine: &dyn Machine) {
@@ -67,7 +63,7 @@ fn settings_of_a_peer_are_merged_and_survive_a_restart(machine: &dyn Machine) {
     assert_eq!(store.settings(), after, "known settings change nothing");
     store.close();
     drop(store);
-    assert_eq!(reopened(machine).settings(), after);
+    assert_eq!(open_as_it_is(machine).settings(), after);
 }
 
 fn an_invalid_setting_changes_nothing(machine: &dyn Machine) {

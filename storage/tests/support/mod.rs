@@ -138,6 +138,11 @@ fn keys_of_one_partition<const N: usize>(wanted: impl Fn(&[NodeId]) -> bool) -> 
     std::array::from_fn(|_| names.next().expect("the names never end"))
 }
 
+/// Opens the store of a machine without adopting a layout.
+pub fn open_as_it_is(machine: &dyn machine::Machine) -> Store {
+    Store::open_engine(machine.engine(), identity(), StoreLimits::default()).unwrap()
+}
+
 /// Opens a store on an engine and makes it a member of [`layout`].
 pub fn open(engine: Arc<dyn Engine>) -> Store {
     open_with(engine, StoreLimits::default())
