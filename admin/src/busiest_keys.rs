@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::name::ObjectKey;
-use starling_proto::control::{BusiestKeys, BusyKey};
+use starling_proto::control::{BusiestKeys, BusyKey, call};
 
 use crate::SilentNode;
 use crate::blob::Blob;
@@ -45,7 +45,7 @@ impl Surveyed for BusiestKeysReport {
     type Answers = Replies<BusiestKeys>;
 
     async fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
-        Ok(survey.call_each(nodes, |node| async move { node.busiest_keys(STATUS_LIMIT).await }).await)
+        Ok(survey.call_each(nodes, |node| async move { node.ask(call::busiest_keys(), STATUS_LIMIT).await }).await)
     }
 
     fn combine(Replies { answers, silent, .. }: Self::Answers, viewer: Viewer<'_>) -> BusiestKeysReport {

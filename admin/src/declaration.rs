@@ -5,9 +5,17 @@
 //!
 //! 1. Implement [`Declared`], with the name, the summary and the permission.
 //! 2. Implement [`Surveyed`], which asks the nodes and combines their answers.
-//! 3. Add the report to [`catalog`](crate::catalog).
+//! 3. Add the module to `lib.rs`, and the report to [`catalog`](crate::catalog) there.
 //!
-//! Every node then serves the report under `/v1/`, and a command of the CLI gets it from `AdminSession::report`.
+//! Every node then serves the report at `/v1/NAME`, and `starling report NAME` prints it as text or JSON. Neither the node
+//! nor the CLI needs a change.
+//!
+//! If no control call has the data yet, declare a call in [`starling_proto::control::call`], and implement it in the
+//! node's `control_service.rs`. Give the report the permission of that call, because for HTTP a node makes the call with
+//! its own credentials.
+//!
+//! A report needs its own command only for flags, exit codes or a better text. Such a command gets the report from
+//! `AdminSession::report`, and is named with [`Declaration::command`].
 
 use std::time::Duration;
 
@@ -49,11 +57,10 @@ pub trait Surveyed: Declared + Sized + 'static {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Declaration {
-    /// The path below `/v1/`.
+    /// The path below `/v1/`, and the argument of `starling report`.
     pub name: &'static str,
     pub summary: &'static str,
-    /// The command that prints the report, without `starling`.
-    pub command: Option<&'static str>,
+    own_command: Option<&'static str>,
     pub topic: Topic,
     pub right: Right,
     pub parameters: Parameters,
@@ -118,13 +125,13 @@ pub struct Entry {
     pub declaration: Declaration,
     /// Adds the schema of the report to a generator, and returns a reference to it.
     pub schema: fn(&mut SchemaGenerator) -> Schema,
-    /// For a [`Surveyed`] report: creates the handler that serves it on a node.
-    pub serve: Option<fn() -> Box<dyn SharedReport>>,
+    /// For a [`Surveyed`] report: creates the handler that gathers it.
+    pub(crate) handler: Option<fn() -> Box<dyn SharedReport>>,
 }
 
 impl Declaration {
     pub const fn new(name: &'static str, summary: &'static str, topic: Topic, right: Right) -> Declaration {
-        Declaration { name, summary, command: None, topic, right, parameters: Parameters::None }
+        Declaration { name, summary, own_command: None, topic, right, parameters: Parameters::None }
     }
 
     /// A report about the cluster, for users with the permission `metrics`.
@@ -132,12 +139,18 @@ impl Declaration {
         Declaration::new(name, summary, Topic::Cluster, Right::Metrics)
     }
 
+    /// Names the report's own command, without `starling`.
     pub const fn command(self, command: &'static str) -> Declaration {
-        Declaration { command: Some(command), ..self }
+        Declaration { own_command: Some(command), ..self }
     }
 
     pub const fn parameters(self, parameters: Parameters) -> Declaration {
         Declaration { parameters, ..self }
+    }
+
+    /// The command that prints the report, without `starling`.
+    pub fn cli_command(&self) -> String {
+        self.own_command.map_or_else(|| format!("report {}", self.name), str::to_owned)
     }
 
     pub fn path(&self) -> String {
@@ -158,11 +171,11 @@ impl Viewer<'_> {
 }
 
 impl Entry {
-    pub fn surveyed<R: Surveyed>() -> Entry {
-        Entry { serve: Some(shared::new::<R>), ..Entry::of_one_node::<R>() }
+    pub(crate) fn surveyed<R: Surveyed>() -> Entry {
+        Entry { handler: Some(shared::new::<R>), ..Entry::of_one_node::<R>() }
     }
 
-    pub fn of_one_node<R: Declared>() -> Entry {
-        Entry { declaration: R::DECLARATION, schema: SchemaGenerator::subschema_for::<R>, serve: None }
+    pub(crate) fn of_one_node<R: Declared>() -> Entry {
+        Entry { declaration: R::DECLARATION, schema: SchemaGenerator::subschema_for::<R>, handler: None }
     }
 }

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_proto::control::NodeStatus;
+use starling_proto::control::{NodeStatus, call};
 
 use crate::SilentNode;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
@@ -40,7 +40,7 @@ impl Surveyed for HintsReport {
     type Answers = Replies<NodeStatus>;
 
     async fn ask(survey: &Survey, nodes: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
-        Ok(survey.call_each(nodes, |node| async move { node.status(STATUS_LIMIT).await }).await)
+        Ok(survey.call_each(nodes, |node| async move { node.ask(call::status(), STATUS_LIMIT).await }).await)
     }
 
     fn combine(Replies { answers, silent, names }: Self::Answers, _: Viewer<'_>) -> HintsReport {

@@ -2,7 +2,8 @@
 //!
 //! A [`Survey`](survey::Survey) finds the nodes through one of them, and asks each node ([`probe`]). A report combines the
 //! answers without any connection. Each report is declared once ([`declaration`]) and listed in the [`catalog`], from which a node
-//! derives its routes and its OpenAPI document. [`hints`] is the simplest report, and [`doctor`] the largest.
+//! derives its routes and its OpenAPI document, and the CLI derives `starling report`.
+//! [`hints`] is the simplest report, and [`doctor`] the largest.
 //! All connections are opened through [`network`], which holds the credentials of the process.
 //!
 //! Left out on purpose: tables and colours (`cli`), and changes of a cluster, except the steps of [`key_rotation`].
@@ -38,7 +39,8 @@ pub mod units;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::declaration::Entry;
+use crate::declaration::{Declaration, Entry};
+use crate::shared::SharedReport;
 
 /// All reports that are served under `/v1/`.
 pub fn catalog() -> Vec<Entry> {
@@ -59,6 +61,11 @@ pub fn catalog() -> Vec<Entry> {
         Entry::of_one_node::<access::RolesReport>(),
         Entry::of_one_node::<access::TokensReport>(),
     ]
+}
+
+/// The reports in the [`catalog`] that are gathered from the nodes, each with a new handler.
+pub fn surveyed_reports() -> impl Iterator<Item = (Declaration, Box<dyn SharedReport>)> {
+    catalog().into_iter().filter_map(|entry| Some((entry.declaration, entry.handler?())))
 }
 
 /// A node that did not answer.

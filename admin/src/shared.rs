@@ -7,16 +7,16 @@
 use std::time::Instant;
 
 use futures::future::BoxFuture;
+use serde_json::Value;
 use starling_client::ClientError;
-use starling_core::access::Rights;
 use tokio::sync::Mutex;
 
 use crate::declaration::{NoCluster, Surveyed, Viewer};
 use crate::survey::Survey;
 
 pub trait SharedReport: Send + Sync {
-    /// The report for a user with these permissions, as JSON. `survey` is awaited only if the nodes have to be asked.
-    fn json<'a>(&'a self, survey: OpenSurvey<'a>, rights: &'a Rights) -> BoxFuture<'a, Result<Vec<u8>, Unavailable>>;
+    /// The report for this viewer, as JSON. `survey` is awaited only if the nodes have to be asked.
+    fn json<'a>(&'a self, survey: OpenSurvey<'a>, viewer: Viewer<'a>) -> BoxFuture<'a, Result<Value, Unavailable>>;
 }
 
 pub type OpenSurvey<'a> = BoxFuture<'a, Result<Survey, ClientError>>;
@@ -31,15 +31,15 @@ pub enum Unavailable {
 /// The latest answers, and when they were complete.
 struct Latest<R: Surveyed>(Mutex<Option<(Instant, R::Answers)>>);
 
-pub fn new<R: Surveyed>() -> Box<dyn SharedReport> {
+pub(crate) fn new<R: Surveyed>() -> Box<dyn SharedReport> {
     Box::new(Latest::<R>(Mutex::new(None)))
 }
 
 impl<R: Surveyed> SharedReport for Latest<R> {
-    fn json<'a>(&'a self, survey: OpenSurvey<'a>, rights: &'a Rights) -> BoxFuture<'a, Result<Vec<u8>, Unavailable>> {
+    fn json<'a>(&'a self, survey: OpenSurvey<'a>, viewer: Viewer<'a>) -> BoxFuture<'a, Result<Value, Unavailable>> {
         Box::pin(async move {
-            let report = R::combine(self.answers(survey).await?, Viewer::User(rights));
-            Ok(serde_json::to_vec(&report).expect("a report is made of strings, numbers, lists and maps"))
+            let report = R::combine(self.answers(survey).await?, viewer);
+            Ok(serde_json::to_value(report).expect("a report is made of strings, numbers, lists and maps"))
         })
     }
 }

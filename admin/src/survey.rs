@@ -1,7 +1,7 @@
 //! The nodes of a cluster as one node sees them, and calls to all of these nodes.
 
 use futures::future::join_all;
-use starling_client::{ClientError, ControlClient};
+use starling_client::{ControlClient, Error};
 use starling_core::layout::{Layout, Member};
 use starling_proto::control::{ClusterView, NodeStatus, PeerView};
 
@@ -96,12 +96,13 @@ impl Survey {
     /// Makes the same call on several nodes at once, each over a connection of its own.
     pub async fn call_each<T, F>(&self, nodes: Vec<NodeAddress>, call: impl Fn(ControlClient) -> F) -> Replies<T>
     where
-        F: Future<Output = Result<T, ClientError>>,
+        F: Future<Output = Result<T, Error>>,
     {
         let call = &call;
         let answers = nodes.iter().map(|node| async move {
             self.check_identity(node).await?;
-            call(connect(&node.address).await.map_err(reason)?).await.map_err(reason)
+            let control = connect(&node.address).await.map_err(reason)?;
+            call(control).await.map_err(|error| reason(error.into_details()))
         });
         let answers = join_all(answers).await;
         let (answers, silent) = split_answers(nodes, answers);

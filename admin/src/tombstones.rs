@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::tombstone_gc::Stage;
-use starling_proto::control::{GcBlocker, GcRound, Tombstones};
+use starling_proto::control::{GcBlocker, GcRound, Tombstones, call};
 
 use crate::SilentNode;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
@@ -79,7 +79,8 @@ impl Surveyed for TombstonesReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Self::Answers, NoCluster> {
         survey.view.layout.as_ref().ok_or(NoCluster)?;
-        Ok(survey.call_each(survey.members(), |node| async move { node.tombstones(STATUS_LIMIT).await }).await)
+        let members = survey.members();
+        Ok(survey.call_each(members, |node| async move { node.try_ask(call::tombstones(), STATUS_LIMIT).await }).await)
     }
 
     fn combine(Replies { answers, silent, names }: Self::Answers, _: Viewer<'_>) -> TombstonesReport {

@@ -20,22 +20,13 @@ use starling_core::ids::ClusterId;
 
 pub use self::channel::ControlChannel;
 pub use self::dispatch::{Accepted, Requirement};
-pub use self::faults::{InjectedFaults, LinkFault, LostTraffic, SilencedConnections};
-pub use self::maintenance::{
-    DrainStatus, Flaw, FlawKind, GcBlocker, GcRound, RepairProgress, RepairScope, Tombstones, UndeliveredHints,
-    VerifiedPage,
-};
+pub use self::faults::*;
+pub use self::maintenance::*;
 pub use self::message::{Call, ControlRequest, ControlResponse};
-pub use self::metrics::{
-    BusiestKeys, BusyKey, HintBacklog, KeyLimit, LatencyHistogram, NodeMetrics, ProcessUsage, RefusedWrites, Usage,
-};
-pub use self::recovery::{
-    ForceRemove, ForceRemoved, RebuildProgress, Registration, RegistrationError, RestoreCopies, RestoredCopies,
-};
-pub use self::ring::{Committed, CopyProgress, Init, Plan, SettingsChange, Transfers, Transition};
-pub use self::status::{
-    ClusterView, GossipContact, HintsFor, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RecentRequests,
-};
+pub use self::metrics::*;
+pub use self::recovery::*;
+pub use self::ring::*;
+pub use self::status::*;
 #[doc(hidden)]
 pub use crate::compat::control::former_names::*;
 

@@ -19,6 +19,7 @@ pub mod locate;
 pub mod node;
 pub mod put;
 pub mod repair;
+pub mod report;
 pub mod tombstones;
 mod top;
 mod trace;

@@ -14,7 +14,7 @@ use starling_proto::BUILD;
 use crate::args::Global;
 use crate::commands::{
     access, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import, keys,
-    local, locate, node, put, repair, tombstones,
+    local, locate, node, put, repair, report, tombstones,
 };
 use crate::output::{Failure, Out};
 
@@ -76,6 +76,7 @@ pub enum Command {
     Cluster(cluster::ClusterArgs),
     Node(node::NodeArgs),
     Doctor(doctor::DoctorArgs),
+    Report(report::ReportArgs),
     Certs(certs::CertsArgs),
     Whoami(access::WhoamiArgs),
     User(access::UserArgs),
@@ -120,6 +121,7 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Cluster(args) => cluster::run(args, &global, out).await,
         Command::Node(args) => node::run(args, &global, out).await,
         Command::Doctor(args) => doctor::run(args, &global, out).await,
+        Command::Report(args) => report::run(args, &global, out).await,
         Command::Certs(args) => certs::run(args, &global, out),
         Command::Whoami(args) => access::whoami::run(args, &global, out).await,
         Command::User(args) => access::user::run(args, &global, out).await,
@@ -141,6 +143,7 @@ mod tests {
 
     use bytes::Bytes;
     use clap::CommandFactory;
+    use clap::error::ErrorKind;
 
     use super::*;
     use crate::output::Format;
@@ -162,6 +165,15 @@ mod tests {
             command.get_subcommands().filter(|sub| sub.get_name() != "help").for_each(|sub| check(sub, &path));
         }
         check(&Cli::command(), "");
+    }
+
+    #[test]
+    fn every_declared_report_has_a_command() {
+        for entry in starling_admin::catalog() {
+            let line = format!("starling {}", entry.declaration.cli_command());
+            let mistake = Cli::try_parse_from(line.split(' ')).err().map(|error| error.kind());
+            assert!(matches!(mistake, None | Some(ErrorKind::MissingRequiredArgument)), "`{line}`: {mistake:?}");
+        }
     }
 
     #[test]

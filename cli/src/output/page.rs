@@ -91,7 +91,7 @@ pub struct Table<'a, R> {
 }
 
 struct Column {
-    header: &'static str,
+    header: String,
     alignment: CellAlignment,
     cells: Vec<Cell>,
 }
@@ -126,24 +126,19 @@ impl<'a, R> Table<'a, R> {
     }
 
     /// A column of text.
-    pub fn left<C: Into<Cell>>(self, header: &'static str, cell: impl Fn(&R) -> C) -> Table<'a, R> {
+    pub fn left<C: Into<Cell>>(self, header: &str, cell: impl Fn(&R) -> C) -> Table<'a, R> {
         self.column(header, CellAlignment::Left, cell)
     }
 
     /// A column of numbers.
-    pub fn right<C: Into<Cell>>(self, header: &'static str, cell: impl Fn(&R) -> C) -> Table<'a, R> {
+    pub fn right<C: Into<Cell>>(self, header: &str, cell: impl Fn(&R) -> C) -> Table<'a, R> {
         self.column(header, CellAlignment::Right, cell)
     }
 
-    fn column<C: Into<Cell>>(
-        mut self,
-        header: &'static str,
-        alignment: CellAlignment,
-        cell: impl Fn(&R) -> C,
-    ) -> Table<'a, R> {
+    fn column<C: Into<Cell>>(mut self, header: &str, alignment: CellAlignment, cell: impl Fn(&R) -> C) -> Table<'a, R> {
         let cells: Vec<Cell> = self.rows.iter().map(|row| cell(row).into()).collect();
         if cells.is_empty() || cells.iter().any(|cell| !cell.text.is_empty()) {
-            self.columns.push(Column { header, alignment, cells });
+            self.columns.push(Column { header: header.to_owned(), alignment, cells });
         }
         self
     }
@@ -153,7 +148,7 @@ impl<'a, R> Table<'a, R> {
         let mut table = comfy_table::Table::new();
         table
             .load_style(NOTHING)
-            .set_header(self.columns.iter().map(|column| drawn(&Tone::Strong.cell(column.header))));
+            .set_header(self.columns.iter().map(|column| drawn(&Tone::Strong.cell(&column.header))));
         if page.terminal.has_colour() {
             table.enforce_styling();
         } else {

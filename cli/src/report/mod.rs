@@ -19,6 +19,7 @@ pub mod delete_all;
 pub mod doctor;
 pub mod export;
 pub mod force;
+pub mod generic;
 pub mod get;
 pub mod history;
 pub mod impact;

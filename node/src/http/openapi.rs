@@ -34,10 +34,9 @@ fn document() -> Value {
 
 fn operation(declaration: &Declaration, schema: &Schema) -> Value {
     let component = |path: &str| json!({ "$ref": format!("#/components/{path}") });
-    let description = declaration.command.map(|command| format!("As `starling {command} -o json` prints it."));
     let mut responses = json!({
         "200": {
-            "description": description.as_deref().unwrap_or("The report."),
+            "description": format!("As `starling {} -o json` prints it.", declaration.cli_command()),
             "content": { "application/json": { "schema": schema } },
         },
         "401": component("responses/Unauthenticated"),

@@ -9,6 +9,7 @@ use axum::Extension;
 use axum::extract::State;
 use hyper::Uri;
 use starling_admin::bucket::{BucketReport, BucketsReport};
+use starling_admin::declaration::Viewer;
 use starling_admin::names::Names;
 use starling_admin::ring::{RingReport, RingsReport};
 use starling_admin::shared::{SharedReport, Unavailable};
@@ -19,16 +20,15 @@ use starling_core::ring::Ring;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::target::bucket_of;
-use crate::http::{Answer, Api, JSON, json, response};
+use crate::http::{Answer, Api, json};
 
 pub async fn surveyed(report: Arc<dyn SharedReport>, api: Arc<Api>, who: Authorized) -> Answer {
     let rights = api.node.security.rights(&who.caller);
-    let mut line = report.json(Box::pin(survey(&api)), &rights).await.map_err(|unavailable| match unavailable {
-        Unavailable::NoCluster => no_cluster(),
-        Unavailable::Unreachable(error) => HttpError::unavailable(error),
-    })?;
-    line.push(b'\n');
-    Ok(response(JSON, line))
+    match report.json(Box::pin(survey(&api)), Viewer::User(&rights)).await {
+        Ok(report) => Ok(json(&report)),
+        Err(Unavailable::NoCluster) => Err(no_cluster()),
+        Err(Unavailable::Unreachable(error)) => Err(HttpError::unavailable(error)),
+    }
 }
 
 pub async fn ring(State(api): State<Arc<Api>>) -> Answer {

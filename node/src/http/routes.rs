@@ -10,14 +10,14 @@ use hyper::{Method, StatusCode, Uri};
 use serde_json::json;
 use starling_admin::access::{RolesReport, TokensReport, UsersReport, WhoamiReport};
 use starling_admin::bucket::{BucketReport, BucketsReport};
-use starling_admin::catalog;
 use starling_admin::declaration::Right::{
     self, Admin, List, Login, Metrics, Operate, Public, Read, See, Settings, Write,
 };
-use starling_admin::declaration::{Declared, Entry};
+use starling_admin::declaration::{Declaration, Declared};
 use starling_admin::locate::LocateReport;
 use starling_admin::ring::RingsReport;
 use starling_admin::shared::SharedReport;
+use starling_admin::surveyed_reports;
 
 use crate::http::error::HttpError;
 use crate::http::guard::{Authorized, Resource, Routes};
@@ -49,7 +49,7 @@ fn routes() -> Routes {
         .report::<BucketReport, _>(reports::bucket)
         .report::<RingsReport, _>(reports::ring)
         .route("/types/{type}/props", get(Login, props::of_type).on(Method::PUT, Operate, props::set_type));
-    let own = catalog().into_iter().fold(with_accounts(own), with_surveyed_report);
+    let own = surveyed_reports().fold(with_accounts(own), with_surveyed_report);
     ["", "/types/{type}"].into_iter().fold(own, with_buckets)
 }
 
@@ -60,9 +60,8 @@ impl Routes {
     }
 }
 
-fn with_surveyed_report(routes: Routes, Entry { declaration, serve, .. }: Entry) -> Routes {
-    let Some(serve) = serve else { return routes };
-    let report: Arc<dyn SharedReport> = serve().into();
+fn with_surveyed_report(routes: Routes, (declaration, report): (Declaration, Box<dyn SharedReport>)) -> Routes {
+    let report: Arc<dyn SharedReport> = report.into();
     let handler =
         move |State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>| reports::surveyed(report, api, who);
     routes.route(&declaration.path(), get(declaration.right, handler))

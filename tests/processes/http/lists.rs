@@ -142,4 +142,11 @@ async fn the_reports_are_those_of_the_command_line() {
         let (served, printed) = both(path, command).await;
         assert_eq!(fields(&served), fields(&printed));
     }
+    for (declaration, _) in starling_admin::surveyed_reports() {
+        let (path, command) = (declaration.path(), ["report", declaration.name]);
+        let (served, printed) = both(&path, &command).await;
+        assert_eq!(fields(&served), fields(&printed), "{path}");
+        let shown = starling.run(&command).text();
+        assert!(fields(&served).iter().all(|field| shown.contains(field.as_str())), "{path}: {shown}");
+    }
 }

@@ -52,7 +52,7 @@ fn sections() -> Vec<Section> {
     let mut sections: Vec<Section> = [data(), administration(), security(), tools()].into_iter().flatten().collect();
     // A declared report gets a section even if it has no example above.
     for entry in catalog() {
-        let heading = entry.declaration.command.map_or_else(|| entry.declaration.path(), str::to_owned);
+        let heading = entry.declaration.cli_command();
         if !sections.iter().any(|section| section.heading.split(", ").any(|command| command == heading)) {
             sections.push(Section::new(&heading, entry.schema));
         }
