@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_client::{ControlClient, ErrorKind};
 use starling_core::ids::NodeId;
-use starling_proto::control::{NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, RefusedWrites};
+use starling_proto::control::{BucketRefusals, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, call};
 use starling_proto::problems::NodeProblem;
 
 use crate::identity::ClusterIds;
@@ -25,7 +26,7 @@ pub struct NodeProbe {
     pub reached: Result<Vec<PeerProbe>, String>,
     /// For each other member: whether gossip sees it, and how many requests it has answered.
     pub health: BTreeMap<NodeId, PeerHealth>,
-    pub refused_writes: Vec<RefusedWrites>,
+    pub refused_writes: Vec<BucketRefusals>,
     /// The problems that the node finds in itself.
     pub problems: Result<Vec<NodeProblem>, String>,
     /// None unless the node belongs to `starling local`.
@@ -54,7 +55,7 @@ impl NodeProbe {
             stats_of(&control),
             control.probe_peers(REACH_LIMIT),
             control.peer_health(STATUS_LIMIT),
-            control.refused_writes(STATUS_LIMIT)
+            ask_refusals(&control)
         );
         if let Some(other) = answer.as_ref().ok().and_then(|stats| ids.check(peer, &stats.status).err()) {
             // The other node has a probe of its own, so its answers are dropped here.
@@ -68,7 +69,7 @@ impl NodeProbe {
             answer,
             reached: reached.map_err(reason),
             health: health.unwrap_or_default(),
-            refused_writes: refused_writes.unwrap_or_default(),
+            refused_writes,
             problems: problems.map_err(reason),
             process: None,
             is_other_node: false,
@@ -103,6 +104,17 @@ impl NodeProbe {
     /// Whether the node runs, but advertises the address of another node.
     pub fn has_no_address(&self) -> bool {
         self.is_other_node && self.peer.alive
+    }
+}
+
+/// A node that lacks the call `bucket_refusals` reports only the buckets that the caller may list.
+async fn ask_refusals(control: &ControlClient) -> Vec<BucketRefusals> {
+    match control.ask(call::bucket_refusals(), STATUS_LIMIT).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            let refused = control.refused_writes(STATUS_LIMIT).await.unwrap_or_default();
+            refused.into_iter().map(BucketRefusals::from).collect()
+        }
+        answer => answer.unwrap_or_default(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_core::name::{BucketName, ObjectKey};
-use starling_proto::control::{KeyLimit, RefusedWrites};
+use starling_proto::control::{BucketRefusals, KeyLimit};
 
 use crate::blob::Blob;
 use crate::declaration::Viewer;
@@ -14,7 +14,7 @@ use crate::units::{age, plural};
 
 /// The refusals of all nodes for one bucket.
 struct Refusals<'a> {
-    latest: &'a RefusedWrites,
+    latest: &'a BucketRefusals,
     count: u64,
     first: Duration,
 }
@@ -26,7 +26,7 @@ pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> 
     let mut buckets: BTreeMap<&BucketName, Refusals> = BTreeMap::new();
     for refused in probes.iter().flat_map(|probe| &probe.refused_writes) {
         let none = Refusals { latest: refused, count: 0, first: refused.first };
-        let all = buckets.entry(refused.key.bucket()).or_insert(none);
+        let all = buckets.entry(&refused.bucket).or_insert(none);
         all.count += refused.count;
         all.first = all.first.max(refused.first);
         if refused.latest < all.latest.latest {
@@ -43,8 +43,8 @@ fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, vi
     };
     let refused = plural(*count, "write");
     let (first, last) = (age(*first), age(latest.latest));
-    let resolve = if viewer.may_see(&latest.key) {
-        let key = shell_words(&latest.key);
+    let resolve = if let Some(key) = latest.key.as_ref().filter(|key| viewer.may_see(key)) {
+        let key = shell_words(key);
         format!(
             "`starling get {key}` shows the values of the latest key, and `starling put {key} VALUE --resolve` replaces them by \
              one"
@@ -73,9 +73,10 @@ mod tests {
     use crate::doctor::DoctorReport;
     use crate::doctor::examples::{examination, examine, healthy};
 
-    fn refused(key: &str, count: u64, first: u64, latest: u64) -> RefusedWrites {
-        RefusedWrites {
-            key: ObjectKey::new("carts".parse().unwrap(), key.to_owned()).unwrap(),
+    fn refused(key: &str, count: u64, first: u64, latest: u64) -> BucketRefusals {
+        BucketRefusals {
+            bucket: "carts".parse().unwrap(),
+            key: Some(ObjectKey::new("carts".parse().unwrap(), key.to_owned()).unwrap()),
             limit: KeyLimit::Siblings,
             count,
             first: Duration::from_secs(first),
@@ -93,6 +94,15 @@ mod tests {
                         has too many siblings\nnext: `starling get carts 'of alice'` shows the values of the latest key, and \
                         `starling put carts 'of alice' VALUE --resolve` replaces";
         assert!(report.healthy && report.text().contains(expected), "{}", report.text());
+    }
+
+    #[test]
+    fn refusals_whose_key_the_node_has_left_out_are_a_warning_too() {
+        let mut probes = healthy();
+        probes[0].refused_writes = vec![BucketRefusals { key: None, ..refused("secret", 2, 30, 5) }];
+        let text = examine(&probes).text();
+        assert!(text.contains("warning: siblings: bucket carts has refused 2 writes"), "{text}");
+        assert!(text.contains("next: ask a user with the permission `list`"), "{text}");
     }
 
     #[test]

@@ -21,11 +21,11 @@ use starling_proto::calls::refusal;
 use starling_proto::compat::control::audit_name;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
-    Accepted, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus,
-    ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan,
-    ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope,
-    Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition,
-    VerifiedPage,
+    Accepted, BucketRefusals, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse,
+    DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe,
+    PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress,
+    RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones,
+    Transfers, Transition, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
@@ -210,6 +210,13 @@ impl ControlService for Control {
         let (mut refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
         refused.retain(|writes| may_see(&writes.key));
         refused
+    }
+
+    async fn bucket_refusals(self) -> Vec<BucketRefusals> {
+        let (refused, may_see) = (self.node.coordinator.refused_writes.recent(Instant::now()), self.may_see_key());
+        let mut refusals: Vec<BucketRefusals> = refused.into_iter().map(BucketRefusals::from).collect();
+        refusals.iter_mut().for_each(|bucket| bucket.key = bucket.key.take().filter(&may_see));
+        refusals
     }
 
     async fn problems(self) -> Vec<NodeProblem> {

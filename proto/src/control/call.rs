@@ -45,8 +45,11 @@ calls! {
     25 => fn probe_peers() -> Vec<PeerProbe> { needs: Metrics }
     /// How well this node reaches each other member.
     33 => fn peer_health() -> BTreeMap<NodeId, PeerHealth> { needs: Metrics }
-    /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket.
+    /// The writes that this node has recently refused because their keys were at a limit. One entry for each bucket
+    /// that the caller may list.
     34 => fn refused_writes() -> Vec<RefusedWrites> { needs: Metrics }
+    /// Like [`refused_writes`], with an entry for every bucket. An entry has its key only if the caller may list the bucket.
+    47 => fn bucket_refusals() -> Vec<BucketRefusals> { needs: Metrics }
     /// The resources that the node's process has used since its start.
     35 => fn process_usage() -> ProcessUsage { needs: Metrics }
     /// Running nodes whose directory was replaced. A [`ClusterView`] shows only the replacement, because the old and

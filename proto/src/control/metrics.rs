@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use starling_core::ids::NodeId;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::wall::ClockSkew;
 
 /// Metrics of a node. Counters start with the process, so the difference of two samples covers the time between them.
@@ -112,6 +112,24 @@ pub struct RefusedWrites {
     pub first: Duration,
     /// Time since the latest refusal.
     pub latest: Duration,
+}
+
+/// Like [`RefusedWrites`], but the key can be left out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketRefusals {
+    pub bucket: BucketName,
+    /// None if the caller may not list the bucket.
+    pub key: Option<ObjectKey>,
+    pub limit: KeyLimit,
+    pub count: u64,
+    pub first: Duration,
+    pub latest: Duration,
+}
+
+impl From<RefusedWrites> for BucketRefusals {
+    fn from(RefusedWrites { key, limit, count, first, latest }: RefusedWrites) -> BucketRefusals {
+        BucketRefusals { bucket: key.bucket().clone(), key: Some(key), limit, count, first, latest }
+    }
 }
 
 /// A limit on what one key may hold.

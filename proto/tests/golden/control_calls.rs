@@ -1,5 +1,7 @@
 //! Compares each control call with `control.golden`, and its translation with the bytes of protocol 1 in `wire.golden`.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use starling_core::codec;
 use starling_core::ids::ClusterId;
@@ -9,7 +11,8 @@ use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
-    Call, ControlRequest, ControlResponse, ForceRemove, RepairScope, RestoreCopies, SettingsChange, call,
+    BucketRefusals, Call, ControlRequest, ControlResponse, ForceRemove, KeyLimit, RepairScope, RestoreCopies,
+    SettingsChange, call,
 };
 use starling_proto::problems::{Impact, NodeProblem};
 use tarpc::RequestName as _;
@@ -32,6 +35,9 @@ fn the_control_calls_have_not_changed() {
     };
     calls.add(&call::problems(), &vec![problem]);
     calls.add(&call::oidc_login(), &Some(access::oidc_login()));
+    let (first, latest) = (Duration::from_secs(60), Duration::from_secs(3));
+    let refusals = BucketRefusals { bucket: bucket(), key: None, limit: KeyLimit::Siblings, count: 22, first, latest };
+    calls.add(&call::bucket_refusals(), &vec![refusals]);
 
     let mut table = calls.into_table();
     table.heading("Impact");

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use starling_client::ClientError;
 use starling_core::report::{Outcome, ReplicaReport};
-use starling_tests::{Cluster, Reply, eventually, level};
+use starling_tests::{Cluster, Reply, Starling, eventually, level};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{ALICE, Session};
@@ -157,6 +157,11 @@ async fn the_doctor_names_a_key_only_to_users_who_may_list_its_bucket() {
     let (shown, hidden) = tokio::join!(clerk.get("/v1/doctor"), watcher.get("/v1/doctor"));
     assert!(shown.expect(200).text().contains("salary"));
     let hidden = hidden.expect(200).text();
+    assert!(hidden.contains("bucket pay has refused") && !hidden.contains("salary"), "{hidden}");
+
+    let starling = Starling::of(&cluster);
+    let [shown, hidden] = ["clerk", "watcher"].map(|user| starling.run(&["doctor", "--user", user]).text());
+    assert!(shown.contains("salary"), "{shown}");
     assert!(hidden.contains("bucket pay has refused") && !hidden.contains("salary"), "{hidden}");
 }
 

@@ -124,7 +124,7 @@ impl Right {
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"
             | "process_usage" | "displaced_nodes" | "http_address" | "busiest_keys" | "spans" | "problems"
-            | "keyrings" => Right::Metrics,
+            | "keyrings" | "bucket_refusals" => Right::Metrics,
             "init"
             | "stage"
             | "unstage"
