@@ -56,6 +56,6 @@ impl Surveyed for HintsReport {
     }
 }
 
-pub fn hint_count(status: &NodeStatus) -> u64 {
+pub(crate) fn hint_count(status: &NodeStatus) -> u64 {
     status.hints.iter().map(|hints| hints.count).sum()
 }

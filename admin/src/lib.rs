@@ -22,6 +22,7 @@ pub mod key_rotation;
 pub mod locate;
 pub mod names;
 pub mod network;
+pub mod node_info;
 pub mod probe;
 pub mod ring;
 pub mod ring_change;
@@ -48,6 +49,7 @@ pub fn catalog() -> Vec<Entry> {
         Entry::surveyed::<status::ClusterReport>(),
         Entry::surveyed::<doctor::DoctorReport>(),
         Entry::surveyed::<transfers::TransfersReport>(),
+        Entry::surveyed::<node_info::InfoReport>(),
         Entry::surveyed::<hints::HintsReport>(),
         Entry::surveyed::<tombstones::TombstonesReport>(),
         Entry::surveyed::<top::TopReport>(),

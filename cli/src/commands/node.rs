@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use starling_admin::hints::HintsReport;
 use starling_admin::network;
+use starling_admin::node_info::InfoReport;
 use starling_admin::probe::{STATUS_LIMIT, ask_status};
 use starling_admin::units::plural;
 use starling_client::ClientError;
@@ -19,7 +20,7 @@ use crate::args::{Global, parse_duration};
 use crate::commands::top::{self, TopArgs};
 use crate::connect::admin::{AdminSession, require_answer};
 use crate::output::{FAILED, Failure, Intent, Kind, Out};
-use crate::report::node::{DrainReport, InfoReport, ReplaceDiskReport};
+use crate::report::node::{DrainReport, ReplaceDiskReport};
 use crate::report::verify::NodeVerifyReport;
 
 const EXAMPLES: &str = "\
@@ -109,9 +110,7 @@ pub async fn run(args: NodeArgs, global: &Global, out: &Out) -> Result<ExitCode,
     match args.command {
         NodeCommand::Info(which) => {
             let session = AdminSession::open(global).await?;
-            let (answers, silent) = session.ask_each(session.select(which.node.as_deref())?, ask_status).await;
-            require_answer(&answers, &silent)?;
-            out.print(&InfoReport::new(answers.into_iter().map(|(_, status)| status), silent, &session.names()))?;
+            out.print(&session.report_of::<InfoReport, _>(which.node.as_deref()).await?)?;
         }
         NodeCommand::Hints(which) => {
             let session = AdminSession::open(global).await?;

@@ -1,72 +1,18 @@
 //! Single nodes: their information, hints, and readiness to stop.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use starling_admin::SilentNode;
-use starling_admin::hints::{HintsReport, hint_count};
+use starling_admin::hints::HintsReport;
 use starling_admin::names::{Names, natural};
-use starling_admin::security::warnings;
-use starling_admin::state::State;
-use starling_admin::units::{age, count, millis, moment, plural, size, wall_time};
+use starling_admin::node_info::{InfoReport, NodeInfo};
+use starling_admin::units::{age, count, plural, size};
 use starling_proto::conditions::SecurityConditions;
-use starling_proto::control::{DrainStatus, NodeStatus, UndeliveredHints};
+use starling_proto::control::{DrainStatus, UndeliveredHints};
 
 use crate::output::{Page, Report, Table, Tone};
 use crate::report::{protection, show_silent};
-
-/// Everything that nodes report about themselves.
-#[derive(Serialize, JsonSchema)]
-pub struct InfoReport {
-    /// The nodes that answered.
-    nodes: Vec<NodeInfo>,
-    /// The nodes that did not answer.
-    silent: Vec<SilentNode>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct NodeInfo {
-    node: String,
-    id: String,
-    zone: String,
-    address: String,
-    state: State,
-    /// Why the node is in this state.
-    reason: Option<String>,
-    /// The id of the cluster that it belongs to.
-    cluster: Option<String>,
-    /// The version of the layout that it uses.
-    layout: Option<u64>,
-    /// The id of its data directory.
-    directory: String,
-    /// The number of starts on this directory.
-    start: u64,
-    /// The version of its binary.
-    build: String,
-    /// The time since its start.
-    uptime_ms: u64,
-    /// The number of partitions of which it is a primary.
-    partitions: usize,
-    /// The size of its data.
-    disk_used_bytes: u64,
-    /// The free space on the disk with its data.
-    disk_free_bytes: Option<u64>,
-    /// The memory of its process.
-    resident_bytes: Option<u64>,
-    /// The number of hints that it holds for other nodes.
-    hints: u64,
-    /// The members to which it has an open connection.
-    connected: Vec<String>,
-    /// Counters since the node started, by name, such as `reads`. The names depend on the version.
-    counters: BTreeMap<String, u64>,
-    /// As in `cluster status`.
-    protection: Option<&'static str>,
-    /// As in `cluster status`.
-    certificate_expires: Option<String>,
-    #[serde(skip)]
-    status: NodeStatus,
-}
 
 #[derive(Serialize, JsonSchema)]
 pub struct DrainReport {
@@ -103,76 +49,6 @@ pub struct ReplaceDiskReport {
     pub directory: String,
 }
 
-impl InfoReport {
-    pub fn new(nodes: impl IntoIterator<Item = NodeStatus>, silent: Vec<SilentNode>, names: &Names) -> InfoReport {
-        InfoReport { nodes: nodes.into_iter().map(|status| NodeInfo::new(status, names)).collect(), silent }
-    }
-}
-
-impl NodeInfo {
-    fn new(status: NodeStatus, names: &Names) -> NodeInfo {
-        let (state, reason) = State::of(&status);
-        let mut connected: Vec<String> = status.connected.iter().map(|node| names.node(*node)).collect();
-        connected.sort_by_key(|name| natural(name));
-        NodeInfo {
-            node: status.name.to_string(),
-            id: status.node.to_string(),
-            zone: status.zone.to_string(),
-            address: status.address.clone(),
-            state,
-            reason,
-            cluster: status.cluster.map(|cluster| cluster.to_string()),
-            layout: status.layout.map(|version| version.0),
-            directory: status.run.directory.to_string(),
-            start: status.run.counter,
-            build: status.build.clone(),
-            uptime_ms: millis(status.uptime),
-            partitions: status.partitions,
-            disk_used_bytes: status.disk_used_bytes,
-            disk_free_bytes: status.disk_free_bytes,
-            resident_bytes: status.resident_bytes,
-            hints: hint_count(&status),
-            connected,
-            counters: status.counters.clone(),
-            protection: status.security().map(|security| security.protection.as_str()),
-            certificate_expires: status.security().and_then(|security| security.certificate_expires).map(moment),
-            status,
-        }
-    }
-
-    fn show(&self, page: &mut Page) {
-        let NodeInfo { status, state, reason, connected, .. } = self;
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        let free = status.disk_free_bytes.map(|free| format!(", {} free", size(free))).unwrap_or_default();
-        let mut facts = vec![
-            ("state", reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"))),
-            ("address", status.address.clone()),
-            ("zone", status.zone.to_string()),
-            ("node id", status.node.to_string()),
-            ("directory", format!("{}, start {}", status.run.directory, status.run.counter)),
-            ("cluster", or_dash(status.cluster.map(|cluster| cluster.to_string()))),
-            ("layout", or_dash(status.layout.map(|version| version.to_string()))),
-            ("partitions", format!("primary of {}", count(status.partitions))),
-            ("hints", count(hint_count(status))),
-            ("connected", if connected.is_empty() { "-".to_owned() } else { connected.join(", ") }),
-            ("disk", format!("{}{free}", size(status.disk_used_bytes))),
-            ("memory", or_dash(status.resident_bytes.map(size))),
-            ("up for", age(status.uptime)),
-            ("build", status.build.clone()),
-        ];
-        if let Some(SecurityConditions { protection, certificate_expires, .. }) = status.security() {
-            facts.push(("protection", protection::described(protection.as_str())));
-            facts.extend(certificate_expires.map(|at| ("certificate", format!("valid until {}", moment(at)))));
-        }
-        // The security counters encode states, not counts, and are shown above in words.
-        let security = status.security().map(SecurityConditions::counters).unwrap_or_default();
-        let counters = status.counters.iter().filter(|(name, _)| !security.contains_key(*name));
-        facts.extend(counters.map(|(name, number)| (name.as_str(), count(*number))));
-        page.line(page.paint(status.name.as_str(), Tone::Strong));
-        page.facts(&facts);
-    }
-}
-
 impl DrainReport {
     pub fn new(node: &str, DrainStatus { drained, under_way, hints }: DrainStatus, names: &Names) -> DrainReport {
         let safe_to_stop = drained && under_way == 0 && hints.iter().all(|held| !held.alive);
@@ -189,14 +65,41 @@ impl Report for InfoReport {
             if index > 0 {
                 page.blank();
             }
-            node.show(page);
+            show_node(node, page);
         }
         show_silent(&self.silent, page);
-        protection::show_warnings(
-            &warnings(&Vec::from_iter(self.nodes.iter().map(|node| &node.status)), wall_time()),
-            page,
-        );
+        protection::show_warnings(&self.security_warnings, page);
     }
+}
+
+fn show_node(node: &NodeInfo, page: &mut Page) {
+    let NodeInfo { state, reason, connected, .. } = node;
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let free = node.disk_free_bytes.map(|free| format!(", {} free", size(free))).unwrap_or_default();
+    let mut facts = vec![
+        ("state", reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"))),
+        ("address", node.address.clone()),
+        ("zone", node.zone.clone()),
+        ("node id", node.id.clone()),
+        ("directory", format!("{}, start {}", node.directory, node.start)),
+        ("cluster", or_dash(node.cluster.clone())),
+        ("layout", or_dash(node.layout.map(|version| version.to_string()))),
+        ("partitions", format!("primary of {}", count(node.partitions))),
+        ("hints", count(node.hints)),
+        ("connected", if connected.is_empty() { "-".to_owned() } else { connected.join(", ") }),
+        ("disk", format!("{}{free}", size(node.disk_used_bytes))),
+        ("memory", or_dash(node.resident_bytes.map(size))),
+        ("up for", age(Duration::from_millis(node.uptime_ms))),
+        ("build", node.build.clone()),
+    ];
+    facts.extend(node.protection.map(|name| ("protection", protection::described(name))));
+    facts.extend(node.certificate_expires.as_ref().map(|at| ("certificate", format!("valid until {at}"))));
+    // The security counters encode states, not counts, and are shown above in words.
+    let security = node.security.map(SecurityConditions::counters).unwrap_or_default();
+    let counters = node.counters.iter().filter(|(name, _)| !security.contains_key(*name));
+    facts.extend(counters.map(|(name, number)| (name.as_str(), count(*number))));
+    page.line(page.paint(&node.node, Tone::Strong));
+    page.facts(&facts);
 }
 
 impl Report for HintsReport {
@@ -248,11 +151,12 @@ impl Report for ReplaceDiskReport {
 #[cfg(test)]
 pub mod tests {
     use crate::examples::status;
+    use starling_admin::SilentNode;
     use starling_admin::declaration::{Surveyed as _, Viewer};
     use starling_admin::survey::Replies;
     use starling_core::ids::NodeId;
     use starling_proto::conditions::Protection;
-    use starling_proto::control::NodeStanding;
+    use starling_proto::control::{NodeStanding, NodeStatus};
 
     use super::*;
     use crate::output::explain::tests::names;
@@ -267,8 +171,12 @@ pub mod tests {
     }
 
     pub fn info() -> InfoReport {
-        let nodes = vec![status(1, NodeStanding::Excluded("an old copy".to_owned()))];
-        InfoReport::new(nodes, Vec::new(), &names())
+        info_of(status(1, NodeStanding::Excluded("an old copy".to_owned())))
+    }
+
+    fn info_of(status: NodeStatus) -> InfoReport {
+        let answers = vec![(status.name.to_string(), status)];
+        InfoReport::combine(Replies { answers, silent: Vec::new(), names: names() }, Viewer::Asker)
     }
 
     pub fn drained() -> DrainReport {
@@ -322,8 +230,7 @@ n2: could not be reached
 
     #[test]
     fn an_open_node_beyond_loopback_is_flagged() {
-        let nodes = vec![protection::tests::status(1, Protection::Exposed, None)];
-        let text = InfoReport::new(nodes, Vec::new(), &names()).text();
+        let text = info_of(protection::tests::status(1, Protection::Exposed, None)).text();
         assert!(text.contains(" exposed (no TLS, open to the network)\n"), "{text}");
         assert!(text.contains("\nwarning: listening beyond loopback without TLS"), "{text}");
     }

@@ -13,7 +13,7 @@ use hyper::header::{CACHE_CONTROL, HeaderValue};
 use hyper::{StatusCode, Uri};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use starling_admin::access::{ChangeReport, RolesReport, TokensReport, UsersReport, WhoamiReport};
+use starling_admin::access::{ChangeReport, WhoamiReport};
 use starling_core::access::{Accounts, Permission};
 use starling_core::secret::Secret;
 use starling_proto::access::{AccessCommand, AccessError};
@@ -68,16 +68,10 @@ pub async fn whoami(State(api): State<Arc<Api>>, Extension(who): Who) -> Respons
     no_store_json(&WhoamiReport::new(security.whoami(&who.caller), security.oidc_login(&who.caller)))
 }
 
-pub async fn users(State(api): State<Arc<Api>>) -> Answer {
-    Ok(no_store_json(&UsersReport::from(&accounts(&api)?)))
-}
-
-pub async fn roles(State(api): State<Arc<Api>>) -> Answer {
-    Ok(no_store_json(&RolesReport::from(&accounts(&api)?)))
-}
-
-pub async fn tokens(State(api): State<Arc<Api>>) -> Answer {
-    Ok(no_store_json(&TokensReport::from(&accounts(&api)?)))
+/// Lists the users, the roles or the tokens.
+pub async fn list<R: Serialize + for<'a> From<&'a Accounts<Permission>>>(State(api): State<Arc<Api>>) -> Answer {
+    let accounts = api.node.security.accounts().map_err(access_error)?;
+    Ok(no_store_json(&R::from(&accounts)))
 }
 
 pub async fn add_user(State(api): State<Arc<Api>>, Extension(who): Who, body: Body) -> Answer {
@@ -132,10 +126,6 @@ pub async fn create_token(State(api): State<Arc<Api>>, Extension(who): Who, body
 
 pub async fn revoke_token(State(api): State<Arc<Api>>, Extension(who): Who, uri: Uri) -> Answer {
     change(&api, who, AccessCommand::RevokeToken(named(&uri, NAME)?)).await
-}
-
-fn accounts(api: &Api) -> Result<Accounts<Permission>, HttpError> {
-    api.node.security.accounts().map_err(access_error)
 }
 
 /// Applies a change in its own task, so that the change is replicated and audited even if the client disconnects.

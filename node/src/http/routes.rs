@@ -72,14 +72,14 @@ fn with_accounts(routes: Routes) -> Routes {
     let role_of_user = delete(Admin, accounts::revoke_role).on(Method::PUT, Admin, accounts::grant_role);
     routes
         .report::<WhoamiReport, _>(accounts::whoami)
-        .report::<UsersReport, _>(accounts::users)
+        .report::<UsersReport, _>(accounts::list::<UsersReport>)
         .route("/v1/users", post(Admin, accounts::add_user))
         .route("/v1/users/{user}", delete(Admin, accounts::remove_user))
         .route("/v1/users/{user}/password", password)
         .route("/v1/users/{user}/roles/{role}", role_of_user)
-        .report::<RolesReport, _>(accounts::roles)
+        .report::<RolesReport, _>(accounts::list::<RolesReport>)
         .route("/v1/roles/{role}", delete(Admin, accounts::remove_role).on(Method::PUT, Admin, accounts::set_role))
-        .report::<TokensReport, _>(accounts::tokens)
+        .report::<TokensReport, _>(accounts::list::<TokensReport>)
         .route("/v1/tokens", post(Admin, accounts::create_token))
         .route("/v1/tokens/{id}", delete(Admin, accounts::revoke_token))
 }

@@ -136,6 +136,7 @@ async fn the_reports_are_those_of_the_command_line() {
     );
     for (path, command) in [
         ("/v1/transfers", &["cluster", "transfers"][..]),
+        ("/v1/nodes", &["node", "info"]),
         ("/v1/top", &["node", "top", "--looks", "1"]),
         ("/v1/locate?bucket=carts&key=alice", &["locate", "carts", "alice"]),
     ] {
