@@ -1,7 +1,12 @@
 //! The OpenAPI document at `/v1/openapi.json`.
 //!
-//! `openapi.json` is written by hand, and lacks the reports. Their operations and schemas come from their declarations in
-//! `starling-admin`. `docs/reference/openapi.json` is a copy of the complete document.
+//! `openapi.json` is written by hand. This module completes it with what can be derived:
+//!
+//! - An object with the field `x-like` gets all fields that it lacks from the object at that JSON pointer.
+//! - The operations and schemas of the reports come from their declarations in `starling-admin`.
+//! - Each operation gets the refusals that follow from its permission and its request body.
+//!
+//! `docs/reference/openapi.json` is a copy of the complete document.
 
 use std::sync::LazyLock;
 
@@ -15,7 +20,28 @@ use starling_admin::declaration::{Declaration, Parameters, Topic};
 pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
 
 fn document() -> Value {
-    let mut document: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test parses this file");
+    let written: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test parses this file");
+    let mut document = expanded(&written, &written);
+    add_reports(&mut document);
+    for path_items in ["/paths", "/components/pathItems"] {
+        let parts = document.pointer_mut(path_items).into_iter().flat_map(fields).flat_map(fields);
+        parts.filter(|part| part.get("responses").is_some()).for_each(add_refusals);
+    }
+    document
+}
+
+/// A part of the written document, with each `x-like` replaced.
+fn expanded(part: &Value, written: &Value) -> Value {
+    let Some(own) = part.as_object() else { return part.clone() };
+    let model = part["x-like"].as_str().map(|pointer| written.pointer(pointer).expect("a test follows each pointer"));
+    let mut all = model.map_or_else(|| json!({}), |model| expanded(model, written));
+    for (name, field) in own.iter().filter(|(name, _)| *name != "x-like") {
+        all[name] = expanded(field, written);
+    }
+    all
+}
+
+fn add_reports(document: &mut Value) {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
@@ -29,20 +55,14 @@ fn document() -> Value {
         let previous = std::mem::replace(&mut document["components"]["schemas"][&name], schema);
         debug_assert!(previous.is_null(), "openapi.json has a schema {name} too: rename one of the two");
     }
-    document
 }
 
 fn operation(declaration: &Declaration, schema: &Schema) -> Value {
-    let component = |path: &str| json!({ "$ref": format!("#/components/{path}") });
     let mut responses = json!({
         "200": {
             "description": format!("As `starling {} -o json` prints it.", declaration.cli_command()),
             "content": { "application/json": { "schema": schema } },
         },
-        "401": component("responses/Unauthenticated"),
-        "403": component("responses/Forbidden"),
-        "429": component("responses/Throttled"),
-        "503": component("responses/Unavailable"),
     });
     if declaration.topic == Topic::Access {
         responses["200"]["headers"]["Cache-Control"] = component("headers/NoStore");
@@ -62,6 +82,32 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
         "x-right": declaration.right,
         "responses": responses,
     })
+}
+
+/// A response that the operation describes itself is kept.
+fn add_refusals(operation: &mut Value) {
+    let mut refusals = vec![("403", "Forbidden"), ("503", "Unavailable")];
+    if operation["x-right"] == "public" {
+        operation["security"] = json!([]);
+    } else {
+        refusals.extend([("401", "Unauthenticated"), ("429", "Throttled")]);
+    }
+    if operation.get("requestBody").is_some() {
+        refusals.extend([("408", "TooSlow"), ("413", "TooLarge")]);
+    }
+    let responses = operation["responses"].as_object_mut().expect("the responses of an operation are an object");
+    for (status, name) in refusals {
+        responses.entry(status).or_insert_with(|| component(&format!("responses/{name}")));
+    }
+    responses.sort_keys();
+}
+
+fn component(path: &str) -> Value {
+    json!({ "$ref": format!("#/components/{path}") })
+}
+
+fn fields(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+    object.as_object_mut().into_iter().flat_map(|fields| fields.values_mut())
 }
 
 #[cfg(test)]
