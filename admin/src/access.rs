@@ -134,7 +134,8 @@ impl std::fmt::Debug for CreatedToken {
 
 impl Declared for WhoamiReport {
     const DECLARATION: Declaration =
-        Declaration::new("whoami", "Show the login and its rights", Topic::Access, Right::Login).command("whoami");
+        Declaration::new("whoami", "Show the caller and its permissions", Topic::Access, Right::Login)
+            .command("whoami");
 }
 
 impl Declared for UsersReport {

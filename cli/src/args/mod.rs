@@ -1,6 +1,6 @@
 //! The arguments that several commands share.
 //!
-//! The addresses of the nodes (`seeds.rs`) and the login options (`login.rs`) can also come from environment variables and from the
+//! The addresses of the nodes (`seeds.rs`) and the authentication options (`login.rs`) can also come from environment variables and from the
 //! configuration file (`config_file.rs`).
 
 mod config_file;

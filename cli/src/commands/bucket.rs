@@ -173,7 +173,7 @@ async fn current_settings(
 async fn check_visible(control: &ControlClient, bucket: &BucketName) -> Result<(), Failure> {
     match control.ask(call::whoami(), STATUS_LIMIT).await {
         Ok(WhoamiReply { user: Some(user), grants, .. }) if !Rights::of_user(grants.iter().cloned()).sees(bucket) => {
-            Err(Failure::denied(format!("permission denied: {user} has no right on `{bucket}`")))
+            Err(Failure::denied(format!("permission denied: {user} has no permission on `{bucket}`")))
         }
         Ok(_) | Err(_) => Ok(()),
     }

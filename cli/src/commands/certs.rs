@@ -142,8 +142,8 @@ fn no_folder(folder: &Folder) -> Failure {
         || "check --certs-dir".to_owned(),
         |dir| format!("for the local cluster, use --certs-dir {}", dir.display()),
     );
-    Failure::usage(format!("there is no folder {}", folder.path().display()))
-        .hint(format!("{other}; for a new cluster, `starling certs authority` makes the folder"))
+    Failure::usage(format!("there is no directory {}", folder.path().display()))
+        .hint(format!("{other}; for a new cluster, `starling certs authority` makes the directory"))
 }
 
 impl Lifetime {
@@ -185,7 +185,7 @@ impl RenewArgs {
         let stems: Vec<String> = present.iter().map(|certificate| stem(&certificate.file)).collect();
         if let Some(unknown) = self.names.iter().find(|name| !stems.contains(name)) {
             return Err(Failure::usage(format!("there is no certificate `{unknown}`")).hint(format!(
-                "the folder has {}",
+                "the directory has {}",
                 if stems.is_empty() { "none".to_owned() } else { stems.join(", ") }
             )));
         }

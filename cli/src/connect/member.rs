@@ -23,7 +23,7 @@ pub struct MemberConnection {
 
 impl MemberConnection {
     /// # Errors
-    /// No node answers, the login is refused, or there is no cluster yet.
+    /// No node answers, authentication fails, or there is no cluster yet.
     pub async fn open(global: &Global, within: Duration) -> Result<MemberConnection, Failure> {
         log_in(global)?;
         if login::tls().is_none() || may_read_metrics(&connect_to_seed(global).await?).await {

@@ -71,7 +71,7 @@ async fn first_status(seeds: &Seeds) -> Option<(&str, NodeStatus)> {
     None
 }
 
-/// The failure when no seed answers, or the login is refused.
+/// The failure when no seed answers, or authentication fails.
 pub fn unreachable(error: &ClientError, seeds: &Seeds) -> Failure {
     if error.is_denied() {
         return login::refused(error.to_string());

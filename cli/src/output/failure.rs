@@ -127,7 +127,7 @@ impl Failure {
     /// A permission is missing.
     pub fn denied(message: impl Into<String>) -> Failure {
         Failure::new(Kind::Denied, message).hint(
-            "`starling whoami` shows your rights; an administrator adds a role with `starling user grant`, or at the \
+            "`starling whoami` shows your permissions; an administrator adds a role with `starling user grant`, or at the \
                    OpenID issuer if roles come from there",
         )
     }

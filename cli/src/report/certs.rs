@@ -110,19 +110,19 @@ impl CertsReport {
                     .to_owned()
             }
             (Done::Made, CertificateKind::Node) => format!(
-                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a folder of {name}, and start \
-                 it with --certs-dir FOLDER"
+                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a directory of {name}, and start \
+                 it with --certs-dir DIR"
             ),
             (Done::Made, CertificateKind::NodesShared) => format!(
-                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a folder of each node, and \
-                 start it with --certs-dir FOLDER"
+                "copy {file}.crt, {file}.key, nodes-authority.crt and clients-authority.crt into a directory of each node, and \
+                 start it with --certs-dir DIR"
             ),
             (Done::Made, CertificateKind::Client) if name == "root" => {
-                format!("`starling whoami --certs-dir {}` logs in as root, which has all rights", self.dir)
+                format!("`starling whoami --certs-dir {}` logs in as root, which has all permissions", self.dir)
             }
             (Done::Made, CertificateKind::Client) => format!(
                 "`starling user add {name} --role ROLE`, unless the user exists. With {file}.crt, {file}.key and \
-                 nodes-authority.crt in a folder, `starling whoami --certs-dir FOLDER --user {name}` logs in"
+                 nodes-authority.crt in a directory, `starling whoami --certs-dir DIR --user {name}` logs in"
             ),
             (Done::Rotated, _) => format!(
                 "copy {file}.crt to all who use it. Then run `starling certs renew --all`, copy those files, and run `starling \

@@ -254,7 +254,10 @@ impl ChaosReport {
         let others = broken.saturating_sub(self.violations.len() as u64);
         if others > 0 {
             page.blank();
-            page.prose(format!("and {} more; the page (--report) shows the operations on these keys", count(others)));
+            page.prose(format!(
+                "and {} more; the HTML report (--report) shows the operations on these keys",
+                count(others)
+            ));
         }
     }
 }

@@ -192,9 +192,9 @@ fn show_http(LocalNodes { nodes, certs_dir, .. }: &LocalNodes, page: &mut Page) 
     let ports = ports.join(", ");
     page.blank();
     let Some(dir) = certs_dir.as_ref().map(|dir| dir.to_string_lossy()) else {
-        return page.prose(format!("the page is at http://{http}/, and HTTP on the ports {ports}"));
+        return page.prose(format!("the dashboard is at http://{http}/, and HTTP on the ports {ports}"));
     };
-    page.prose(format!("the page is at https://{http}/, and HTTPS on the ports {ports}"));
+    page.prose(format!("the dashboard is at https://{http}/, and HTTPS on the ports {ports}"));
     page.line("commands log in as root by themselves; curl needs these options:");
     page.line(format!("  certs={}", shlex::try_quote(&dir).unwrap_or(dir.clone())));
     page.line(r#"  curl --cacert "$certs/nodes-authority.crt" --cert "$certs/client-root.crt" \"#);

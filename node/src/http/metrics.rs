@@ -211,7 +211,7 @@ impl Scrape {
         self.gauges("starling_protection", "1 for the way in which the ports are protected", ["mode"], modes);
         self.gauge(
             "starling_certificate_expiry_timestamp_seconds",
-            "When the certificate or an authority expires; 0 without TLS",
+            "When the certificate or a CA expires; 0 without TLS",
             conditions.certificate_expires.map_or(0.0, |expires| (expires.0 / 1000) as f64),
         );
         let in_use = security.keyrings().map(|keys| (keys.gossip.in_use.0, keys.contexts.in_use.0));

@@ -52,12 +52,12 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       trusted-types 'none'";
 
 pub fn index() -> Response {
-    named("index.html").expect("the page has an index")
+    named("index.html").expect("the dashboard has an index")
 }
 
 pub async fn file(uri: Uri) -> Answer {
     let file = uri.path().strip_prefix("/page/").filter(|name| *name != "index.html").and_then(named);
-    file.ok_or_else(|| HttpError::refused(StatusCode::NOT_FOUND, "the page has no such file: open /"))
+    file.ok_or_else(|| HttpError::refused(StatusCode::NOT_FOUND, "the dashboard has no such file: open /"))
 }
 
 fn named(name: &str) -> Option<Response> {

@@ -153,7 +153,7 @@ fn new_password(user: &UserName, file: Option<PathBuf>) -> Result<Secret, Failur
 
 fn after_adding(user: &UserName, roles: &[RoleName], has_password: bool) -> String {
     match (roles, has_password) {
-        ([], _) => format!("`starling user grant {user} ROLE` gives rights; `starling role list` shows the roles"),
+        ([], _) => format!("`starling user grant {user} ROLE` gives permissions; `starling role list` shows the roles"),
         (_, true) => format!("`starling whoami --user {user}` tries the password"),
         (_, false) => format!(
             "any valid certificate for the name {user} works from now on, also an old one. For a new login, use \

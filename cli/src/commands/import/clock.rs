@@ -32,7 +32,9 @@ impl ClusterClock {
     pub async fn read(global: &Global, out: &Out) -> Result<ClusterClock, Failure> {
         let reported = repeat(PAUSE, || time_of_cluster(global)).await;
         if reported.as_ref().is_err_and(|failure| failure.kind == Kind::Denied) {
-            out.warn("using this machine's clock for expiry: reading the cluster's time needs the right `metrics`");
+            out.warn(
+                "using this machine's clock for expiry: reading the cluster's time needs the permission `metrics`",
+            );
             return Ok(ClusterClock::local());
         }
         let reported = reported.map_err(|failure| {

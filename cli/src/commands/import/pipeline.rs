@@ -234,7 +234,9 @@ impl Import {
         let unanswered = self.counts.unanswered;
         match cause.kind {
             Kind::Unreachable => Some(cause.hint(format!("start the nodes; then {next}"))),
-            Kind::Denied => Some(cause.hint(format!("`starling whoami` shows your rights; with the right, {next}"))),
+            Kind::Denied => Some(
+                cause.hint(format!("`starling whoami` shows your permissions; once you have the permission, {next}")),
+            ),
             _ if unanswered < self.most_unanswered => None,
             kind => {
                 let message = format!("{unanswered} records in a row failed, the last of them: {}", cause.message);

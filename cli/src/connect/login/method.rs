@@ -34,7 +34,7 @@ impl LoginMethod {
             return Ok(None);
         }
         if let Some(missing) = options.certs_dir.as_ref().filter(|dir| !dir.is_dir()) {
-            return Err(Failure::usage(format!("there is no folder {}", missing.display()))
+            return Err(Failure::usage(format!("there is no directory {}", missing.display()))
                 .hint("check --certs-dir, STARLING_CERTS_DIR and the configuration file"));
         }
         let folder = options.certs_dir.as_ref().map(Folder::new);
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(refused("password_file=p"), "--password-file needs --user");
         assert!(refused("tls_key_file=k").ends_with("work only together"));
         assert!(refused("user=alice token_file=t").contains("more than one way"));
-        assert_eq!(refused("certs_dir=misspelt"), "there is no folder misspelt");
+        assert_eq!(refused("certs_dir=misspelt"), "there is no directory misspelt");
         assert!(refused("").starts_with("root logs in by certificate"));
     }
 }

@@ -21,7 +21,7 @@ use self::method::{LoginMethod, Proof};
 use crate::args::{Global, LoginOptions, Seeds};
 use crate::output::{Failure, Kind, Out};
 
-/// Caches the login. The shell and `--watch` connect many times, but a password should be typed only once, and a pipe
+/// Caches the credentials. The shell and `--watch` connect many times, but a password should be typed only once, and a pipe
 /// can be read only once. [`ClientTls`] reads files again for each connection.
 static CURRENT: Mutex<Option<(LoginMethod, ClientTls)>> = Mutex::new(None);
 
@@ -63,7 +63,7 @@ pub fn warn_of_expiry(out: &Out) {
     }
 }
 
-/// The failure for a refused login. Clears the cached login, so that the next command of a shell reads or asks for the
+/// The failure for refused credentials. Clears the cached credentials, so that the next command of a shell reads or asks for the
 /// secrets again.
 pub fn refused(message: String) -> Failure {
     let hint = match current().take() {

@@ -76,7 +76,7 @@ fn an_open_local_cluster_becomes_secure_with_its_data_and_stays_so() {
         ],
     );
     for expected in
-        ["runs without TLS", "the page is at https://", "curl --cacert", "is secure: its nodes refuse --chaos"]
+        ["runs without TLS", "the dashboard is at https://", "curl --cacert", "is secure: its nodes refuse --chaos"]
     {
         assert!(printed.contains(expected), "no `{expected}` in\n{printed}");
     }
