@@ -9,15 +9,15 @@
 //! Left out on purpose: tables and colours (`cli`), and changes of a cluster, except the steps of [`key_rotation`].
 
 pub mod access;
-pub mod availability;
+mod availability;
 pub mod blob;
 pub mod bucket;
-pub mod busiest_keys;
+mod busiest_keys;
 pub mod declaration;
 pub mod doctor;
-pub mod findings;
+mod findings;
 pub mod hints;
-pub mod identity;
+mod identity;
 pub mod key_rotation;
 pub mod locate;
 pub mod names;
