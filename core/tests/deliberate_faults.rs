@@ -10,6 +10,18 @@ use starling_core::kind::ValueKind;
 use support::causality_model::{CausalityModel, Step, What};
 use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_model, routing_model};
 
+/// Each model has this many numbered scenarios to notice a fault.
+const SCENARIOS: u32 = 60_000;
+
+/// Where the search begins for faults that few scenarios reveal. A change of a model can outdate these numbers. The test
+/// then takes minutes, and prints the new ones.
+const KNOWN_SCENARIOS: [(Fault, u32); 4] = [
+    (Fault::PullTooEarly, 3_504),
+    (Fault::RebuildFromOne, 2_730),
+    (Fault::ForgetBindingAnswer, 2_569),
+    (Fault::ReviveDeparted, 45_380),
+];
+
 /// The violation that the model reports for the first scenario in which it notices the fault.
 fn violation<W: std::fmt::Debug>(
     fault: Fault,
@@ -17,14 +29,21 @@ fn violation<W: std::fmt::Debug>(
     run: impl Fn(&W) -> Result<(), String>,
 ) -> String {
     switch_on(fault);
-    // The test only needs a failure, so shrinking is skipped.
-    let config = Config { failure_persistence: None, cases: 60_000, max_shrink_iters: 0, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let outcome = runner.run(&scenarios, |scenario| run(&scenario).map_err(TestCaseError::fail));
-    match outcome {
-        Err(TestError::Fail(reason, _)) => reason.to_string(),
-        other => panic!("the model does not notice {fault}: {other:?}"),
+    let first = KNOWN_SCENARIOS.iter().find(|(known, _)| *known == fault).map_or(0, |(_, number)| *number);
+    for number in (first..SCENARIOS).chain(0..first) {
+        match runner_of(number).run(&scenarios, |scenario| run(&scenario).map_err(TestCaseError::fail)) {
+            Ok(()) => {}
+            Err(TestError::Fail(reason, _)) => return format!("scenario {number}: {reason}"),
+            Err(TestError::Abort(reason)) => panic!("scenario {number} cannot be generated: {reason}"),
+        }
     }
+    panic!("the model does not notice {fault}")
+}
+
+/// Runs the scenario with this number. The test only needs a failure, so shrinking is skipped.
+fn runner_of(number: u32) -> TestRunner {
+    let config = Config { failure_persistence: None, cases: 1, max_shrink_iters: 0, ..Config::default() };
+    TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &number.to_le_bytes().repeat(8)))
 }
 
 /// A single test, because a fault is switched on for the whole process.
