@@ -1,6 +1,6 @@
 # The commands for developers. Every target works from a fresh checkout.
 
-.PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test lint lint-scripts deny unit process interop \
+.PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test test-binaries test-build lint lint-scripts deny unit process interop \
 	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt
 
 # Scripts and tests look for the binaries in this directory.
@@ -58,8 +58,15 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 
 test: setup-test ## Everything that CI checks, and how long each step takes
 	@rm -f target/skipped.txt
-	@DEMO=--small scripts/steps lint-scripts lint deny unit+doc+simulation interop demo containers at-rest
+	@DEMO=--small scripts/steps lint-scripts deny test-build test-binaries build unit,interop,demo,containers,at-rest+simulation,lint,doc
 	@[ ! -e target/skipped.txt ] || { printf '\nSkipped on this machine:\n'; sort -u target/skipped.txt | sed 's/^/  /'; }
+
+# The steps of `make test` that start real nodes often wait. Everything is compiled first, so that other steps can run beside them.
+test-build: setup
+	cargo test --workspace --no-run
+
+test-binaries: setup
+	cargo build $(PROGRAMS) --bin starling-simulate --example siblings
 
 lint: setup      ## Format and clippy, warnings are errors
 	cargo fmt --all --check
@@ -76,19 +83,17 @@ deny: setup-test ## Licences, bans and sources of all dependencies
 
 # Cargo builds the binaries along with the tests of their packages.
 unit: setup-test ## Unit, property, conformance, CLI and process tests
+	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
 	older=$$(scripts/older) && STARLING_OLDER_NODE=$$older cargo nextest run --workspace --test-threads $$(($$(nproc) * 3))
 	@sed -n 's/.*skipped: /some tests: /p' target/nextest/default/junit.xml | sort -u | xargs -r -d '\n' scripts/skipped
-	cargo test --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target
 
 process: setup-test ## The process tests alone
 	cargo nextest run --workspace -E 'package(starling-tests)'
 
-interop: setup   ## The clients for Python and JavaScript, the page in a browser, OpenAPI, Prometheus [ONLY=page]
-	cargo build $(PROGRAMS) --example siblings
+interop: test-binaries ## The clients for Python and JavaScript, the dashboard in a browser, OpenAPI, Prometheus [ONLY=page]
 	scripts/with-tools --interop scripts/interop $(if $(ONLY),-k $(ONLY))
 
-simulation: setup ## What CI simulates: the same seeds twice, broken builds, many seeds
-	cargo build --workspace --bin starling-simulate
+simulation: test-binaries ## What CI simulates: the same seeds twice, broken builds, many seeds
 	target/debug/starling-simulate twice --seeds 20
 	target/debug/starling-simulate trial --quick --searches 1 --first 200001 --seeds 400
 	target/debug/starling-simulate campaign --seeds 200
