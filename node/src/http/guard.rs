@@ -7,9 +7,12 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::handler::Handler;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, MethodRouter};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri};
 use starling_admin::declaration::Right;
@@ -45,7 +48,7 @@ impl Resource {
     /// Adds the handler of a method. A GET handler also serves HEAD.
     pub fn on<H: Handler<T, Arc<Api>>, T: 'static>(mut self, method: Method, right: Right, handler: H) -> Resource {
         let filter = MethodFilter::try_from(method.clone()).expect("it is a standard method");
-        self.handlers = self.handlers.on(filter, move |api, request| guarded(api, request, right, handler));
+        self.handlers = self.handlers.on(filter, Guarded::new(right, handler));
         self.rights.push((method, right));
         self
     }
@@ -66,8 +69,8 @@ impl Routes {
     {
         let add = |router: Router<_>, (path, resource): (String, Resource)| router.route(&path, resource.handlers);
         (self.0.into_iter().fold(Router::new(), add))
-            .fallback(move |api, request| guarded(api, request, Right::Login, wrong_path))
-            .method_not_allowed_fallback(move |api, request| guarded(api, request, Right::Login, wrong_method))
+            .fallback(Guarded::new(Right::Login, wrong_path))
+            .method_not_allowed_fallback(Guarded::new(Right::Login, wrong_method))
             .with_state(api)
     }
 
@@ -92,12 +95,28 @@ pub fn peer_of(head: &Parts) -> &Arc<Peer> {
     head.extensions.get().expect("the connection adds its peer to each request")
 }
 
-async fn guarded<H: Handler<T, Arc<Api>>, T>(
-    State(api): State<Arc<Api>>,
-    request: Request,
+/// A handler behind its permission. The handler's type is erased, so that the check is compiled once and not for each route.
+#[derive(Clone)]
+struct Guarded {
     right: Right,
-    handler: H,
-) -> Answer {
+    handler: Arc<dyn Fn(Request, Arc<Api>) -> BoxFuture<'static, Response> + Send + Sync>,
+}
+
+impl Guarded {
+    fn new<H: Handler<T, Arc<Api>>, T: 'static>(right: Right, handler: H) -> Guarded {
+        Guarded { right, handler: Arc::new(move |request, api| handler.clone().call(request, api).boxed()) }
+    }
+}
+
+impl Handler<(), Arc<Api>> for Guarded {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, api: Arc<Api>) -> Self::Future {
+        check_and_handle(self, request, api).map(Answer::into_response).boxed()
+    }
+}
+
+async fn check_and_handle(Guarded { right, handler }: Guarded, request: Request, api: Arc<Api>) -> Answer {
     let (mut head, body) = request.into_parts();
     if right != Right::Public {
         let peer = Arc::clone(peer_of(&head));
@@ -107,7 +126,7 @@ async fn guarded<H: Handler<T, Arc<Api>>, T>(
         api.authorize(&authorized, &need_of(&api, &authorized.caller, right, &head.uri)?)?;
         head.extensions.insert(authorized);
     }
-    Ok(handler.call(Request::from_parts(head, body), api).await)
+    Ok(handler(Request::from_parts(head, body), api).await)
 }
 
 fn need_of(api: &Api, caller: &Caller, right: Right, uri: &Uri) -> Result<Need, HttpError> {

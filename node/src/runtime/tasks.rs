@@ -39,18 +39,13 @@ impl Tasks {
 
     /// Runs a task that the node waits for when it stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(task.instrument(self.span.clone()));
+        // Boxed, so that tokio's code for a task is compiled once, and not for each type of future.
+        self.tracker.spawn(task.boxed().instrument(self.span.clone()));
     }
 
     /// Runs a task that is cancelled when the node stops.
     pub fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stopping = self.stopping.clone();
-        self.spawn(async move {
-            tokio::select! {
-                () = stopping.cancelled() => {}
-                () = task => {}
-            }
-        });
+        self.spawn(until_cancelled(task.boxed(), self.stopping.clone()));
     }
 
     /// Spawns work for a request, in the request's log span. The work continues if the caller stops waiting, and the
@@ -100,6 +95,13 @@ impl Tasks {
     /// noticeable part of a call's CPU cost.
     pub fn call_span(&self, what: &'static str, context: &CallContext) -> Span {
         tracing::debug_span!(parent: &self.span, "call", what, trace = %Trace::of_call(context))
+    }
+}
+
+async fn until_cancelled(task: BoxFuture<'static, ()>, token: CancellationToken) {
+    tokio::select! {
+        () = token.cancelled() => {}
+        () = task => {}
     }
 }
 
