@@ -124,3 +124,8 @@ pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
 pub use starling_security::{ClientFiles, ClientTls, LoginSource, SecurityError, read_secret};
+
+/// Compiles the examples of the guide.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guide/rust-client.md")]
+struct Guide;
