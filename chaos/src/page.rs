@@ -1,6 +1,7 @@
 //! Renders the outcome as one HTML page without external resources.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
+use starling_admin::units::{count, plural};
 
 use crate::chart;
 use crate::fault::Fault;
@@ -233,19 +234,6 @@ fn repeat(outcome: &Outcome) -> Markup {
         pre { (outcome.experiment.command()) }
         p.remark { "Starling " (outcome.build) @if let Some(kept) = &outcome.kept { "; data and logs of the nodes are kept in " code { (kept) } } }
     }
-}
-
-/// A number with its noun, as in `1 fault` or `1,234 faults`.
-fn plural(number: u64, what: &str) -> String {
-    format!("{} {what}{}", count(number), if number == 1 { "" } else { "s" })
-}
-
-/// A number with thousands separators, as in `1,234`.
-fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let groups: Vec<&str> =
-        digits.as_bytes().rchunks(3).rev().filter_map(|group| std::str::from_utf8(group).ok()).collect();
-    groups.join(",")
 }
 
 #[cfg(test)]
