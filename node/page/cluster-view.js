@@ -106,7 +106,7 @@ function drawVerdict(status, error) {
 }
 
 function drawNoRight() {
-  const advice = sentence("It takes the right `metrics`. Your buckets are under Data.");
+  const advice = sentence("It needs the permission `metrics`. Your buckets are under Data.");
   const words = html("div", html("h1", "You may not see the cluster"), html("p.muted", advice));
   render(byId("verdict"), html("div.headline", icon("idle"), words));
   document.title = "Starling";

@@ -20,7 +20,7 @@ pub enum LocalError {
     Locked { dir: PathBuf, holder: Option<u32> },
     #[error("{} has format {found}, and this program reads formats up to {FORMAT}: use the newer `starling` that wrote it", path.display())]
     NewerFormat { path: PathBuf, found: u32 },
-    #[error("cannot parse {}: repair it, or stop the nodes by hand and delete this file and the folder `nodes` beside it", path.display())]
+    #[error("cannot parse {}: repair it, or stop the nodes by hand and delete this file and the directory `nodes` beside it", path.display())]
     Malformed { path: PathBuf, source: Box<toml::de::Error> },
     #[error(
         "no directory for a local cluster: STARLING_LOCAL_DIR, XDG_DATA_HOME and HOME are not set; set one, or name a directory"

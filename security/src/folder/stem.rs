@@ -67,7 +67,7 @@ impl Stem {
     pub fn advice(&self) -> String {
         match self {
             Stem::NodesAuthority | Stem::ClientsAuthority => {
-                "check the folder; for a new cluster, `starling certs authority` makes it".to_owned()
+                "check the directory; for a new cluster, `starling certs authority` makes it".to_owned()
             }
             Stem::NodesShared => "`starling certs node --shared` makes it".to_owned(),
             Stem::Node(name) => format!("`starling certs node {name}` makes it"),
