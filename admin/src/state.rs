@@ -36,8 +36,8 @@ pub enum State {
     Denied,
 }
 
-const RESTORED: &str = "its data was damaged or outdated, so it is rebuilt from its peers. `db.old` in its data directory \
-                        keeps the previous data: delete it once nothing is missing";
+const RESTORED: &str = "its data was restored from a copy, outdated or damaged, so it is rebuilt from its peers. `db.old` in \
+                        its data directory keeps the previous data: delete it once nothing is missing";
 const DISK_FULL: &str =
     "its disk is full up to the reserve: it serves reads, and takes no new values until there is room";
 

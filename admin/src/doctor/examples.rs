@@ -33,6 +33,7 @@ pub fn examination(probes: &[NodeProbe]) -> Examination {
         strangers: Vec::new(),
         displaced: Vec::new(),
         layout: Some(layout()),
+        is_ring_changing: false,
         names: Names::of_layout(&layout()),
         now: NOW,
     }

@@ -24,6 +24,7 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::Layout;
+use starling_core::ring::Phase;
 use starling_core::wall::WallTime;
 use starling_proto::control::PeerView;
 
@@ -31,6 +32,7 @@ pub use self::probe::LocalProcess;
 use self::probe::NodeProbe;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::names::Names;
+use crate::probe::STATUS_LIMIT;
 use crate::survey::{NodeAddress, Survey};
 use crate::units::{plural, wall_time};
 
@@ -73,6 +75,8 @@ pub struct Examination {
     /// Running nodes whose place as a member was taken by another data directory.
     displaced: Vec<PeerView>,
     layout: Option<Layout>,
+    /// A change of the ring is under way, so `layout` may not be the newest layout.
+    is_ring_changing: bool,
     names: Names,
     now: WallTime,
 }
@@ -96,11 +100,14 @@ impl Surveyed for DoctorReport {
     const MAX_AGE: Duration = Duration::from_secs(3);
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
+        let probes = join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids)));
+        let (probes, transition) = tokio::join!(probes, survey.control.transition(STATUS_LIMIT));
         Ok(Examination {
-            probes: join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids))).await,
+            probes,
             strangers: survey.strangers.clone(),
             displaced: survey.displaced().await,
             layout: survey.view.layout.clone(),
+            is_ring_changing: transition.is_ok_and(|transition| transition.phase != Phase::Settled),
             names: survey.names(),
             now: wall_time(),
         })

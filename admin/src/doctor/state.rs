@@ -1,4 +1,4 @@
-//! The check `state`: nodes that are excluded, failed, full or new, and nodes of other clusters.
+//! The check `state`: nodes that are excluded, failed, full, new or renamed, and nodes of other clusters.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use starling_core::layout::Layout;
 use starling_core::name::NodeName;
 use starling_proto::control::{NodeStanding, NodeStatus, PeerView};
 
-use crate::doctor::probe::{NodeProbe, answers};
+use crate::doctor::probe::{NodeProbe, answers, serving};
 use crate::doctor::{Examination, Problem};
 use crate::findings::{SEPARATE_CLUSTERS, displaced, sees_cluster};
 use crate::probe::NodeStats;
@@ -17,7 +17,12 @@ pub fn state_problems(examination: &Examination) -> Vec<Problem> {
     let displaced = examination.displaced.iter().map(displaced);
     let displaced = displaced.map(|(finding, advice)| Problem::failed(finding, advice));
     let states = states(&examination.probes, examination.layout.as_ref());
-    states.into_iter().chain(displaced).chain(other_clusters(&examination.strangers)).collect()
+    states
+        .into_iter()
+        .chain(old_names(examination))
+        .chain(displaced)
+        .chain(other_clusters(&examination.strangers))
+        .collect()
 }
 
 fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
@@ -102,14 +107,32 @@ fn states(probes: &[NodeProbe], layout: Option<&Layout>) -> Vec<Problem> {
                 finding,
                 "there is nothing to do: `starling cluster transfers` shows the progress",
             )),
-            NodeStanding::Serving if stats.status.conditions().has_earlier_store => {
-                Some(Problem::warning(finding, "its log names the cause: if that is damage, check its disk"))
-            }
+            NodeStanding::Serving if stats.status.conditions().has_earlier_store => Some(Problem::warning(
+                finding,
+                "this is expected after a restore. Otherwise its log names the cause: if that is damage, check its disk",
+            )),
             NodeStanding::Stopping => Some(Problem::failed(finding, "start it again when it has stopped")),
             NodeStanding::Serving => None,
         }
     };
     answers(probes).filter_map(problem).collect()
+}
+
+/// Members that were renamed, and still run under their old names.
+///
+/// Only a settled layout that the node also uses is compared. Otherwise the node's name may be the newer one.
+fn old_names(examination: &Examination) -> Vec<Problem> {
+    let Some(layout) = examination.layout.as_ref().filter(|_| !examination.is_ring_changing) else { return Vec::new() };
+    let problem = |status: &NodeStatus| {
+        let (old, new) = (&status.name, &layout.member(status.node)?.name);
+        (old != new && status.layout == Some(layout.version())).then(|| {
+            Problem::warning(
+                format!("{old} was renamed to {new}, and still runs under its old name"),
+                format!("start it again with `name` = {new}, on the same data directory"),
+            )
+        })
+    };
+    serving(&examination.probes).into_values().filter_map(problem).collect()
 }
 
 /// The option of `cluster restore-copies` for members that have no copy.
@@ -256,5 +279,18 @@ mod tests {
         probes[1].answer.as_mut().unwrap().status.counters.insert("earlier_store".to_owned(), 1);
         let problem = states(&probes, Some(&layout())).remove(0);
         assert!(problem.finding.contains("damaged") && problem.advice.contains("check its disk"));
+        assert!(problem.finding.contains("restored") && problem.advice.contains("expected after a restore"));
+    }
+
+    #[test]
+    fn a_renamed_node_gets_a_warning_until_it_runs_under_its_new_name() {
+        let mut probes = healthy();
+        probes[1].answer.as_mut().unwrap().status.name = "old".parse().unwrap();
+        let report = examine(&probes);
+        let expected = "warning: state: old was renamed to n2, and still runs under its old name\nnext: start it again with \
+                        `name` = n2";
+        assert!(report.healthy && report.text().contains(expected), "{}", report.text());
+        let changing = Examination { is_ring_changing: true, ..examination(&probes) };
+        assert!(old_names(&changing).is_empty(), "the layout may still have the old name");
     }
 }
