@@ -190,8 +190,19 @@ async fn complete(mut peers: Vec<PeerView>, control: &ControlClient, view: &Clus
     if !peers.iter().any(|peer| peer.name == view.seen_by) {
         peers.extend(control.status(STATUS_LIMIT).await.ok().map(as_peer));
     }
+    rename_dead_members(&mut peers, view.layout.as_ref());
     add_members(&mut peers, view.layout.as_ref());
     one_per_address(peers, view.layout.as_ref())
+}
+
+/// Gives each dead member its name from the layout. Gossip remembers the old name of a renamed member until it hears of
+/// the restart, so the member would be listed under both names.
+fn rename_dead_members(peers: &mut [PeerView], layout: Option<&Layout>) {
+    for peer in peers.iter_mut().filter(|peer| !peer.alive) {
+        if let Some(member) = layout.and_then(|layout| layout.member(peer.node)) {
+            peer.name = member.name.clone();
+        }
+    }
 }
 
 /// Adds the members that are not seen.
@@ -276,5 +287,17 @@ mod tests {
         add_members(&mut peers, Some(&layout()));
         let added: Vec<u64> = peers[5..].iter().map(|peer| peer.node.0).collect();
         assert_eq!(added, [2]);
+    }
+
+    #[test]
+    fn a_renamed_member_is_listed_once_during_its_restart() {
+        let listed = |alive| {
+            let mut peers = vec![PeerView { name: "old".parse().unwrap(), ..peer(4, alive) }];
+            rename_dead_members(&mut peers, Some(&layout()));
+            add_members(&mut peers, Some(&layout()));
+            peers.iter().filter(|peer| peer.node == NodeId(4)).map(|peer| peer.name.to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(listed(true), ["old"]);
+        assert_eq!(listed(false), ["n4"]);
     }
 }
