@@ -93,6 +93,7 @@ fn differences(before: &Layout, after: &Layout) -> Vec<String> {
             None if *weight == 1 => differences.push(format!("{name} joins")),
             None => differences.push(format!("{name} joins with weight {weight}")),
             Some(before) => {
+                differences.extend((before.name != *name).then(|| format!("{} is renamed to {name}", before.name)));
                 differences.extend((before.weight != *weight).then(|| format!("{name} has weight {weight}")));
                 differences.extend((before.zone != *zone).then(|| format!("{name} is in zone {zone}")));
             }
@@ -176,5 +177,15 @@ entry  layout  decree    what
         assert_eq!((report.entries[1].decree, report.entries[1].version), ("force", Some(2)));
         assert_eq!(report.entries[1].what[0], "removal without a majority: the cluster continues as 00000000000000c2");
         assert_eq!(report.entries[1].what[3], "n5 is removed with its data");
+    }
+
+    #[test]
+    fn each_change_of_a_member_is_described() {
+        let after = next_layout(|members| {
+            members[0].weight = 2;
+            members[1].zone = "z9".parse().unwrap();
+            members[3].name = "n9".parse().unwrap();
+        });
+        assert_eq!(differences(&layout(), &after), ["n1 has weight 2", "n2 is in zone z9", "n4 is renamed to n9"]);
     }
 }
