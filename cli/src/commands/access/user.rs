@@ -1,10 +1,11 @@
 //! `starling user`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use starling_admin::access::UsersReport;
+use starling_admin::blob::Blob;
 use starling_client::Secret;
 use starling_core::name::{RoleName, UserName};
 use starling_proto::access::AccessCommand;
@@ -12,7 +13,7 @@ use starling_security::forbid_core_dumps;
 
 use crate::args::Global;
 use crate::commands::access::{LIMIT, accounts, change_and_print, listed};
-use crate::connect::login::{ask_password, read_secret_file};
+use crate::connect::login::{ask_password, certs_dir, read_secret_file};
 use crate::output::{Failure, Out};
 
 const EXAMPLES: &str = "\
@@ -116,7 +117,8 @@ pub async fn run(args: UserArgs, global: &Global, out: &Out) -> Result<ExitCode,
         }
         UserCommand::Add(AddArgs { name: user, roles, password, new_password_file: file }) => {
             let password = (password || file.is_some()).then(|| new_password(&user, file)).transpose()?;
-            let text = (format!("added the user {user}"), Some(after_adding(&user, &roles, password.is_some())));
+            let next = after_adding(&user, &roles, password.is_some(), certs_dir(global)?.as_deref());
+            let text = (format!("added the user {user}"), Some(next));
             (text, AccessCommand::AddUser { user, roles: roles.into_iter().collect(), password })
         }
         UserCommand::Remove { user } => ((format!("removed the user {user}"), None), AccessCommand::RemoveUser(user)),
@@ -151,13 +153,29 @@ fn new_password(user: &UserName, file: Option<PathBuf>) -> Result<Secret, Failur
     Ok(password)
 }
 
-fn after_adding(user: &UserName, roles: &[RoleName], has_password: bool) -> String {
+fn after_adding(user: &UserName, roles: &[RoleName], has_password: bool, certs_dir: Option<&Path>) -> String {
+    // Unlike other commands, `starling certs` does not default to the directory of a local cluster.
+    let flag = |dir: &Path| format!(" --certs-dir {}", Blob(dir.display().to_string().into()).shell_word());
+    let certs_dir = certs_dir.map(flag).unwrap_or_default();
     match (roles, has_password) {
         ([], _) => format!("`starling user grant {user} ROLE` gives permissions; `starling role list` shows the roles"),
         (_, true) => format!("`starling whoami --user {user}` tries the password"),
         (_, false) => format!(
             "any valid certificate for the name {user} works from now on, also an old one. For a new login, use \
-             `starling certs client {user}`, `starling token create {user} --lifetime 30d` or `starling user password {user}`"
+             `starling certs client {user}{certs_dir}`, `starling token create {user} --lifetime 30d` or \
+             `starling user password {user}`"
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suggested_command_names_the_directory_of_the_login() {
+        let hint = |dir| after_adding(&"alice".parse().unwrap(), &["reader".parse().unwrap()], false, dir);
+        assert!(hint(Some(Path::new("/my certs"))).contains("`starling certs client alice --certs-dir '/my certs'`"));
+        assert!(hint(None).contains("`starling certs client alice`"));
     }
 }

@@ -31,12 +31,14 @@ static CURRENT: Mutex<Option<(LoginMethod, ClientTls)>> = Mutex::new(None);
 /// [`Kind::Usage`] if the options are incomplete, or a file cannot be used.
 pub fn log_in(global: &Global) -> Result<Seeds, Failure> {
     let seeds = Seeds::find(&global.nodes, global.config.as_deref())?;
-    let mut options = LoginOptions::find(global)?;
-    if options.certs_dir.is_none() && options.tls_authority_file.is_none() {
-        options.certs_dir = local_certs_dir(&seeds);
-    }
-    install(LoginMethod::of(options)?, !global.is_unattended)?;
+    install(LoginMethod::of(options_for(&seeds, global)?)?, !global.is_unattended)?;
     Ok(seeds)
+}
+
+/// The directory of certificates that [`log_in`] uses, if any.
+pub fn certs_dir(global: &Global) -> Result<Option<PathBuf>, Failure> {
+    let seeds = Seeds::find(&global.nodes, global.config.as_deref())?;
+    Ok(options_for(&seeds, global)?.certs_dir)
 }
 
 /// Logs in for `starling local`. In a secure cluster the user is root. Otherwise only flags count, because variables
@@ -104,6 +106,14 @@ fn wrong_secret_file(option: &str, error: SecurityError) -> Failure {
 
 fn no_terminal(otherwise: &str) -> Failure {
     Failure::usage("there is no terminal to ask for a password").hint(otherwise)
+}
+
+fn options_for(seeds: &Seeds, global: &Global) -> Result<LoginOptions, Failure> {
+    let mut options = LoginOptions::find(global)?;
+    if options.certs_dir.is_none() && options.tls_authority_file.is_none() {
+        options.certs_dir = local_certs_dir(seeds);
+    }
+    Ok(options)
 }
 
 /// The certificates of the local cluster, if it is secure and all seeds are its nodes.
