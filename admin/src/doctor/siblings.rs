@@ -42,7 +42,7 @@ fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, vi
         KeyLimit::Bytes => "the siblings of a key are too large together",
     };
     let refused = plural(*count, "write");
-    let (first, last) = (age(*first), age(latest.latest));
+    let when = when(*first, latest.latest);
     let resolve = if let Some(key) = latest.key.as_ref().filter(|key| viewer.may_see(key)) {
         let key = shell_words(key);
         format!(
@@ -53,9 +53,15 @@ fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, vi
         "ask a user with the permission `list` on this bucket to run `starling doctor`, which names the key".to_owned()
     };
     Problem::warning(
-        format!("bucket {bucket} has refused {refused} in the last {first}, the latest {last} ago, because {why}"),
+        format!("bucket {bucket} has refused {refused} {when}, because {why}"),
         format!("{resolve}; then have the application write with the context of its last read"),
     )
+}
+
+/// When the refusals happened, from the ages of the first and the latest one.
+fn when(first: Duration, latest: Duration) -> String {
+    let ago = if latest.as_secs() == 0 { "just now".to_owned() } else { format!("{} ago", age(latest)) };
+    if first.as_secs() == latest.as_secs() { ago } else { format!("in the last {}, the latest {ago}", age(first)) }
 }
 
 /// The bucket and the key as words of a command.
@@ -117,5 +123,13 @@ mod tests {
         let hidden = text("list:other");
         assert!(hidden.contains("warning: siblings: bucket carts has refused 2 writes"), "{hidden}");
         assert!(!hidden.contains("secret"), "{hidden}");
+    }
+
+    #[test]
+    fn refusals_of_one_moment_have_no_time_span() {
+        let when = |first, latest| when(Duration::from_millis(first), Duration::from_millis(latest));
+        assert_eq!(when(300, 300), "just now");
+        assert_eq!(when(5_000, 5_000), "5s ago");
+        assert_eq!(when(5_000, 300), "in the last 5s, the latest just now");
     }
 }

@@ -44,7 +44,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<(), Fa
             let status = session.control.status(STATUS_LIMIT).await.map_err(failure)?;
             let cluster = status.cluster.ok_or_else(|| Failure::no_cluster(&status.name))?;
             out.note(format!(
-                "all members of cluster {cluster} continue as a new cluster, with the data of their copies"
+                "all members of cluster {cluster} will continue as a new cluster, with the data of their copies"
             ));
             let flags: String = without.iter().map(|name| format!(" --without {name}")).collect();
             confirm(cluster, &format!("starling cluster restore-copies{flags}"), out)?;

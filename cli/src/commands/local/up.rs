@@ -38,7 +38,8 @@ Examples:
   starling local up -- --log debug         flags for the nodes
   starling local up --nodes 7              add nodes until there are seven
 
-After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster stay stopped.
+After `down`, `up` starts the same nodes with their data. Nodes that have left the cluster are stopped again, unless \
+they still have copies to deliver.
 
 A secure cluster has its certificates in DIR/cluster-certs, and stays secure. Commands that find it log in as root, unless \
 --user or --token-file name somebody else.";
@@ -286,7 +287,7 @@ async fn stop_former_members(
     }
     let again = "after `starling local wipe NODE` and `starling local start NODE` a node can join again";
     if !stopped.is_empty() {
-        out.warn(format!("not members any more, so they stay stopped: {}; {again}", joined(&stopped)));
+        out.warn(format!("not members any more, so they were stopped again: {}; {again}", joined(&stopped)));
     }
     if !running.is_empty() {
         out.warn(format!(
