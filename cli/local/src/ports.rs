@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_udp_socket_on_all_addresses_makes_a_port_busy() {
-        let ours = UdpSocket::bind("0.0.0.0:0").unwrap();
+        // A port that the kernel chooses for UDP may be in use for TCP.
+        let ours = candidates(1).find_map(|port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).ok()).unwrap();
         let address = (Ipv4Addr::LOCALHOST, ours.local_addr().unwrap().port()).into();
         let Err(LocalError::PortBusy(busy)) = require_free(vec![address]) else { panic!("the port is taken") };
         assert_eq!(busy.protocol, Protocol::Udp);

@@ -73,7 +73,9 @@ fn a_busy_port_starts_none_of_the_nodes() {
 #[test]
 fn creating_a_cluster_on_a_busy_port_names_the_process_that_holds_it() {
     let dir = tempfile::tempdir().unwrap();
-    let holder = UdpSocket::bind("127.0.0.1:0").unwrap();
+    // A port that the kernel chooses for UDP may be in use for TCP. The port of a stopped node is free for both.
+    let stopped = cluster(1);
+    let holder = UdpSocket::bind(stopped.view().addresses()[0]).unwrap();
     let port = holder.local_addr().unwrap().port();
     let shape = Shape { nodes: 1, zones: 1, ports: Ports::From(port), launch: Launch::default() };
     let refused = LocalCluster::create(dir.path(), shape).unwrap_err().to_string();
