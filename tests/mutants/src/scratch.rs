@@ -82,6 +82,8 @@ impl Scratch {
                 content.extend(b"\npub mod mutants;\nextern crate self as starling_core;\n");
             }
             write(&self.folder.join(file), &content)?;
+            // Cargo executes the copy of `.cargo/rustc`.
+            fs::set_permissions(self.folder.join(file), fs::metadata(root.join(file))?.permissions())?;
         }
         write(&self.folder.join(SWITCH), include_bytes!("switch.rs"))?;
         let mut old = list(&self.folder, &["--others"], &[])?;
