@@ -16,6 +16,7 @@ use starling_client::{Context, Metadata};
 use starling_core::change::Change;
 use starling_core::ids::RequestId;
 use starling_proto::RpcError;
+use starling_proto::control::call;
 use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_proto::hello::{
     self, Class, Features, Hello, HelloError, HelloRefused, NodeIdentity, ProtocolRange, ServerHello,
@@ -51,6 +52,21 @@ async fn the_previous_release_opens_the_directory_of_a_killed_node() {
     cluster.restart(1).await;
     assert!(cluster.verify(1).await > 0);
     assert_eq!(texts(&cluster.client().await.bucket("carts").unwrap().get("alice").await.unwrap()), ["apples"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_the_previous_release_reports_its_refused_writes() {
+    let Some(previous_release) = previous_release() else { return };
+    let cluster = Cluster::builder(1).program(previous_release).start().await;
+    Starling::of(&cluster).json(0, &["bucket", "set", "carts", "--max-siblings", "2"]);
+    let carts = cluster.patient_client().await.bucket("carts").unwrap();
+    carts.put("alice", "apples").await.unwrap();
+    carts.put("alice", "beans").await.unwrap();
+    carts.put("alice", "corn").await.unwrap_err();
+    let control = cluster.control(1).await.unwrap();
+    let refused = control.ask(call::bucket_refusals(), Duration::from_secs(30)).await.unwrap();
+    let refused: Vec<_> = refused.iter().map(|refused| (refused.bucket.as_str(), refused.count)).collect();
+    assert_eq!(refused, [("carts", 1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use starling_client::{ControlClient, ErrorKind};
 use starling_core::ids::NodeId;
 use starling_proto::control::{BucketRefusals, NodeStanding, NodeStatus, PeerHealth, PeerProbe, PeerView, call};
 use starling_proto::problems::NodeProblem;
@@ -55,7 +54,7 @@ impl NodeProbe {
             stats_of(&control),
             control.probe_peers(REACH_LIMIT),
             control.peer_health(STATUS_LIMIT),
-            ask_refusals(&control)
+            control.ask(call::bucket_refusals(), STATUS_LIMIT)
         );
         if let Some(other) = answer.as_ref().ok().and_then(|stats| ids.check(peer, &stats.status).err()) {
             // The other node has a probe of its own, so its answers are dropped here.
@@ -69,7 +68,7 @@ impl NodeProbe {
             answer,
             reached: reached.map_err(reason),
             health: health.unwrap_or_default(),
-            refused_writes,
+            refused_writes: refused_writes.unwrap_or_default(),
             problems: problems.map_err(reason),
             process: None,
             is_other_node: false,
@@ -104,17 +103,6 @@ impl NodeProbe {
     /// Whether the node runs, but advertises the address of another node.
     pub fn has_no_address(&self) -> bool {
         self.is_other_node && self.peer.alive
-    }
-}
-
-/// A node that lacks the call `bucket_refusals` reports only the buckets that the caller may list.
-async fn ask_refusals(control: &ControlClient) -> Vec<BucketRefusals> {
-    match control.ask(call::bucket_refusals(), STATUS_LIMIT).await {
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            let refused = control.refused_writes(STATUS_LIMIT).await.unwrap_or_default();
-            refused.into_iter().map(BucketRefusals::from).collect()
-        }
-        answer => answer.unwrap_or_default(),
     }
 }
 

@@ -23,12 +23,13 @@ use tarpc::RequestName as _;
 use tarpc::client::Channel;
 
 use crate::access::{AccessError, AccessReply, AccessRequest, KeySummaries, SecurityOffer, Whoami};
-use crate::calls::refusal;
+use crate::calls::{refusal, undecodable};
 use crate::control::{
-    BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus, ForceRemove,
-    ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan, ProcessUsage,
-    RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope, RestoreCopies,
-    RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition, VerifiedPage, call,
+    BucketRefusals, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse, DrainStatus,
+    ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe, PeerView, Plan,
+    ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress, RepairScope,
+    RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones, Transfers, Transition,
+    VerifiedPage, call,
 };
 use crate::trace::Span;
 use crate::{CallContext, RpcError};
@@ -120,6 +121,13 @@ pub(crate) async fn send(
     // A node of 5c3b54d accepts JWTs, but cannot report how it interpreted them.
     if request.number == call::oidc_login().request().number {
         return Ok(ControlResponse::new(&(None::<()>, NoOptions {})));
+    }
+    // A node of 5c3b54d reports only the buckets that the caller may list.
+    if request.number == call::bucket_refusals().request().number {
+        let response = channel.call(context, ControlServiceRequest::RefusedWrites {}).await?;
+        let refused = call::refused_writes().reply(&ControlResponse::from(&response)).map_err(undecodable)?;
+        let refused: Vec<BucketRefusals> = refused.into_iter().map(BucketRefusals::from).collect();
+        return Ok(ControlResponse::new(&(refused, NoOptions {})));
     }
     let request = ControlServiceRequest::try_from(&request).map_err(|error| refusal("5c3b54d", error.reason()))?;
     Ok(ControlResponse::from(&channel.call(context, request).await?))

@@ -114,15 +114,19 @@ pub struct RefusedWrites {
     pub latest: Duration,
 }
 
-/// Like [`RefusedWrites`], but the key can be left out.
+/// The writes to one bucket that a node has recently refused because their keys were at a limit (R14).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketRefusals {
     pub bucket: BucketName,
-    /// None if the caller may not list the bucket.
+    /// The key of the latest refused write; none if the caller may not list the bucket.
     pub key: Option<ObjectKey>,
+    /// The limit that the latest refused write would have exceeded.
     pub limit: KeyLimit,
+    /// Refusals since the last long pause.
     pub count: u64,
+    /// Time since the first refusal.
     pub first: Duration,
+    /// Time since the latest refusal.
     pub latest: Duration,
 }
 
