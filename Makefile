@@ -1,7 +1,7 @@
 # The commands for developers. Every target works from a fresh checkout.
 
 .PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test test-binaries test-build lint lint-scripts deny unit process interop \
-	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt
+	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt fmt-check
 
 # Scripts and tests look for the binaries in this directory.
 export CARGO_TARGET_DIR = $(CURDIR)/target
@@ -58,7 +58,7 @@ check: setup-test ## Uncommitted changes in a minute: format, clippy, and quick 
 
 test: setup-test ## Everything that CI checks, and how long each step takes
 	@rm -f target/skipped.txt
-	@DEMO=--small scripts/steps lint-scripts deny test-build test-binaries build unit,interop,demo,containers,at-rest+simulation,lint,doc
+	@DEMO=--small scripts/steps fmt-check lint-scripts deny test-build test-binaries build unit,interop,demo,containers,at-rest+simulation,lint,doc
 	@[ ! -e target/skipped.txt ] || { printf '\nSkipped on this machine:\n'; sort -u target/skipped.txt | sed 's/^/  /'; }
 
 # The steps of `make test` that start real nodes often wait. Everything is compiled first, so that other steps can run beside them.
@@ -68,9 +68,16 @@ test-build: setup
 test-binaries: setup
 	cargo build $(PROGRAMS) --bin starling-simulate --example siblings
 
-lint: setup      ## Format and clippy, warnings are errors
+fmt-check:
 	cargo fmt --all --check
+
+lint: setup fmt-check ## Format and clippy, warnings are errors
+ifeq ($(RUSTC_WORKSPACE_WRAPPER),clippy-driver)
+	@# CI lints each target while it compiles that target. This compiles the targets that no test needs.
+	cargo build --workspace --tests --bins --examples --bench '*'
+else
 	cargo clippy --workspace --all-targets -- -D warnings
+endif
 	@# Nothing is linked, so libFuzzer need not be compiled.
 	CUSTOM_LIBFUZZER_PATH=none/libfuzzer.a cargo clippy --locked --manifest-path tests/fuzz/Cargo.toml --target-dir target -- -D warnings
 	cargo clippy --locked --manifest-path tests/mutants/Cargo.toml --target-dir target --all-targets -- -D warnings
@@ -113,7 +120,7 @@ figures: setup-test ## What a node costs and how soon it notices, as the process
 
 doc: setup       ## Doc tests, and docs without warnings
 	cargo test --doc --workspace
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+	RUSTC_WORKSPACE_WRAPPER= RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 reference: setup-test ## Rewrite the generated pages of docs/reference from the code
 	STARLING_UPDATE_DOCS=1 cargo nextest run --workspace -E 'test(/reference_is_current$$/)'
