@@ -12,7 +12,8 @@
 //!
 //! If no control call has the data yet, declare a call in [`starling_proto::control::call`], and implement it in the
 //! node's `control_service.rs`. Give the report the permission of that call, because for HTTP a node makes the call with
-//! its own credentials.
+//! its own credentials. For the same reason, if the call hides keys from some callers, hide them in the report too, with
+//! [`Viewer::may_see`].
 //!
 //! A report needs its own command only for flags, exit codes or a better text. Such a command gets the report from
 //! `AdminSession::report`, and is named with [`Declaration::command`].

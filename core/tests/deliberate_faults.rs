@@ -14,7 +14,7 @@ use support::{expiry_model, gc_model, get_model, paxos_model, put_model, ring_mo
 const SCENARIOS: u32 = 60_000;
 
 /// Where the search begins for faults that few scenarios reveal. A change of a model can outdate these numbers. The test
-/// then takes minutes, and prints the new ones.
+/// then takes minutes. Run it with `--no-capture` to see the new numbers.
 const KNOWN_SCENARIOS: [(Fault, u32); 4] = [
     (Fault::PullTooEarly, 3_504),
     (Fault::RebuildFromOne, 2_730),

@@ -17,7 +17,8 @@ pub const HEADING: &str = "Logging in";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoginOptions {
-    /// The directory of `starling certs` [default: `certs` for that command, else the directory of a secure local cluster]
+    /// The directory of the certificates [default: ./certs for `starling certs`; for other commands, the directory of a
+    /// secure local cluster]
     #[arg(long, global = true, value_name = "DIR", help_heading = HEADING)]
     pub certs_dir: Option<PathBuf>,
     /// The user, who logs in with a certificate from --certs-dir, or else with a password [default: root]

@@ -32,6 +32,9 @@ fn document() -> Value {
 
 /// A part of the written document, with each `x-like` replaced.
 fn expanded(part: &Value, written: &Value) -> Value {
+    if let Some(items) = part.as_array() {
+        return items.iter().map(|item| expanded(item, written)).collect();
+    }
     let Some(own) = part.as_object() else { return part.clone() };
     let model = part["x-like"].as_str().map(|pointer| written.pointer(pointer).expect("a test follows each pointer"));
     let mut all = model.map_or_else(|| json!({}), |model| expanded(model, written));
