@@ -1,7 +1,7 @@
 //! `cluster rename`: a member gets another name, and keeps its id and its data.
 
 use starling_proto::control::NodeStanding;
-use starling_tests::{Cluster, Starling, eventually, level, list, text, texts};
+use starling_tests::{Cluster, Local, Starling, eventually, level, list, text, texts};
 
 use crate::replaced_directories::NodeByHand;
 
@@ -55,4 +55,19 @@ async fn a_member_forgets_a_rename_that_was_undone_before_its_restart() {
         })
         .await;
     }
+}
+
+#[test]
+fn local_up_starts_a_renamed_member_under_its_old_name() {
+    let starling = Starling::without_cluster();
+    let local = Local::up_with(&starling, &["--nodes", "3"]);
+    let status = local.run(&["status", "-o", "json"]).json();
+    let node = text(&status["nodes"][0]["address"]);
+    starling.json(0, &["cluster", "rename", "n2", "db-2", "--node", node]);
+    starling.json(0, &["cluster", "commit", "--wait", "--node", node]);
+    local.run(&["down"]);
+    let up = local.run(&["up"]);
+    assert!(up.code == Some(0) && !up.stderr.contains("not members any more"), "{}", up.stderr);
+    let status = local.run(&["status", "-o", "json"]).json();
+    assert_eq!(status["nodes"][1]["process"], "running", "{status}");
 }

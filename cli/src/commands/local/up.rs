@@ -272,9 +272,12 @@ async fn stop_former_members(
     layout: Option<&Layout>,
     out: &Out,
 ) -> Result<(Vec<NodeName>, Vec<NodeStatus>), Failure> {
-    let is_named = |status: &NodeStatus| layout.is_none_or(|layout| layout.member_named(&status.name).is_some());
+    // A renamed member still runs under its old name, and a node that has lost its disk has a new id.
+    let is_member = |status: &NodeStatus| {
+        layout.is_none_or(|layout| layout.member(status.node).or(layout.member_named(&status.name)).is_some())
+    };
     let is_former =
-        |status: &NodeStatus| status.standing == NodeStanding::Left || (status.cluster.is_some() && !is_named(status));
+        |status: &NodeStatus| status.standing == NodeStanding::Left || (status.cluster.is_some() && !is_member(status));
     let (mut stopped, mut running) = (Vec::new(), Vec::new());
     for NodeStatus { name, standing, .. } in statuses.iter().filter(|status| is_former(status)) {
         let has_copies = *standing == NodeStanding::Left && has_copies(&address_of(cluster, name)?).await;
