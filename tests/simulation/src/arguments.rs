@@ -105,7 +105,7 @@ pub struct Trial {
     /// The first seed of the first search
     #[arg(long, default_value_t = 1)]
     pub first: u64,
-    /// Leave out faults that take dozens of seeds to find
+    /// Leave out faults that take dozens of seeds to find, and begin the other searches at known seeds
     #[arg(long)]
     pub quick: bool,
     /// Number of searches for each fault, each from another first seed

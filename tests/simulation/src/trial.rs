@@ -35,6 +35,28 @@ const SLOW_TO_FIND: [Fault; 10] = [
     Fault::ContinueAfterRefusal,
 ];
 
+/// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
+/// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
+const KNOWN_SEEDS: [(Fault, u64); 17] = [
+    (Fault::MintAfterRestore, 12),
+    (Fault::BatchFromOneBase, 25),
+    (Fault::DropMarkerUnseen, 35),
+    (Fault::NeverRetry, 4),
+    (Fault::WallStampOnly, 5),
+    (Fault::NeverWaitForRepair, 6),
+    (Fault::CountRebuilding, 5),
+    (Fault::SwitchBeforeCopied, 5),
+    (Fault::WriteToOneLayout, 5),
+    (Fault::LosePage, 17),
+    (Fault::NeverCompare, 18),
+    (Fault::GcByAge, 4),
+    (Fault::ReviveDeparted, 15),
+    (Fault::ExpireByWriting, 3),
+    (Fault::HideByOwnClock, 5),
+    (Fault::LookUpOnce, 16),
+    (Fault::ForgetAddresses, 6),
+];
+
 /// The distance between the first seeds of two searches.
 const SEARCH_DISTANCE: u64 = 100_000;
 
@@ -49,12 +71,12 @@ pub fn run(arguments: &Trial) -> anyhow::Result<bool> {
     // many jobs.
     let workers = jobs(arguments.jobs).min(faults.len()).max(1);
     let jobs_each = jobs(arguments.jobs) / workers;
-    let (next, table) = (AtomicUsize::new(0), Mutex::new(Table::default()));
+    let (next, table, clean) = (AtomicUsize::new(0), Mutex::new(Table::default()), CleanSeeds::default());
     let work = || -> anyhow::Result<()> {
         loop {
             let index = next.fetch_add(1, Ordering::SeqCst);
             let Some(fault) = faults.get(index) else { return Ok(()) };
-            let row = Row::of(*fault, arguments, jobs_each)?;
+            let row = Row::of(*fault, arguments, jobs_each, &clean)?;
             table.lock().unwrap_or_else(PoisonError::into_inner).add(index, row);
         }
     };
@@ -106,12 +128,14 @@ struct Row {
 }
 
 impl Row {
-    fn of(fault: Fault, arguments: &Trial, jobs: usize) -> anyhow::Result<Row> {
+    fn of(fault: Fault, arguments: &Trial, jobs: usize, clean: &CleanSeeds) -> anyhow::Result<Row> {
+        let known = KNOWN_SEEDS.iter().find(|(known, _)| arguments.quick && *known == fault);
+        let skipped = known.map_or(0, |(_, seeds)| seeds - 1);
         let mut row = Row { fault, searches: Vec::new(), found_by: BTreeSet::new() };
         for search in 0..arguments.searches {
             let first = arguments.first + search * SEARCH_DISTANCE;
-            let (seeds, found_by) = search_from(first, arguments.seeds, fault, jobs)?;
-            row.searches.push(seeds);
+            let (seeds, found_by) = search_from(first + skipped, arguments.seeds, fault, jobs, clean)?;
+            row.searches.push(seeds.map(|seeds| skipped + seeds));
             row.found_by.extend(found_by);
         }
         Ok(row)
@@ -119,17 +143,39 @@ impl Row {
 }
 
 /// Returns how many seeds it takes to find the fault, and what finds it.
-fn search_from(first: u64, seeds: u64, fault: Fault, jobs: usize) -> anyhow::Result<(Option<u64>, Vec<String>)> {
+fn search_from(
+    first: u64,
+    seeds: u64,
+    fault: Fault,
+    jobs: usize,
+    clean: &CleanSeeds,
+) -> anyhow::Result<(Option<u64>, Vec<String>)> {
     let seeds: Vec<u64> = (first..first + seeds).collect();
     let done = run_seeds(&seeds, Some(fault), jobs, true, |_| Ok(()))?;
     let failed = done.into_iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
     let Some(failed) = failed else { return Ok((None, Vec::new())) };
     let (seed, caught_by) = (failed.seed, failed.caught_by.join(", "));
     anyhow::ensure!(!failed.crashed, "seed {seed} crashes with {fault}: {caught_by}");
-    let without_fault = SingleRun::of(seed, None).run_in_subprocess()?;
-    let caught_by = without_fault.caught_by.join(", ");
-    anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
+    clean.check(seed, fault)?;
     Ok((Some(seed - first + 1), failed.caught_by))
+}
+
+/// The seeds that have passed without a fault. Many faults are found by the same seed.
+#[derive(Default)]
+struct CleanSeeds(Mutex<BTreeSet<u64>>);
+
+impl CleanSeeds {
+    /// Checks that a seed which fails with `fault` passes without it.
+    fn check(&self, seed: u64, fault: Fault) -> anyhow::Result<()> {
+        let seeds = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !seeds().contains(&seed) {
+            let without_fault = SingleRun::of(seed, None).run_in_subprocess()?;
+            let caught_by = without_fault.caught_by.join(", ");
+            anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
+            seeds().insert(seed);
+        }
+        Ok(())
+    }
 }
 
 impl std::fmt::Display for Row {
