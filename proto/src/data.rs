@@ -23,10 +23,12 @@ use starling_core::report::{Refusal, ReplicaReport};
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
 
+use crate::bulk::{Bulk, Results};
 use crate::compat::data::DataStub;
 #[doc(hidden)]
 pub use crate::compat::data::aliases::*;
 use crate::network::ByteStream;
+use crate::scan::{ScanPage, ScanRequest};
 
 /// Longest page of a listing, in keys or buckets.
 pub const MAX_PAGE: usize = 1000;
@@ -43,6 +45,11 @@ pub trait DataService {
     async fn locate(request: LocateRequest) -> Result<WithOptions<Location>, RequestError>;
     /// The layout that this node uses.
     async fn layout(options: NoOptions) -> Result<WithOptions<Layout>, RequestError>;
+    /// Answers the first gets: at least one, and no more than fit into a reply. The client asks again for the others.
+    async fn get_many(request: Bulk<GetRequest>) -> Result<WithOptions<Results<GetReply>>, RequestError>;
+    /// Puts and deletes. No key may occur twice.
+    async fn put_many(request: Bulk<PutRequest>) -> Result<WithOptions<Results<PutReply>>, RequestError>;
+    async fn scan(request: ScanRequest) -> Result<ScanPage, RequestError>;
 }
 
 /// Makes the calls of this service.

@@ -62,8 +62,10 @@ pub enum Class {
 pub struct Features(pub u64);
 
 impl Features {
+    /// The [bulk calls](crate::bulk). A node that knows about this feature in advance can send single calls instead.
+    pub const BULK: Features = Features(1 << 22);
     /// All features of this build.
-    pub const ALL: Features = compat::releases::PREVIOUS_FEATURES;
+    pub const ALL: Features = Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

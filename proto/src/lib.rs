@@ -29,6 +29,7 @@
 //! [`network::Network`]).
 
 pub mod access;
+pub mod bulk;
 pub mod calls;
 pub mod compat;
 pub mod conditions;
@@ -43,6 +44,7 @@ pub mod names;
 pub mod network;
 pub mod peer;
 pub mod problems;
+pub mod scan;
 pub mod trace;
 mod transfer_clock;
 

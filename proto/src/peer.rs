@@ -21,6 +21,7 @@ use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
 use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 
+use crate::bulk::{Bulk, Results};
 use crate::compat::peer::PeerStub;
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::hello::Class;
@@ -59,6 +60,12 @@ pub trait PeerService {
     async fn gc_fences(request: WithOptions<Epoch>) -> Reply<BTreeMap<Partition, GcFence>>;
     /// A step of a round of tombstone GC. Returns the keys for which the node has durably done the step.
     async fn gc_step(request: WithOptions<GcStep>) -> Reply<BTreeSet<ObjectKey>>;
+    /// Answers the first reads: at least one, and no more than fit into a reply.
+    async fn read_many(request: Bulk<Read>) -> Reply<Results<ReadReply, PeerError>>;
+    /// Merges many objects. The node answers after the sync of the last one.
+    async fn store_many(request: Bulk<Store>) -> Reply<Results<(), PeerError>>;
+    /// Coordinates many writes in place of the node that received them.
+    async fn forward_many(request: Bulk<PutRequest>) -> Reply<Results<PutReply>, RequestError>;
 }
 
 /// The result of a call, followed by the options of the reply.

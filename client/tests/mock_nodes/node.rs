@@ -12,6 +12,7 @@ use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::quorum::ReplicaCount;
 use starling_core::token::PartitionCount;
+use starling_proto::bulk::{Bulk, Results};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
@@ -20,6 +21,7 @@ use starling_proto::data::{
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
+use starling_proto::scan::{ScanPage, ScanRequest};
 use starling_proto::{BUILD, CallContext, compat};
 use tarpc::RequestName;
 use tarpc::server::{Channel as _, Serve};
@@ -195,6 +197,26 @@ impl DataService for MockNode {
     }
 
     async fn buckets(self, _: CallContext, _: BucketsRequest) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn get_many(
+        self,
+        _: CallContext,
+        _: Bulk<GetRequest>,
+    ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn put_many(
+        self,
+        _: CallContext,
+        _: Bulk<PutRequest>,
+    ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {
         unreachable!("no test calls this")
     }
 

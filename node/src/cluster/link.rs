@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use futures::StreamExt as _;
 use starling_core::clock::Clock;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
@@ -190,6 +191,13 @@ impl Link {
         let timeout = timeout + Duration::from_secs(request.object.value_bytes() as u64 >> 20);
         let call = |client: Arc<PeerClient>, context| async move { client.store(context, request.into()).await };
         link.timed(&link.writes, trace, timeout, call).await?.map_err(peer_failure)
+    }
+
+    /// Sends many objects for the peer to merge, and returns the result of each, as [`Link::store`] does. Works with every
+    /// peer, and with any number of objects of any size.
+    pub async fn store_many(&self, requests: Vec<Store>, trace: Trace, timeout: Duration) -> Vec<Result<(), Failure>> {
+        let stored = futures::stream::iter(requests).map(|request| self.store(request, trace, timeout));
+        stored.buffered(64).collect().await
     }
 
     /// After this long, an answer of any kind is late.

@@ -11,6 +11,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
 use starling_core::report::{Refusal, ReplicaReport};
+use starling_proto::bulk::{Bulk, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
@@ -19,6 +20,7 @@ use starling_proto::data::{
 };
 use starling_proto::hello::Class;
 use starling_proto::network::ByteStream;
+use starling_proto::scan::{ScanPage, ScanRequest};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, compat};
 use tarpc::ServerError;
@@ -202,6 +204,40 @@ impl DataService for Data {
         let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
         let span = self.span("locate", &context);
         Ok(WithOptions::from(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
+    }
+
+    async fn get_many(
+        self,
+        context: CallContext,
+        gets: Bulk<GetRequest>,
+    ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
+        let keys: Vec<ObjectKey> = gets.body.iter().map(|get| get.key.clone()).collect();
+        let found =
+            self.list(context, Verb::GetMany, |coordinator, request| coordinator.get_many(request, gets.body)).await?;
+        let time = self.node.cluster.expiry_time();
+        let replies = found.into_iter().zip(&keys).map(|(found, key)| found?.into_reply(key, &time, MAX_LARGE_BYTES));
+        Ok(replies.collect::<Vec<_>>().into())
+    }
+
+    async fn put_many(
+        self,
+        context: CallContext,
+        puts: Bulk<PutRequest>,
+    ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
+        let written =
+            self.list(context, Verb::PutMany, |coordinator, request| coordinator.put_many(request, puts.body));
+        written.await.map(WithOptions::from)
+    }
+
+    async fn scan(self, context: CallContext, scan: ScanRequest) -> Result<ScanPage, RequestError> {
+        let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan(request, scan)).await;
+        let bytes = |page: &ScanPage| {
+            page.entries.iter().flat_map(|entry| &entry.siblings).map(|sibling| sibling.value.len()).sum()
+        };
+        let page = page.and_then(|page| {
+            if self.unsent.has_room_for(bytes(&page)) { Ok(page) } else { Err(self.node.admission.overloaded()) }
+        });
+        page.map_err(|error| self.with_retry_time(error))
     }
 
     async fn layout(self, _: CallContext, _: NoOptions) -> Result<WithOptions<Layout>, RequestError> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -102,6 +102,15 @@ impl Peer {
             Request::Fetch { request } => respond(Response::Fetch, self.fetch(context, request.body)),
             Request::GcFences { request } => respond(Response::GcFences, self.gc_fences(request.body)),
             Request::GcStep { request } => respond(Response::GcStep, self.gc_step(context, request.body)),
+            Request::ReadMany { request } => respond(Response::ReadMany, async move {
+                Ok(join_all(request.body.into_iter().map(|read| self.clone().read(context, read))).await)
+            }),
+            Request::StoreMany { request } => respond(Response::StoreMany, async move {
+                Ok(join_all(request.body.into_iter().map(|store| self.clone().store(context, store))).await)
+            }),
+            Request::ForwardMany { request } => respond(Response::ForwardMany, async move {
+                Ok(join_all(request.body.into_iter().map(|put| self.clone().forward(context, put))).await)
+            }),
         }
     }
 

@@ -1,9 +1,10 @@
 //! The right that each call of the native protocol needs. The matches name every method, so a new one cannot be forgotten.
 
 use starling_core::access::Need;
-use starling_core::name::ObjectKey;
-use starling_proto::data::DataServiceRequest as Data;
+use starling_core::name::BucketName;
+use starling_proto::data::{DataServiceRequest as Data, PutRequest};
 use starling_proto::login::Denied;
+use starling_proto::scan::ScanContents;
 
 use crate::config::TlsMode;
 use crate::support::security::{Caller, Security};
@@ -13,15 +14,30 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         return Ok(());
     }
     let check = |need, action| security.authorize(caller, &need, action);
-    let read = |key: &ObjectKey| check(Need::Read(key.bucket().clone()), "read");
-    let write = |key: &ObjectKey| check(Need::Write(key.bucket().clone()), "write");
-    match request {
-        Data::Get { request } => read(&request.key),
-        Data::Locate { request } => read(&request.key),
-        Data::Put { request } if request.condition.is_none() => write(&request.key),
+    let read = |bucket: &BucketName| check(Need::Read(bucket.clone()), "read");
+    let list = |bucket: &BucketName| check(Need::List(bucket.clone()), "list keys");
+    let write = |put: &PutRequest| {
+        check(Need::Write(put.key.bucket().clone()), "write")?;
         // The outcome of a condition reveals what the key holds.
-        Data::Put { request } => write(&request.key).and_then(|()| read(&request.key)),
-        Data::Keys { request } => check(Need::List(request.bucket.clone()), "list keys"),
+        put.condition.map_or(Ok(()), |_| read(put.key.bucket()))
+    };
+    match request {
+        Data::Get { request } => read(request.key.bucket()),
+        Data::GetMany { request } => {
+            let mut runs = request.body.chunk_by(|one, next| one.key.bucket() == next.key.bucket());
+            runs.try_for_each(|run| read(run[0].key.bucket()))
+        }
+        Data::Locate { request } => read(request.key.bucket()),
+        Data::Put { request } => write(request),
+        Data::PutMany { request } => {
+            let needs_the_same = |one: &PutRequest, next: &PutRequest| {
+                one.key.bucket() == next.key.bucket() && one.condition == next.condition
+            };
+            request.body.chunk_by(needs_the_same).try_for_each(|run| write(&run[0]))
+        }
+        Data::Keys { request } => list(&request.bucket),
+        Data::Scan { request } if request.contents == ScanContents::default() => list(&request.bucket),
+        Data::Scan { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),
         Data::Layout { .. } => check(Need::Login, "read the layout"),

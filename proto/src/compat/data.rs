@@ -216,6 +216,9 @@ async fn call_translated(
             check_expressible(BucketType::Default, &options)?;
             Response::Layout(node.layout(context).await?.map(WithOptions::from))
         }
+        Request::GetMany { .. } | Request::PutMany { .. } | Request::Scan { .. } => {
+            return Err(refusal("an earlier release", "protocol 1 has no bulk calls and no scans").into());
+        }
     })
 }
 

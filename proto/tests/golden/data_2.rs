@@ -6,11 +6,13 @@ use starling_core::condition::Condition;
 use starling_core::hlc::Hlc;
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
+use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
     KeysRequest, LocateRequest, OtherError, PutReply, RequestError, SiblingView, Ttl, WithOptions,
 };
+use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
 
 use crate::data::location;
 use crate::examples::{bucket, bytes, clock, dot, key, layout, metadata, put, quorum, report, text, written};
@@ -39,12 +41,19 @@ fn add_requests(table: &mut Table) {
         Buckets => DataServiceRequest::Buckets { request: BucketsRequest::default() },
         Locate => DataServiceRequest::Locate { request: LocateRequest::new(key()) },
         Layout => DataServiceRequest::Layout { options: NoOptions {} },
+        GetMany => DataServiceRequest::GetMany { request: vec![GetRequest::new(key())].into() },
+        PutMany => DataServiceRequest::PutMany { request: vec![put().upgrade(Ttl::Never, None)].into() },
+        Scan => DataServiceRequest::Scan { request: ScanRequest::new(bucket()) },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
     let mut request = put().upgrade(Ttl::Keep, Some(Condition::Unchanged));
     request.options.read_expiry = Some(LATER);
     table.row("read_expiry", &DataServiceRequest::Put { request });
+    let contents = ScanContents { values: true, clocks: false, tombstones: true };
+    let (prefix, from, last) = (bytes("p"), position(), Some(Partition(5)));
+    let request = ScanRequest { prefix, from, last, limit: 7, contents, ..ScanRequest::new(bucket()) };
+    table.row("scan with values", &DataServiceRequest::Scan { request });
 }
 
 fn add_responses(table: &mut Table) {
@@ -57,6 +66,9 @@ fn add_responses(table: &mut Table) {
         Buckets => DataServiceResponse::Buckets(Ok(WithOptions::from(vec![bucket()]))),
         Locate => DataServiceResponse::Locate(Ok(WithOptions::from(location()))),
         Layout => DataServiceResponse::Layout(Ok(WithOptions::from(layout()))),
+        GetMany => DataServiceResponse::GetMany(Ok(vec![Ok(found()), Err(RequestError::Invalid(text()))].into())),
+        PutMany => DataServiceResponse::PutMany(Ok(vec![Ok(written().into())].into())),
+        Scan => DataServiceResponse::Scan(Ok(scanned())),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };
@@ -67,6 +79,16 @@ fn add_responses(table: &mut Table) {
         TryElsewhere => Effect::TryElsewhere,
         OutcomeUnknown => Effect::OutcomeUnknown,
     });
+}
+
+fn position() -> ScanPosition {
+    ScanPosition { partition: Partition(3), key: bytes("pd") }
+}
+
+fn scanned() -> ScanPage {
+    let GetReply { siblings, context, clock, .. } = found();
+    let entry = ScanEntry { key: bytes("pb"), siblings, context, clock: Some(clock), ..ScanEntry::default() };
+    ScanPage { entries: vec![entry], next: Some(position()), options: NoOptions {} }
 }
 
 fn found() -> GetReply {

@@ -14,7 +14,9 @@ use starling_proto::compat::peer::{PeerServiceRequest as OldRequest, PeerService
 use starling_proto::connection::ReceiveBudget;
 use starling_proto::data::{Ttl, WithOptions};
 use starling_proto::hello::Class;
-use starling_proto::peer::{Content, PeerServiceRequest as Request, PeerServiceResponse as Response, Read, ReadReply};
+use starling_proto::peer::{
+    Content, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read, ReadReply, Store,
+};
 use starling_proto::{call_within, compat};
 use tarpc::client::stub::Stub as _;
 
@@ -58,11 +60,31 @@ fn calls() -> Vec<(&'static str, Request, Response)> {
     ]
 }
 
+/// The calls that protocol 1 lacks.
+fn bulk_calls() -> Vec<(&'static str, Request, Response)> {
+    let read = Read { epoch: Epoch(1), key: key(), digest_only: true };
+    let reply = ReadReply { state: ReplicaState::Complete, content: Some(Content::of(object(), true)) };
+    let store: WithOptions<Store> = body("requests", "StoreRead");
+    let stored = vec![Ok(()), Err(PeerError::Unknown)];
+    let forward = put().upgrade(Ttl::Never, None);
+    vec![
+        ("ReadMany", Request::ReadMany { request: vec![read].into() }, Response::ReadMany(Ok(vec![Ok(reply)]).into())),
+        ("StoreMany", Request::StoreMany { request: vec![store.body].into() }, Response::StoreMany(Ok(stored).into())),
+        (
+            "ForwardMany",
+            Request::ForwardMany { request: vec![forward].into() },
+            Response::ForwardMany(Ok(vec![Ok(written().into())]).into()),
+        ),
+    ]
+}
+
 #[test]
 fn the_peer_service_has_not_changed() {
-    let (calls, mut table) = (calls(), Table::default());
+    let (calls, bulk, mut table) = (calls(), bulk_calls(), Table::default());
     let (methods, variants) = calls.split_at(calls.len() - 2);
-    for (heading, calls) in [("peer", methods), ("peer, with a digest or a condition", variants)] {
+    let methods = [methods.iter().collect::<Vec<_>>(), bulk.iter().collect()].concat();
+    let variants: Vec<_> = variants.iter().collect();
+    for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
         table.heading(&format!("{heading}: requests"));
         calls.iter().for_each(|(_, request, _)| table.row(method_of(request), request));
         table.heading(&format!("{heading}: responses"));

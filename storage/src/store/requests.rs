@@ -95,6 +95,26 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Copy { object, reply }).await
     }
 
+    /// [`Store::merge`] for many objects of one partition, as their primary. The objects share syncs. Returns the result of
+    /// each object.
+    pub async fn merge_many(
+        &self,
+        epoch: Epoch,
+        gc_fence: GcFence,
+        objects: Vec<(ObjectKey, Object)>,
+    ) -> Vec<Result<(), StoreError>> {
+        if let Some(((key, _), layout)) = objects.first().zip(self.layout()) {
+            self.learn_rounds_over(epoch, &BTreeMap::from([(layout.partition_of(key), gc_fence)]));
+        }
+        self.submit_all(epoch, objects, |object, reply| Change::Merge { gc_fence, object, role: Role::Primary, reply })
+            .await
+    }
+
+    /// [`Store::copy`] for many objects, which share syncs. Returns the result of each object.
+    pub async fn copy_many(&self, epoch: Epoch, objects: Vec<(ObjectKey, Object)>) -> Vec<Result<(), StoreError>> {
+        self.submit_all(epoch, objects, |object, reply| Change::Copy { object, reply }).await
+    }
+
     /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.
     ///
     /// # Errors
@@ -109,6 +129,30 @@ impl Store {
         key: ObjectKey,
         change: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Change,
     ) -> Result<T, StoreError> {
+        self.enqueue(epoch, key, change)?.await.unwrap_or(Err(StoreError::Unknown))
+    }
+
+    async fn submit_all<I, T>(
+        &self,
+        epoch: Epoch,
+        items: Vec<(ObjectKey, I)>,
+        change: impl Fn(I, oneshot::Sender<Result<T, StoreError>>) -> Change,
+    ) -> Vec<Result<T, StoreError>> {
+        let enqueue = |(key, item)| self.enqueue(epoch, key, |reply| change(item, reply));
+        let answers: Vec<_> = items.into_iter().map(enqueue).collect();
+        let mut results = Vec::with_capacity(answers.len());
+        for answer in answers {
+            results.push(async { answer?.await.unwrap_or(Err(StoreError::Unknown)) }.await);
+        }
+        results
+    }
+
+    fn enqueue<T>(
+        &self,
+        epoch: Epoch,
+        key: ObjectKey,
+        change: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Change,
+    ) -> Result<oneshot::Receiver<Result<T, StoreError>>, StoreError> {
         let (reply, answer) = oneshot::channel();
         let layout = self.serving_layout()?;
         let shard = usize::from(layout.partition_of(&key).0) % self.shared.batches.len();
@@ -117,8 +161,6 @@ impl Store {
             mpsc::error::TrySendError::Full(_) => StoreError::Refused(Refusal::Overloaded),
             mpsc::error::TrySendError::Closed(_) => StoreError::Refused(Refusal::Stopping),
         })?;
-        // A queue ends only when its last sender is dropped.
-        drop(queue);
-        answer.await.unwrap_or(Err(StoreError::Unknown))
+        Ok(answer)
     }
 }

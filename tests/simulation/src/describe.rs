@@ -86,6 +86,9 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::Progress { .. }
             | PeerServiceRequest::Pull { .. }
             | PeerServiceRequest::Compare { .. }
+            | PeerServiceRequest::ReadMany { .. }
+            | PeerServiceRequest::StoreMany { .. }
+            | PeerServiceRequest::ForwardMany { .. }
             | PeerServiceRequest::GcFences { .. } => None,
         }
     }
@@ -135,6 +138,9 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::Progress(_)
             | PeerServiceResponse::Pull(_)
             | PeerServiceResponse::Compare(_)
+            | PeerServiceResponse::ReadMany(_)
+            | PeerServiceResponse::StoreMany(_)
+            | PeerServiceResponse::ForwardMany(_)
             | PeerServiceResponse::GcFences(_) => return None,
         })
     }
@@ -155,6 +161,9 @@ impl MessageDescriber<'_> {
             DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
             | DataServiceResponse::Locate(_)
+            | DataServiceResponse::GetMany(_)
+            | DataServiceResponse::PutMany(_)
+            | DataServiceResponse::Scan(_)
             | DataServiceResponse::Layout(_) => None,
         }
     }
@@ -204,6 +213,9 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }
         | DataServiceRequest::Locate { .. }
+        | DataServiceRequest::GetMany { .. }
+        | DataServiceRequest::PutMany { .. }
+        | DataServiceRequest::Scan { .. }
         | DataServiceRequest::Layout { .. } => None,
     }
 }

@@ -78,7 +78,9 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
                 expressible(reply).map(|reply| PutReplyWithExpiry { expiry: reply.expiry, written: reply.into() });
             wrap(reply)
         }
-        (Response::Get(_) | Response::Put(_), _) => unreachable!("a response has the method of its request"),
+        (Response::Get(_) | Response::Put(_) | Response::GetMany(_) | Response::PutMany(_) | Response::Scan(_), _) => {
+            unreachable!("a response has the method of its request")
+        }
         (Response::Keys(reply), _) => OldResponse::Keys(expressible(reply).map(|reply| reply.body)),
         (Response::Buckets(reply), _) => OldResponse::Buckets(expressible(reply).map(|reply| reply.body)),
         (Response::Locate(reply), _) => OldResponse::Locate(expressible(reply).map(|reply| reply.body)),

@@ -6,6 +6,7 @@
 //!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
+mod bulk;
 mod calls_in_flight;
 mod coordinate;
 mod drain;
@@ -22,6 +23,7 @@ mod replicate;
 pub mod response;
 mod response_times;
 mod route;
+mod scan;
 mod validate;
 
 use std::fmt::Display;

@@ -25,7 +25,16 @@ label! {
     Protocol { Native => "native", Http => "http" }
 }
 label! {
-    Verb { Get => "get", Put => "put", Delete => "delete", ListKeys => "list_keys", ListBuckets => "list_buckets" }
+    Verb {
+        Get => "get",
+        Put => "put",
+        Delete => "delete",
+        GetMany => "get_many",
+        PutMany => "put_many",
+        Scan => "scan",
+        ListKeys => "list_keys",
+        ListBuckets => "list_buckets",
+    }
 }
 label! {
     /// The `r` or `w` that a request has asked for.

@@ -21,6 +21,7 @@ use starling_proto::hello::{Class, Hello, HelloError, HelloRefused, NodeIdentity
 use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::network::{Network, Tcp, dial};
 use starling_proto::peer::{PeerServiceRequest as Peer, PeerServiceResponse};
+use starling_proto::scan::ScanContents;
 use starling_security::{NodeTls, PlainText};
 use starling_tests::{Admission, Cluster, eventually};
 use tarpc::RequestName;
@@ -41,6 +42,7 @@ enum Right {
     Write,
     ReadAndWrite,
     List,
+    ListAndRead,
     Settings,
     Metrics,
     Operate,
@@ -49,12 +51,13 @@ enum Right {
 }
 
 /// For each permission, one user has only that permission, and another user has all the others.
-const USERS: [(&str, &[&str]); 16] = [
+const USERS: [(&str, &[&str]); 17] = [
     ("nothing", &[]),
     ("only-read", &["read:carts"]),
     ("only-write", &["write:carts"]),
     ("read-write", &["read:carts", "write:carts"]),
     ("only-list", &["list:carts"]),
+    ("list-read", &["list:carts", "read:carts"]),
     ("only-settings", &["settings:carts"]),
     ("only-metrics", &["metrics"]),
     ("only-operate", &["operate"]),
@@ -81,6 +84,7 @@ impl Right {
             Right::Write => ("only-write", &["no-write"]),
             Right::ReadAndWrite => ("read-write", &["no-read", "no-write"]),
             Right::List => ("only-list", &["no-list"]),
+            Right::ListAndRead => ("list-read", &["no-list", "no-read"]),
             Right::Settings => ("only-settings", &["no-settings"]),
             Right::Metrics => ("only-metrics", &["no-metrics"]),
             Right::Operate => ("only-operate", &["no-operate"]),
@@ -96,6 +100,11 @@ impl Right {
             Data::Put { request } if request.condition.is_some() => Right::ReadAndWrite,
             Data::Put { .. } => Right::Write,
             Data::Keys { .. } => Right::List,
+            Data::GetMany { .. } => Right::Read,
+            Data::PutMany { request } if request.body.iter().any(|put| put.condition.is_some()) => Right::ReadAndWrite,
+            Data::PutMany { .. } => Right::Write,
+            Data::Scan { request } if request.contents == ScanContents::default() => Right::List,
+            Data::Scan { .. } => Right::ListAndRead,
         }
     }
 
