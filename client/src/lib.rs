@@ -101,6 +101,7 @@ mod put;
 mod retry;
 pub mod ring_change;
 mod router;
+pub mod scan;
 
 pub use bucket::Bucket;
 pub use builder::ClientBuilder;

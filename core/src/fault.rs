@@ -139,6 +139,12 @@ faults! {
     ContinueAfterRefusal = "continue-after-refusal",
     /// R3: a restarted node assumes that a peer has recorded the restart, although the peer's disk was full.
     CountUnrecordedRun = "count-unrecorded-run",
+    /// A replica's answer to a bulk write counts for all its keys, even for those that the replica has refused.
+    AcknowledgeWholeBulk = "acknowledge-whole-bulk",
+    /// A bulk read returns the coordinator's own copies, although the clocks of other replicas differ.
+    BulkReadOwnCopy = "bulk-read-own-copy",
+    /// A scan returns the coordinator's own copies, although the hash trees of other replicas differ.
+    ScanOwnCopy = "scan-own-copy",
 }
 
 impl fmt::Display for Fault {

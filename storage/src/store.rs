@@ -9,7 +9,7 @@
 //! | `open.rs`, `open_directory.rs` | opens a store, and decides whether it may serve |
 //! | `close.rs` | stops the writers, and prepares the next start |
 //! | `requests.rs` | sends changes of records to the writers |
-//! | `reads.rs`, `hints.rs` | reads records, listings and hints |
+//! | `reads.rs`, `scans.rs`, `pages.rs`, `hints.rs` | reads records, listings, scans, pages for other nodes, and hints |
 //! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers the progress of a ring change |
 //! | `peer_runs.rs` | recognizes old copies of directories |
 //! | `addresses.rs` | remembers where the members were last reached |
@@ -47,11 +47,13 @@ mod layout_log;
 mod open;
 #[cfg(feature = "rocksdb")]
 mod open_directory;
+pub mod pages;
 mod peer_runs;
 mod reads;
 mod rebuild;
 mod requests;
 mod ring_change;
+pub mod scans;
 mod settings;
 mod tombstone_gc;
 mod verify;
@@ -60,7 +62,8 @@ pub use hints::Hint;
 pub(crate) use layout_log::read_ring;
 pub use layout_log::{AdoptError, NoVote};
 pub use open::OpenError;
-pub use reads::{ListedKey, Page};
+pub use pages::Page;
+pub use reads::ListedKey;
 pub(crate) use rebuild::rebuild_after;
 pub use ring_change::Pulled;
 pub(crate) use settings::CurrentSettings;

@@ -1,4 +1,4 @@
-//! Reading records: one by one, as listings, and as pages that are copied to other nodes. All these calls block on the
+//! Reading records: one by one, and as listings. All these calls block on the
 //! disk, except [`Store::get_in_memory`].
 
 use bytes::Bytes;
@@ -14,9 +14,6 @@ use crate::key_range::KeyRange;
 use crate::keys::{self, RecordKey};
 use crate::record;
 use crate::trees::PartitionTree;
-
-/// A page ends after this many records, even if none of them is wanted.
-const PAGE_RECORDS: usize = 4096;
 
 /// A longer record is decoded immediately, because keeping its encoded values would take too much memory.
 const MAX_ENCODED: usize = 1024;
@@ -48,14 +45,6 @@ impl ListedKey {
             Outline::Decoded(outline) => Ok(outline),
         }
     }
-}
-
-/// Part of the records of a partition.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Page {
-    pub objects: Vec<(ObjectKey, Object)>,
-    /// The key after which the next page begins; none if this is the last page.
-    pub next: Option<ObjectKey>,
 }
 
 impl Store {
@@ -141,54 +130,6 @@ impl Store {
         Ok(buckets)
     }
 
-    /// The next records of a partition after `after` that `is_wanted` selects, up to a total of about `bytes`.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the store does not serve, or a record is damaged. Skipping that record would make the page
-    /// claim that the key does not exist.
-    pub fn page(
-        &self,
-        partition: Partition,
-        after: Option<&ObjectKey>,
-        bytes: usize,
-        is_wanted: impl Fn(&ObjectKey) -> bool,
-    ) -> Result<Page, StoreError> {
-        self.check_health()?;
-        let (mut objects, mut bytes_left) = (Vec::new(), bytes);
-        let entries = keys::records_of(partition, after).entries(&*self.shared.engine, Space::Objects);
-        for (count, entry) in (1..).zip(entries) {
-            let (at, value) = entry?;
-            let key = keys::object_of(&at).ok_or_else(misplaced)?;
-            if is_wanted(&key) {
-                objects.push((key.clone(), record::read(&value)?.object));
-                bytes_left = bytes_left.saturating_sub(value.len());
-            }
-            if bytes_left == 0 || count == PAGE_RECORDS {
-                return Ok(Page { objects, next: Some(key) });
-            }
-        }
-        Ok(Page { objects, next: None })
-    }
-
-    /// Up to `limit` keys of a partition that have a record and come after `after`.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the store does not serve.
-    pub fn keys_in(
-        &self,
-        partition: Partition,
-        after: Option<&ObjectKey>,
-        limit: usize,
-    ) -> Result<Vec<ObjectKey>, StoreError> {
-        self.check_health()?;
-        let entries = keys::records_of(partition, after).entries(&*self.shared.engine, Space::Objects);
-        let keys = entries.filter_map(|entry| match entry {
-            Ok((at, _)) => keys::object_of(&at).map(Ok),
-            Err(error) => Some(Err(error.into())),
-        });
-        keys.take(limit).collect()
-    }
-
     /// Whether this node has no record at all.
     ///
     /// # Errors
@@ -199,6 +140,6 @@ impl Store {
     }
 }
 
-fn misplaced() -> StoreError {
+pub(super) fn misplaced() -> StoreError {
     StoreError::Damaged("the key of a record names no object".to_owned())
 }

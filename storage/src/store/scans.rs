@@ -1,0 +1,1 @@
+//! Reads the records of a bucket in a partition, for scans.

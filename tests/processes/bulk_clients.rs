@@ -1,0 +1,1 @@
+//! `put_many`, `get_many` and `import` in the Rust client and the CLI.

@@ -1,0 +1,1 @@
+//! Bulk gets and puts keep the promises of single requests.

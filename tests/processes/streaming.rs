@@ -1,0 +1,1 @@
+//! Data moves between nodes in bulk.
