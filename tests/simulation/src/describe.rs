@@ -3,9 +3,10 @@
 use starling_core::condition::Condition;
 use starling_core::name::ObjectKey;
 use starling_core::report::Role;
-use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, Ttl};
+use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
 use starling_proto::peer::{Content, GcStep, PeerServiceRequest, PeerServiceResponse, Store};
+use starling_proto::scan::{ScanEntry, ScanPage, ScanPosition};
 use starling_storage::{engine::Change, inspect};
 
 use crate::message_decoder::Body;
@@ -155,28 +156,48 @@ impl MessageDescriber<'_> {
         match response {
             DataServiceResponse::Get(Ok(reply)) => Some(self.get_reply(reply)),
             DataServiceResponse::Put(Ok(reply)) => Some(self.put_reply(reply)),
-            DataServiceResponse::Get(Err(error)) | DataServiceResponse::Put(Err(error)) => {
-                Some(format!("{}: {error}", self.keys()))
-            }
+            DataServiceResponse::Scan(Ok(page)) => Some(self.scan_page(page)),
+            DataServiceResponse::Get(Err(error))
+            | DataServiceResponse::Put(Err(error))
+            | DataServiceResponse::Scan(Err(error)) => Some(format!("{}: {error}", self.keys())),
             DataServiceResponse::Keys(_)
             | DataServiceResponse::Buckets(_)
             | DataServiceResponse::Locate(_)
             | DataServiceResponse::GetMany(_)
             | DataServiceResponse::PutMany(_)
-            | DataServiceResponse::Scan(_)
             | DataServiceResponse::Layout(_) => None,
         }
     }
 
     fn get_reply(&self, reply: &GetReply) -> String {
-        let values: Vec<_> = reply.siblings.iter().map(|sibling| String::from_utf8_lossy(&sibling.value)).collect();
-        format!("found {} = [{}] {}", self.keys(), values.join(", "), self.names.clock(&reply.clock))
+        format!("found {} = {} {}", self.keys(), values(&reply.siblings), self.names.clock(&reply.clock))
+    }
+
+    fn scan_page(&self, page: &ScanPage) -> String {
+        let bucket = self.keys();
+        let entry = |entry: &ScanEntry| {
+            let clock = entry.clock.as_ref().map(|clock| self.names.clock(clock)).unwrap_or_default();
+            format!("{bucket}/{} = {} {clock}; ", entry.key.escape_ascii(), values(&entry.siblings))
+        };
+        let entries: String = page.entries.iter().map(entry).collect();
+        let next =
+            page.next.as_ref().map_or_else(|| "ends".to_owned(), |next| format!("continues at {}", position(next)));
+        format!("{entries}the scan of {bucket} {next}")
     }
 
     fn put_reply(&self, reply: &PutReply) -> String {
         let repeated = if reply.repeated { ", written by an earlier attempt" } else { "" };
         format!("acknowledged {}, {} live{repeated}", self.keys(), reply.siblings)
     }
+}
+
+fn values(siblings: &[SiblingView]) -> String {
+    let values: Vec<_> = siblings.iter().map(|sibling| String::from_utf8_lossy(&sibling.value)).collect();
+    format!("[{}]", values.join(", "))
+}
+
+fn position(position: &ScanPosition) -> String {
+    format!("key \"{}\" of partition {}", position.key.escape_ascii(), position.partition)
 }
 
 fn list<'a>(keys: impl IntoIterator<Item = &'a ObjectKey>) -> String {
@@ -210,12 +231,14 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
             Some(format!("get {} r={} pr={}{wait}", names::key(&request.key), request.r, request.pr))
         }
         DataServiceRequest::Put { request } => Some(format!("{}{}", put(request), ttl(request.ttl))),
+        DataServiceRequest::Scan { request } => {
+            Some(format!("scan {} from {}, up to {} keys", request.bucket, position(&request.from), request.limit))
+        }
         DataServiceRequest::Keys { .. }
         | DataServiceRequest::Buckets { .. }
         | DataServiceRequest::Locate { .. }
         | DataServiceRequest::GetMany { .. }
         | DataServiceRequest::PutMany { .. }
-        | DataServiceRequest::Scan { .. }
         | DataServiceRequest::Layout { .. } => None,
     }
 }

@@ -11,6 +11,7 @@
 
 mod arguments;
 mod availability;
+mod bulk_splitter;
 mod campaign;
 mod describe;
 mod kernel;

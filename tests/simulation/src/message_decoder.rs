@@ -2,6 +2,7 @@
 //! transcript prints them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::{Buf as _, BytesMut};
 use serde::de::DeserializeOwned;
@@ -34,6 +35,15 @@ pub struct Message {
 pub struct CallId {
     pub connection: u64,
     pub number: u64,
+    /// The position of a key in a bulk call, once the call is [split](crate::bulk_splitter).
+    pub item: Option<usize>,
+}
+
+impl fmt::Display for CallId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "call {}.{}", self.connection, self.number)?;
+        self.item.map_or(Ok(()), |item| write!(f, ", item {item}"))
+    }
 }
 
 #[derive(Debug)]
@@ -127,7 +137,7 @@ impl Connection {
         let (number, body) =
             if is_handshake { (None, self.handshake(from_dialer, &body)) } else { self.call(from_dialer, &body) };
         let (from, to) = if from_dialer { (self.dialer, self.acceptor) } else { (self.acceptor, self.dialer) };
-        Some(Message { from, to, call: number.map(|number| CallId { connection: self.id, number }), body })
+        Some(Message { from, to, call: number.map(|number| CallId { connection: self.id, number, item: None }), body })
     }
 
     fn handshake(&mut self, from_dialer: bool, body: &[u8]) -> Body {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use starling_proto::data::DataServiceRequest;
 use starling_proto::peer::{GcStep, PeerServiceRequest};
 
+use crate::bulk_splitter::BulkSplitter;
 use crate::describe::{Detail, MessageDescriber};
 use crate::kernel::network::{HostId, Link, LinkIncident, NetworkObserver};
 use crate::kernel::time::{self, SimTime};
@@ -20,6 +21,7 @@ const INCIDENT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct MessageObserver {
     decoder: MessageDecoder,
+    splitter: BulkSplitter,
     names: Arc<Names>,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
@@ -31,7 +33,8 @@ pub struct MessageObserver {
 impl MessageObserver {
     pub fn new(names: Arc<Names>, witness: Arc<Mutex<Witness>>, transcript: Transcript) -> MessageObserver {
         let (keys, incidents) = (BTreeMap::new(), BTreeMap::new());
-        MessageObserver { decoder: MessageDecoder::default(), names, witness, transcript, keys, incidents }
+        let (decoder, splitter) = (MessageDecoder::default(), BulkSplitter::default());
+        MessageObserver { decoder, splitter, names, witness, transcript, keys, incidents }
     }
 
     fn print(&mut self, message: &Message) {
@@ -39,8 +42,7 @@ impl MessageObserver {
             return;
         }
         let keys = message.call.and_then(|call| self.keys_of(call, &message.body)).unwrap_or_default();
-        let call = message.call.map(|CallId { connection, number }| format!("  (call {connection}.{number})"));
-        let call = call.unwrap_or_default();
+        let call = message.call.map(|call| format!("  ({call})")).unwrap_or_default();
         let link = || self.link((message.from, message.to));
         match (MessageDescriber { names: &self.names, keys: &keys }).describe(&message.body) {
             Some(Detail::Main(text)) => self.transcript.print(link, || format!("{text}{call}")),
@@ -82,6 +84,7 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::PeerRequest(PeerServiceRequest::Fetch { request }) => request.body.keys.iter().map(names::key).collect(),
         Body::ClientRequest(DataServiceRequest::Get { request }) => vec![names::key(&request.key)],
         Body::ClientRequest(DataServiceRequest::Put { request }) => vec![names::key(&request.key)],
+        Body::ClientRequest(DataServiceRequest::Scan { request }) => vec![request.bucket.to_string()],
         _ => return None,
     };
     Some(keys)
@@ -97,8 +100,10 @@ impl NetworkObserver for MessageObserver {
             self.transcript.add_to_fingerprint(bytes);
         }
         for message in self.decoder.decode(connection, from_dialer, bytes) {
-            self.print(&message);
-            self.witness.lock().unwrap_or_else(PoisonError::into_inner).message_sent(&message);
+            for single in self.splitter.split(message) {
+                self.print(&single);
+                self.witness.lock().unwrap_or_else(PoisonError::into_inner).message_sent(&single);
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling, Value};
 use starling_core::request::ValueHash;
 use starling_core::wall::WallTime;
-use starling_proto::data::GetReply;
+use starling_proto::data::SiblingView;
 
 use super::Invariant;
 use crate::kernel::time::{self, SimTime};
@@ -305,9 +305,15 @@ impl Ledger {
 
     /// Finds a sibling that a read wrongly hides: the read's context (`seen`) covers the sibling, but the read does not
     /// show it, although it is neither superseded nor expired at `now`.
-    pub fn hidden_sibling(&self, key: &ObjectKey, reply: &GetReply, seen: &Clock, now: WallTime) -> Option<String> {
+    pub fn hidden_sibling(
+        &self,
+        key: &ObjectKey,
+        shown: &[SiblingView],
+        seen: &Clock,
+        now: WallTime,
+    ) -> Option<String> {
         let key = self.keys.get(key)?;
-        let shown: BTreeSet<Dot> = reply.siblings.iter().map(|sibling| sibling.dot).collect();
+        let shown: BTreeSet<Dot> = shown.iter().map(|sibling| sibling.dot).collect();
         let is_hidden = |dot: &&Dot| seen.covers(dot) && !shown.contains(dot) && key.dots[dot].content.is_live(now);
         let hidden = key.current.iter().filter(is_hidden).find(|dot| !key.has_other_dot(dot, &shown))?;
         Some(format!("its context covers {}, which it does not show", self.names.dot(hidden)))

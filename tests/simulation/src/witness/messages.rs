@@ -6,12 +6,14 @@ use starling_core::clock::Clock;
 use starling_core::condition::Condition;
 use starling_core::context::Context;
 use starling_core::ids::{NodeId, RequestId};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::{SiblingMode, Value};
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
-use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, WithOptions};
+use starling_proto::data::{
+    DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, WithOptions,
+};
 use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Store};
 
 use super::ledger::Supersedes;
@@ -32,9 +34,18 @@ enum QuorumIn {
 
 /// A request that a node has not answered yet.
 pub enum PendingCall {
-    Put { request: RequestId, quorum: QuorumRequest },
-    Get { quorum: QuorumRequest, waits_for_repair: bool, sent: SimTime },
+    Put {
+        request: RequestId,
+        quorum: QuorumRequest,
+    },
+    Get {
+        quorum: QuorumRequest,
+        waits_for_repair: bool,
+        sent: SimTime,
+    },
     PeerRead(ObjectKey),
+    /// A page of a scan with values.
+    Scan(BucketName),
 }
 
 pub struct QuorumRequest {
@@ -121,6 +132,9 @@ impl Witness {
                 let (waits_for_repair, sent) = (request.wait_for_repair, time::now());
                 self.pending_calls.insert(call, PendingCall::Get { quorum, waits_for_repair, sent });
             }
+            DataServiceRequest::Scan { request } if request.contents.values => {
+                self.pending_calls.insert(call, PendingCall::Scan(request.bucket.clone()));
+            }
             _ => {}
         }
     }
@@ -135,6 +149,13 @@ impl Witness {
                 self.check_read(&quorum, reply);
                 if waits_for_repair {
                     self.check_repair(&quorum, reply, sent);
+                }
+            }
+            (Some(PendingCall::Scan(bucket)), DataServiceResponse::Scan(Ok(page))) => {
+                for entry in &page.entries {
+                    let key = ObjectKey::new(bucket.clone(), entry.key.clone()).expect("nodes store valid keys");
+                    entry.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
+                    self.check_shown(&key, &entry.siblings, entry.context.as_deref());
                 }
             }
             _ => {}
@@ -228,10 +249,15 @@ impl Witness {
         let counted: BTreeSet<NodeId> = reply.replicas.iter().filter(counts).map(|report| report.node).collect();
         self.check_reported_quorum(quorum, &counted, 'r', QuorumIn::ReadLayout);
         self.check_clock(key, &reply.clock, "the way to a client");
+        self.check_shown(key, &reply.siblings, reply.context.as_deref());
+    }
+
+    /// Checks that a read or a scan shows every live sibling that its context covers.
+    fn check_shown(&mut self, key: &ObjectKey, shown: &[SiblingView], context: Option<&[u8]>) {
         let expired_by = time::wall().after(self.clock_errors.common_time_ahead);
-        let seen = reply.context.as_ref().and_then(|context| self.decode_context(key, context)).unwrap_or_default();
+        let seen = context.and_then(|context| self.decode_context(key, context)).unwrap_or_default();
         if self.mode(key) == SiblingMode::Keep
-            && let Some(what) = self.ledger.hidden_sibling(key, reply, &seen, expired_by)
+            && let Some(what) = self.ledger.hidden_sibling(key, shown, &seen, expired_by)
         {
             let what = format!("{}, answer to a client: {what}", names::key(key));
             self.report_violation(Invariant::NoSiblingLost, what);
