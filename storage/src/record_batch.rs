@@ -39,6 +39,10 @@ pub(crate) struct Changes {
     pub hints: BTreeMap<NodeId, HintsChange>,
 }
 
+/// The position of a record in its batch.
+#[derive(Clone, Copy)]
+pub(crate) struct Slot(usize);
+
 struct Loaded<'a> {
     key: &'a RecordKey,
     name: &'a ObjectKey,
@@ -48,16 +52,15 @@ struct Loaded<'a> {
 }
 
 impl<'a> RecordBatch<'a> {
+    /// Loads the records, and returns the slot of each key. A key may occur several times.
     pub fn load(
         shared: &'a Shared,
         ring: &'a Ring,
         gc: &GcState,
         context: BatchContext<'a>,
         keys: &'a [(RecordKey, ObjectKey)],
-    ) -> RecordBatch<'a> {
-        let mut keys: Vec<(&RecordKey, &ObjectKey)> = keys.iter().map(|(key, name)| (key, name)).collect();
-        keys.sort_unstable_by_key(|(key, _)| *key);
-        keys.dedup_by_key(|(key, _)| *key);
+    ) -> (RecordBatch<'a>, Vec<Slot>) {
+        let (keys, slots) = sorted_and_distinct(keys);
         let bytes: Vec<&[u8]> = keys.iter().map(|(key, _)| key.as_bytes()).collect();
         let open = |name: &ObjectKey, found: Option<Bytes>| {
             let owners = Ownership::of(ring, name, shared.identity.node);
@@ -91,7 +94,7 @@ impl<'a> RecordBatch<'a> {
                     .collect()
             }
         };
-        RecordBatch { owner: &shared.identity, ring, context, records }
+        (RecordBatch { owner: &shared.identity, ring, context, records }, slots)
     }
 
     /// Applies one request to the record of a key.
@@ -100,12 +103,10 @@ impl<'a> RecordBatch<'a> {
     /// The record cannot be read, or the request was rejected. Either way the record is unchanged.
     pub fn apply<T>(
         &mut self,
-        key: &RecordKey,
+        Slot(at): Slot,
         request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<T, Rejected>,
     ) -> Result<T, StoreError> {
-        let at = self.records.binary_search_by_key(&key, |loaded| loaded.key);
-        let replica = &mut self.records[at.expect("the batch has loaded the record of every request")].replica;
-        let replica = replica.as_mut().map_err(|error| error.clone())?;
+        let replica = self.records[at].replica.as_mut().map_err(|error| error.clone())?;
         Ok(request(replica, &mut self.context)?)
     }
 
@@ -115,10 +116,10 @@ impl<'a> RecordBatch<'a> {
     /// As for [`RecordBatch::apply`].
     pub fn maintain<T>(
         &mut self,
-        key: &RecordKey,
+        at: Slot,
         request: impl FnOnce(&mut Replica, &mut BatchContext) -> T,
     ) -> Result<T, StoreError> {
-        self.apply(key, |replica, batch| replica.maintain(batch, request))
+        self.apply(at, |replica, batch| replica.maintain(batch, request))
     }
 
     pub fn finish(self) -> Changes {
@@ -152,4 +153,19 @@ impl<'a> RecordBatch<'a> {
         }
         Changes { batch, trees, hints }
     }
+}
+
+/// The distinct keys in ascending order, and the position of each given key among them.
+fn sorted_and_distinct(keys: &[(RecordKey, ObjectKey)]) -> (Vec<(&RecordKey, &ObjectKey)>, Vec<Slot>) {
+    // The keys of a large batch spread over all partitions, so most comparisons end at the partition's number.
+    let mut order: Vec<_> = keys.iter().enumerate().map(|(index, (key, _))| (key.partition(), key, index)).collect();
+    order.sort_unstable();
+    let (mut distinct, mut slots) = (Vec::with_capacity(keys.len()), vec![Slot(0); keys.len()]);
+    for (_, key, index) in order {
+        if distinct.last().is_none_or(|(last, _)| *last != key) {
+            distinct.push((key, &keys[index].1));
+        }
+        slots[index] = Slot(distinct.len() - 1);
+    }
+    (distinct, slots)
 }

@@ -10,6 +10,7 @@
 //! | `close.rs` | stops the writers, and prepares the next start |
 //! | `requests.rs` | sends changes of records to the writers |
 //! | `reads.rs`, `scans.rs`, `pages.rs`, `hints.rs` | reads records, listings, scans, pages for other nodes, and hints |
+//! | `multi_get.rs` | reads the records of many keys |
 //! | `layout_log.rs`, `ring_change.rs` | adopts layouts, votes on them, and remembers the progress of a ring change |
 //! | `peer_runs.rs` | recognizes old copies of directories |
 //! | `addresses.rs` | remembers where the members were last reached |
@@ -29,7 +30,7 @@ use starling_core::name::NodeName;
 use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::disk_space::DiskSpace;
@@ -38,12 +39,13 @@ use crate::error::StoreError;
 use crate::meta::OwnRun;
 use crate::metrics::StoreMetrics;
 use crate::shared::{Shared, lock};
-use crate::writer::Job;
+use crate::writer::JobSender;
 
 mod addresses;
 mod close;
 mod hints;
 mod layout_log;
+mod multi_get;
 mod open;
 #[cfg(feature = "rocksdb")]
 mod open_directory;
@@ -65,6 +67,7 @@ pub use open::OpenError;
 pub use pages::Page;
 pub use reads::ListedKey;
 pub(crate) use rebuild::rebuild_after;
+pub use requests::Merge;
 pub use ring_change::Pulled;
 pub(crate) use settings::CurrentSettings;
 pub use settings::SetError;
@@ -80,7 +83,8 @@ pub struct StoreLimits {
     /// still be updated. A copy that is accepted in place of another primary still adds a hint for this target. And a
     /// writer does not see the current batch of another writer, so the limit can be exceeded by one batch.
     pub hints_per_target: u64,
-    /// The maximum number of jobs that wait for one writer. Further jobs are refused as overload.
+    /// The maximum number of jobs that wait for one writer. Further jobs are refused as overload. The jobs of bulks have
+    /// a separate limit, which is a multiple of this one (`writer/queue.rs`).
     pub queue: usize,
     /// Free bytes on the disk below which new values are refused. [`DiskSpace::reserve`] can be higher.
     pub disk_reserve: u64,
@@ -125,7 +129,7 @@ pub enum Health {
 pub struct Store {
     shared: Arc<Shared>,
     /// One queue for each writer. Empty once the store is closing.
-    queues: Mutex<Vec<mpsc::Sender<Job>>>,
+    queues: Mutex<Vec<JobSender>>,
     /// Closed once all writers have ended.
     running: watch::Sender<()>,
     damage: watch::Receiver<Option<String>>,
@@ -165,11 +169,9 @@ impl Store {
         self.damage.clone()
     }
 
-    /// The number of jobs that wait for the writers, and the limit.
+    /// The number of jobs that wait for the writers, and the limit. A bulk counts as one job.
     pub fn queued(&self) -> (usize, usize) {
-        let queues = lock(&self.queues);
-        let waiting = |queue: &mpsc::Sender<Job>| queue.max_capacity() - queue.capacity();
-        (queues.iter().map(waiting).sum(), self.shared.batches.len() * self.shared.limits.queue)
+        (lock(&self.queues).iter().map(JobSender::waiting).sum(), self.shared.batches.len() * self.shared.limits.queue)
     }
 
     pub fn metrics(&self) -> &StoreMetrics {

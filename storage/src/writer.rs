@@ -2,7 +2,7 @@
 //!
 //! A writer repeats three steps:
 //!
-//! 1. [`Writer::next`] waits for a job, and takes the jobs that are queued behind it.
+//! 1. [`Writer::next`] waits for a job, and takes the jobs that are queued behind it (`writer/queue.rs`).
 //! 2. [`Writer::prepare`] loads the records, applies the jobs to them one after another (R4), and makes one engine
 //!    batch of the result. Coordinators can send their writes to other replicas from here on (`writer/early_sends.rs`).
 //! 3. [`Writer::commit`] commits the batch with one sync, and then answers the callers.
@@ -20,6 +20,7 @@
 
 mod early_sends;
 mod job;
+mod queue;
 
 use std::sync::Arc;
 use std::thread;
@@ -31,27 +32,25 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::replica::{BatchContext, HintQuota};
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use self::early_sends::EarlySends;
 pub(crate) use self::early_sends::EndedHistories;
 use self::job::Outcome;
 pub(crate) use self::job::{Change, Job};
+use self::queue::JobReceiver;
+pub(crate) use self::queue::{BulkKind, JobSender, job_queue};
 use crate::engine::{Batch, Space};
 use crate::error::StoreError;
 use crate::keys::RecordKey;
 use crate::record_batch::{Changes, RecordBatch};
 use crate::shared::{Shared, lock};
 
-/// A batch takes no further job once its values have this size.
-const BATCH_BYTES: usize = 8 << 20;
-const BATCH_JOBS: usize = 1024;
-
 /// The writer of one shard.
 pub struct Writer {
     shared: Arc<Shared>,
     shard: usize,
-    queue: mpsc::Receiver<Job>,
+    queue: JobReceiver,
     /// Dropping this tells the store that the writer has ended.
     _running: watch::Receiver<()>,
 }
@@ -103,48 +102,21 @@ impl Prepared {
 }
 
 impl Writer {
-    pub(crate) fn new(
-        shared: Arc<Shared>,
-        shard: usize,
-        queue: mpsc::Receiver<Job>,
-        running: watch::Receiver<()>,
-    ) -> Writer {
+    pub(crate) fn new(shared: Arc<Shared>, shard: usize, queue: JobReceiver, running: watch::Receiver<()>) -> Writer {
         Writer { shared, shard, queue, _running: running }
     }
 
     /// Repeats the three steps until the queue is closed and empty. Blocks.
     pub(crate) fn run(mut self) {
-        while let Some(first) = self.queue.blocking_recv() {
-            let jobs = self.fill_batch(first);
-            self.commit(self.prepare(jobs));
+        while let Some(jobs) = self.queue.blocking_next(|job| weight_of(&self.shared, job)) {
+            self.commit(self.prepare(Jobs(jobs)));
         }
     }
 
     /// Waits for a job, and also takes the jobs that are queued behind it. Returns none when the queue is closed and
     /// empty.
     pub async fn next(&mut self) -> Option<Jobs> {
-        let first = self.queue.recv().await?;
-        Some(self.fill_batch(first))
-    }
-
-    fn fill_batch(&mut self, first: Job) -> Jobs {
-        let mut bytes = self.weight_of(&first);
-        let mut jobs = vec![first];
-        while jobs.len() < BATCH_JOBS && bytes < BATCH_BYTES {
-            let Ok(job) = self.queue.try_recv() else { break };
-            bytes += self.weight_of(&job);
-            jobs.push(job);
-        }
-        Jobs(jobs)
-    }
-
-    /// The bytes that a job adds to its batch. A record that cannot be read fails later, when the batch loads it.
-    fn weight_of(&self, job: &Job) -> usize {
-        let stored = || {
-            let key = RecordKey::new(self.shared.ring()?.read().partition_of(&job.key), &job.key);
-            self.shared.engine.get(Space::Objects, key.as_bytes()).ok()?.map(|record| record.len())
-        };
-        job.bytes() + if self.shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
+        self.queue.next(|job| weight_of(&self.shared, job)).await.map(Jobs)
     }
 
     /// Applies the jobs to the records. Each batch must be committed before the next batch is prepared, because the
@@ -178,11 +150,11 @@ impl Writer {
         };
         let keys_of = |job: &Job| (RecordKey::new(ring.read().partition_of(&job.key), &job.key), job.key.clone());
         let keys: Vec<(RecordKey, ObjectKey)> = jobs.iter().map(keys_of).collect();
-        let mut records = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
+        let (mut records, slots) = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
         let limits_of = |bucket: &BucketName| settings.settings.of(bucket).limits_or(limits.object);
         let mut early_sends = EarlySends::default();
-        let jobs = jobs.into_iter().zip(&keys);
-        let outcomes = jobs.map(|(job, (at, _))| job.apply(at, &mut records, &mut early_sends, limits_of)).collect();
+        let jobs = jobs.into_iter().zip(slots);
+        let outcomes = jobs.map(|(job, at)| job.apply(at, &mut records, &mut early_sends, limits_of)).collect();
         let mut prepared = Prepared::of(records, outcomes);
         if prepared.batch().is_some() && !self.shared.ended_histories.is_full() {
             prepared.sent = early_sends.births();
@@ -238,6 +210,15 @@ impl Drop for Writer {
             self.shared.fail("a writer has panicked");
         }
     }
+}
+
+/// The bytes that a job adds to its batch. A record that cannot be read fails later, when the batch loads it.
+fn weight_of(shared: &Shared, job: &Job) -> usize {
+    let stored = || {
+        let key = RecordKey::new(shared.ring()?.read().partition_of(&job.key), &job.key);
+        shared.engine.get(Space::Objects, key.as_bytes()).ok()?.map(|record| record.len())
+    };
+    job.bytes() + if shared.limits.weighs_records { stored().unwrap_or(0) } else { 0 }
 }
 
 /// Refuses some of the jobs and returns the others.

@@ -3,12 +3,13 @@
 //! A call needs an established connection. Without a connection it fails at once as unreachable, so that nobody waits for
 //! a dead node. `dialler.rs` replaces a connection that has ended or fallen silent.
 
+mod bulk_calls;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use futures::StreamExt as _;
 use starling_core::clock::Clock;
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
@@ -188,16 +189,9 @@ impl Link {
     /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
     pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
-        let timeout = timeout + Duration::from_secs(request.object.value_bytes() as u64 >> 20);
+        let timeout = timeout + time_to_send(request.object.value_bytes());
         let call = |client: Arc<PeerClient>, context| async move { client.store(context, request.into()).await };
         link.timed(&link.writes, trace, timeout, call).await?.map_err(peer_failure)
-    }
-
-    /// Sends many objects for the peer to merge, and returns the result of each, as [`Link::store`] does. Works with every
-    /// peer, and with any number of objects of any size.
-    pub async fn store_many(&self, requests: Vec<Store>, trace: Trace, timeout: Duration) -> Vec<Result<(), Failure>> {
-        let stored = futures::stream::iter(requests).map(|request| self.store(request, trace, timeout));
-        stored.buffered(64).collect().await
     }
 
     /// After this long, an answer of any kind is late.
@@ -286,12 +280,20 @@ impl Link {
     where
         F: Future<Output = Result<Reply<T>, RpcError>>,
     {
-        let is_served = |reply: &Result<T, PeerError>| !matches!(reply, Err(PeerError::Refused(Refusal::Overloaded)));
         let begun = Instant::now();
         let reply = self.counted_call(trace, timeout, call, is_served).await?;
         latency.note(begun.elapsed());
         Ok(reply)
     }
+}
+
+fn is_served<T>(reply: &Result<T, PeerError>) -> bool {
+    !matches!(reply, Err(PeerError::Refused(Refusal::Overloaded)))
+}
+
+/// A second for each MiB.
+fn time_to_send(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64 >> 20)
 }
 
 /// What a clock showed at the start of this node, if it shows `now` after `uptime`.

@@ -18,6 +18,7 @@ use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::BucketSettings;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::wall::WallTime;
+use starling_proto::bulk::MAX_BULK_BYTES;
 use starling_storage::{Store, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -29,6 +30,9 @@ use crate::runtime::memory::{ByteBudget, MemoryBudgets, Share};
 
 /// Maximum number of concurrent disk reads. In production, each occupies a thread.
 const MAX_DISK_READS: usize = 32;
+
+/// A node's copy of a key, and whether the copy counts in a read quorum.
+pub type ReplicaCopy = (ReplicaState, Option<Object>);
 
 /// A handle; clones share the store. Methods that do not block are called directly on the [`Store`].
 #[derive(Clone)]
@@ -133,13 +137,8 @@ impl LocalStore {
     ///
     /// # Errors
     /// As for [`LocalStore::read_in`].
-    pub async fn read_copy(&self, epoch: Epoch, key: ObjectKey) -> Result<(ReplicaState, Option<Object>), StoreError> {
-        let is_read_from =
-            |ring: &Ring| ring.read().is_primary_of(&key, self.id()) || ring.primaries(&key).is_read_from(self.id());
-        let standing = match self.store.ring() {
-            Some(ring) if is_read_from(&ring) && !self.may_lack_writes(&ring, &key) => ReplicaState::Complete,
-            Some(_) | None => ReplicaState::Rebuilding,
-        };
+    pub async fn read_copy(&self, epoch: Epoch, key: ObjectKey) -> Result<ReplicaCopy, StoreError> {
+        let standing = self.state_of_copy(self.store.ring().as_deref(), &key);
         let object = match self.store.get_in_memory(&key)? {
             Some(object) => object,
             None => {
@@ -152,6 +151,39 @@ impl LocalStore {
         let object = object.filter(|object| !self.store.will_delete(epoch, &key, object));
         self.check_epoch(epoch)?;
         Ok((standing, object))
+    }
+
+    /// [`LocalStore::read_copy`] for the first keys: at least one, and no more than fit into a bulk reply.
+    ///
+    /// # Errors
+    /// As for [`LocalStore::read_in`].
+    pub async fn read_copies(
+        &self,
+        epoch: Epoch,
+        keys: Vec<ObjectKey>,
+    ) -> Result<Vec<Result<ReplicaCopy, StoreError>>, StoreError> {
+        // Take the states before the read. A rebuild that ends in between must not vouch for an older copy (R8).
+        let ring = self.store.ring();
+        let states: Vec<ReplicaState> = keys.iter().map(|key| self.state_of_copy(ring.as_deref(), key)).collect();
+        let read = move |store: &Store| {
+            let found = store.get_many(&keys, MAX_BULK_BYTES)?.into_iter().zip(states).zip(&keys);
+            let copies = found.map(|((found, state), key)| {
+                found.map(|object| (state, object.filter(|object| !store.will_delete(epoch, key, object))))
+            });
+            Ok(copies.collect())
+        };
+        let copies = self.read_objects(read).await?;
+        self.check_epoch(epoch)?;
+        Ok(copies)
+    }
+
+    fn state_of_copy(&self, ring: Option<&Ring>, key: &ObjectKey) -> ReplicaState {
+        let is_read_from =
+            |ring: &Ring| ring.read().is_primary_of(key, self.id()) || ring.primaries(key).is_read_from(self.id());
+        match ring {
+            Some(ring) if is_read_from(ring) && !self.may_lack_writes(ring, key) => ReplicaState::Complete,
+            Some(_) | None => ReplicaState::Rebuilding,
+        }
     }
 
     /// Reads an object for a background transfer, once the memory budget has room for it. Keep the returned share until

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use starling_core::access::Need;
@@ -16,7 +17,8 @@ use starling_proto::calls::server::serve;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
     BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, GetReply,
-    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutRequest, RequestError, Ttl, WithOptions,
+    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutRequest, RequestError, SiblingView, Ttl,
+    WithOptions,
 };
 use starling_proto::hello::Class;
 use starling_proto::network::ByteStream;
@@ -79,20 +81,90 @@ impl Data {
         let (request, key) = (self.node.coordinator.request(trace, deadline)?, get.key.clone());
         let found = Arc::clone(&self.node.coordinator).get(request, get).instrument(span).await?;
         let reply = found.into_reply(&key, &self.node.cluster.expiry_time(), MAX_LARGE_BYTES)?;
-        self.check_room_for(&reply).map(|()| reply)
+        self.check_room_for(value_bytes(&reply.siblings)).map(|()| reply)
     }
 
     async fn get_own_copy(&self, context: &CallContext, key: ObjectKey) -> Result<GetReply, RequestError> {
         let span = self.span("get_own", context);
         let reply = self.node.coordinator.get_own_copy(key, MAX_LARGE_BYTES).instrument(span).await?;
-        self.check_room_for(&reply).map(|()| reply)
+        self.check_room_for(value_bytes(&reply.siblings)).map(|()| reply)
     }
 
     /// Checks that the reply fits into the budget for unsent replies. A reply stays in memory until its client has read
     /// it.
-    fn check_room_for(&self, reply: &GetReply) -> Result<(), RequestError> {
-        let bytes = reply.siblings.iter().map(|sibling| sibling.value.len()).sum();
+    fn check_room_for(&self, bytes: usize) -> Result<(), RequestError> {
         if self.unsent.has_room_for(bytes) { Ok(()) } else { Err(self.node.admission.overloaded()) }
+    }
+
+    async fn get_many_from_replicas(
+        &self,
+        request: coordinator::Request,
+        gets: Vec<GetRequest>,
+    ) -> Result<Results<GetReply>, RequestError> {
+        let keys: Vec<ObjectKey> = gets.iter().map(|get| get.key.clone()).collect();
+        let found = Arc::clone(&self.node.coordinator).get_many(request, gets).await?;
+        let time = self.node.cluster.expiry_time();
+        let replies: Results<GetReply> =
+            found.into_iter().zip(&keys).map(|(found, key)| found?.into_reply(key, &time, MAX_LARGE_BYTES)).collect();
+        self.check_room_for(replies.iter().flatten().map(|reply| value_bytes(&reply.siblings)).sum()).map(|()| replies)
+    }
+
+    async fn put_many_for_caller(
+        &self,
+        request: coordinator::Request,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        let asked: Vec<AskedPut> = puts.iter().map(AskedPut::of).collect();
+        let written = Arc::clone(&self.node.coordinator).put_many(request, puts).await?;
+        let (mut written, mut results) = (written.into_iter(), Vec::with_capacity(asked.len()));
+        for run in asked.chunk_by(|one, next| one.key.bucket() == next.key.bucket()) {
+            let may_read = self.node.security.may_read(&self.caller, run[0].key.bucket());
+            results.extend(run.iter().zip(&mut written).map(|(put, written)| self.for_caller(put, may_read, written)));
+        }
+        Ok(results)
+    }
+
+    /// Audits a forged context, and removes from the result of a put what the caller may not read.
+    fn for_caller(
+        &self,
+        put: &AskedPut,
+        may_read: bool,
+        written: Result<PutReply, RequestError>,
+    ) -> Result<PutReply, RequestError> {
+        if written.is_err() {
+            self.node.security.audit_context(&self.caller, &put.key, put.context.as_ref());
+        }
+        if may_read {
+            return written;
+        }
+        written.map(|reply| without_former_content(reply, put.ttl)).map_err(without_read_results)
+    }
+
+    /// Serves a bulk request. The request has the outcome of its first key that fails, and each refused key is counted.
+    async fn bulk<T, F>(
+        &self,
+        context: CallContext,
+        verb: Verb,
+        serve: impl FnOnce(coordinator::Request) -> F,
+    ) -> Result<WithOptions<Results<T>>, RequestError>
+    where
+        F: Future<Output = Result<Results<T>, RequestError>>,
+    {
+        let observation = self.observe(&context, verb, Level::Default, None);
+        let served = match self.node.coordinator.request(observation.trace(), context.deadline) {
+            Ok(request) => serve(request).instrument(self.span(verb.as_str(), &context)).await,
+            Err(not_serving) => Err(not_serving.into()),
+        };
+        let served = self.end(observation, served, |results| {
+            let error = results.iter().find_map(|result| result.as_ref().err());
+            error.map_or((Outcome::Ok, &[]), |error| (Outcome::of(error), error.replicas()))
+        });
+        let mut results = served.map_err(|error| self.with_retry_time(error))?;
+        for error in results.iter_mut().filter_map(|result| result.as_mut().err()) {
+            self.node.counters.note_error(error);
+            *error = self.with_retry_time(error.clone());
+        }
+        Ok(results.into())
     }
 
     async fn list<T, F>(
@@ -144,6 +216,23 @@ impl Data {
     }
 }
 
+/// What the handler still needs of a put when the coordinator has taken it.
+struct AskedPut {
+    key: ObjectKey,
+    context: Option<Bytes>,
+    ttl: Ttl,
+}
+
+impl AskedPut {
+    fn of(put: &PutRequest) -> AskedPut {
+        AskedPut { key: put.key.clone(), context: put.context.clone(), ttl: put.ttl }
+    }
+}
+
+fn value_bytes(siblings: &[SiblingView]) -> usize {
+    siblings.iter().map(|sibling| sibling.value.len()).sum()
+}
+
 /// The reply for a caller who may write a key but not read it. The context is removed, because it contains hashes of
 /// the key's latest values.
 fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
@@ -170,16 +259,12 @@ impl DataService for Data {
         let trace = observation.trace();
         let span =
             tracing::debug_span!(parent: self.node.cluster.tasks.span(), "put", request = %put.request_id, %trace);
-        let (coordinator, security) = (Arc::clone(&self.node.coordinator), &self.node.security);
-        let (key, given, ttl) = (put.key.clone(), put.context.clone(), put.ttl);
+        let (coordinator, asked) = (Arc::clone(&self.node.coordinator), AskedPut::of(&put));
         let written = match coordinator.request(trace, context.deadline) {
             Ok(request) => coordinator.put(request, put, None).instrument(span).await,
             Err(not_serving) => Err(not_serving.into()),
         };
-        let mut written = written.inspect_err(|_| security.audit_context(&self.caller, &key, given.as_ref()));
-        if !security.may_read(&self.caller, key.bucket()) {
-            written = written.map(|reply| without_former_content(reply, ttl)).map_err(without_read_results);
-        }
+        let written = self.for_caller(&asked, self.node.security.may_read(&self.caller, asked.key.bucket()), written);
         self.end(observation, written, |reply| (Outcome::Ok, &reply.replicas))
             .map_err(|error| self.with_retry_time(error))
     }
@@ -211,12 +296,7 @@ impl DataService for Data {
         context: CallContext,
         gets: Bulk<GetRequest>,
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
-        let keys: Vec<ObjectKey> = gets.body.iter().map(|get| get.key.clone()).collect();
-        let found =
-            self.list(context, Verb::GetMany, |coordinator, request| coordinator.get_many(request, gets.body)).await?;
-        let time = self.node.cluster.expiry_time();
-        let replies = found.into_iter().zip(&keys).map(|(found, key)| found?.into_reply(key, &time, MAX_LARGE_BYTES));
-        Ok(replies.collect::<Vec<_>>().into())
+        self.bulk(context, Verb::GetMany, |request| self.get_many_from_replicas(request, gets.body)).await
     }
 
     async fn put_many(
@@ -224,19 +304,13 @@ impl DataService for Data {
         context: CallContext,
         puts: Bulk<PutRequest>,
     ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
-        let written =
-            self.list(context, Verb::PutMany, |coordinator, request| coordinator.put_many(request, puts.body));
-        written.await.map(WithOptions::from)
+        self.bulk(context, Verb::PutMany, |request| self.put_many_for_caller(request, puts.body)).await
     }
 
     async fn scan(self, context: CallContext, scan: ScanRequest) -> Result<ScanPage, RequestError> {
         let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan(request, scan)).await;
-        let bytes = |page: &ScanPage| {
-            page.entries.iter().flat_map(|entry| &entry.siblings).map(|sibling| sibling.value.len()).sum()
-        };
-        let page = page.and_then(|page| {
-            if self.unsent.has_room_for(bytes(&page)) { Ok(page) } else { Err(self.node.admission.overloaded()) }
-        });
+        let bytes = |page: &ScanPage| page.entries.iter().map(|entry| value_bytes(&entry.siblings)).sum();
+        let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
     }
 

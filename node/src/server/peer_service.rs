@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -20,6 +20,7 @@ use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
 use starling_core::tree::Answer;
+use starling_proto::bulk::{MAX_BULK_KEYS, Results};
 use starling_proto::calls::server::serve;
 use starling_proto::compat::PROTOCOL;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
@@ -102,15 +103,11 @@ impl Peer {
             Request::Fetch { request } => respond(Response::Fetch, self.fetch(context, request.body)),
             Request::GcFences { request } => respond(Response::GcFences, self.gc_fences(request.body)),
             Request::GcStep { request } => respond(Response::GcStep, self.gc_step(context, request.body)),
-            Request::ReadMany { request } => respond(Response::ReadMany, async move {
-                Ok(join_all(request.body.into_iter().map(|read| self.clone().read(context, read))).await)
-            }),
-            Request::StoreMany { request } => respond(Response::StoreMany, async move {
-                Ok(join_all(request.body.into_iter().map(|store| self.clone().store(context, store))).await)
-            }),
-            Request::ForwardMany { request } => respond(Response::ForwardMany, async move {
-                Ok(join_all(request.body.into_iter().map(|put| self.clone().forward(context, put))).await)
-            }),
+            Request::ReadMany { request } => respond(Response::ReadMany, self.read_many(context, request.body)),
+            Request::StoreMany { request } => respond(Response::StoreMany, self.store_many(context, request.body)),
+            Request::ForwardMany { request } => {
+                respond(Response::ForwardMany, self.forward_many(context, request.body))
+            }
         }
     }
 
@@ -159,6 +156,68 @@ impl Peer {
             let step = self.step("coordinate", &context);
             let request = self.node.coordinator.request(step.trace(), context.deadline)?;
             let written = Arc::clone(&self.node.coordinator).put_forwarded(request, put).await;
+            step.end_with(&written);
+            written
+        }
+        .instrument(span)
+        .await
+    }
+
+    async fn read_many(
+        self,
+        context: CallContext,
+        reads: Vec<Read>,
+    ) -> Result<Results<ReadReply, PeerError>, PeerError> {
+        let span = self.span("read_many", &context);
+        async move {
+            let Some(epoch) = reads.first().map(|read| read.epoch) else { return Ok(Vec::new()) };
+            check_bulk(reads.len())?;
+            self.ring(epoch).await?;
+            let step = self.step("read", &context);
+            let keys = reads.iter().take_while(|read| read.epoch == epoch).map(|read| read.key.clone()).collect();
+            let copies = self.node.cluster.store.read_copies(epoch, keys).await.map_err(peer_error);
+            step.end_with(&copies);
+            let (mut replies, mut bytes) = (Vec::with_capacity(reads.len()), 0);
+            for (copy, read) in copies?.into_iter().zip(&reads) {
+                replies.push(copy.map_err(peer_error).map(|(state, object)| {
+                    bytes += object.as_ref().filter(|_| !read.digest_only).map_or(0, Object::value_bytes);
+                    ReadReply { state, content: object.map(|object| Content::of(object, read.digest_only)) }
+                }));
+            }
+            self.check_room(0, bytes).map(|()| replies)
+        }
+        .instrument(span)
+        .await
+    }
+
+    async fn store_many(self, context: CallContext, copies: Vec<Store>) -> Result<Results<(), PeerError>, PeerError> {
+        let span = self.span("store_many", &context);
+        async move {
+            let Some(newest) = copies.iter().map(|copy| copy.epoch).max() else { return Ok(Vec::new()) };
+            check_bulk(copies.len())?;
+            // The writer refuses each copy of another epoch.
+            self.ring(newest).await?;
+            tracing::debug!(copies = copies.len(), "storing copies");
+            let step = self.step("store", &context);
+            let stored = self.node.replica.store_many(copies).await.map_err(peer_error);
+            step.end_with(&stored);
+            Ok(stored?.into_iter().map(|stored| stored.map_err(peer_error)).collect())
+        }
+        .instrument(span)
+        .await
+    }
+
+    async fn forward_many(
+        self,
+        context: CallContext,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        let span = self.span("forward_many", &context);
+        async move {
+            self.check_cluster().map_err(RequestError::Refused)?;
+            let step = self.step("coordinate", &context);
+            let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+            let written = Arc::clone(&self.node.coordinator).put_many_forwarded(request, puts).await;
             step.end_with(&written);
             written
         }
@@ -293,6 +352,10 @@ fn respond<T>(
     reply: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, Result<Response, ServerError>> {
     reply.map(|reply| Ok(method(reply.into()))).boxed()
+}
+
+fn check_bulk(keys: usize) -> Result<(), PeerError> {
+    if keys > MAX_BULK_KEYS { Err(PeerError::Refused(Refusal::TooLarge)) } else { Ok(()) }
 }
 
 fn peer_error(error: StoreError) -> PeerError {

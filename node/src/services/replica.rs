@@ -9,7 +9,8 @@ use starling_core::pacing::LocalWork;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
-use starling_proto::peer::Offer;
+use starling_proto::peer::{self, Offer};
+use starling_storage::store::Merge;
 use starling_storage::{Store, StoreError};
 
 use crate::local_store::LocalStore;
@@ -48,6 +49,23 @@ impl Replica {
             self.counters.hints_taken.add(1);
         }
         Ok(())
+    }
+
+    /// [`Replica::store`] for many objects. Returns the result of each object when all are durable.
+    ///
+    /// The pace of transfers does not learn how long this takes, because a bulk is slower than a request on any disk.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] if too many bytes are waiting to be stored.
+    pub async fn store_many(&self, copies: Vec<peer::Store>) -> Result<Vec<Result<(), StoreError>>, StoreError> {
+        let bytes = copies.iter().map(|copy| copy.key.key().len() + copy.object.value_bytes()).sum();
+        let _share = self.waiting.try_take(bytes).ok_or(StoreError::Refused(Refusal::Overloaded))?;
+        let is_hint: Vec<bool> = copies.iter().map(|copy| matches!(copy.role, Role::Fallback { .. })).collect();
+        let merge = |peer::Store { epoch, key, object, role, gc_fence }| Merge { epoch, gc_fence, key, object, role };
+        let stored = self.store.merge_all(copies.into_iter().map(merge).collect()).await;
+        let hints = stored.iter().zip(is_hint).filter(|(stored, is_hint)| *is_hint && stored.is_ok());
+        self.counters.hints_taken.add(hints.count() as u64);
+        Ok(stored)
     }
 
     /// For each offered hint, whether this node lacks any of the writes in the hinted copy.

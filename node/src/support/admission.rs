@@ -1,12 +1,15 @@
 //! Admission control: how many requests this node coordinates at once, and the total size of their values. Further
 //! requests are rejected immediately, with the time after which to retry. A queue would only make them late.
+//!
+//! Bulk requests together hold at most half of the bytes, and the keys that they handle one by one take at most a quarter
+//! of the requests. So an import leaves room for single requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use starling_core::report::Refusal;
 use starling_proto::data::RequestError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::runtime::counters::Counters;
 use crate::runtime::latency::Latency;
@@ -22,6 +25,11 @@ pub struct Admission {
     requests: Arc<Semaphore>,
     max_requests: usize,
     bytes: ByteBudget,
+    /// The part of `bytes` that bulk requests may hold.
+    bulk_bytes: ByteBudget,
+    max_bulk_bytes: usize,
+    /// Limits the keys of bulk requests that are handled as single requests at once.
+    bulk_turns: Semaphore,
     /// How long requests take.
     latency: Latency,
     counters: Arc<Counters>,
@@ -34,12 +42,23 @@ pub struct Admitted {
     bytes: Share,
 }
 
+/// The capacity that one bulk request holds.
+#[derive(Debug)]
+pub struct AdmittedBulk {
+    admitted: Admitted,
+    bulk_bytes: Share,
+}
+
 impl Admission {
     pub fn new(max_requests: usize, max_bytes: u64, counters: &Arc<Counters>) -> Arc<Admission> {
+        let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
         Arc::new(Admission {
             requests: Arc::new(Semaphore::new(max_requests)),
             max_requests,
-            bytes: ByteBudget::new(usize::try_from(max_bytes).unwrap_or(usize::MAX)),
+            bytes: ByteBudget::new(max_bytes),
+            bulk_bytes: ByteBudget::new(max_bytes / 2),
+            max_bulk_bytes: max_bytes / 2,
+            bulk_turns: Semaphore::new(max_requests.div_ceil(4)),
             latency: Latency::default(),
             counters: Arc::clone(counters),
         })
@@ -68,6 +87,33 @@ impl Admission {
     /// [`Refusal::Overloaded`] at the limit.
     pub fn enlarge(&self, admitted: &mut Admitted, bytes: usize) -> Result<(), RequestError> {
         if self.bytes.try_grow(&mut admitted.bytes, bytes) { Ok(()) } else { Err(self.overloaded()) }
+    }
+
+    /// Admits a bulk request as one request. A bulk request that is larger than the limit for all bulk requests is
+    /// admitted if it is the only one; otherwise it could never succeed.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] at any limit.
+    pub fn admit_bulk(&self, bytes: usize) -> Result<AdmittedBulk, RequestError> {
+        let bulk_bytes = self.bulk_bytes.try_take(bytes).ok_or_else(|| self.overloaded())?;
+        Ok(AdmittedBulk { admitted: self.admit(bytes.min(self.max_bulk_bytes))?, bulk_bytes })
+    }
+
+    /// [`Admission::enlarge`] for a bulk request.
+    ///
+    /// # Errors
+    /// [`Refusal::Overloaded`] at either limit.
+    pub fn enlarge_bulk(&self, bulk: &mut AdmittedBulk, bytes: usize) -> Result<(), RequestError> {
+        if !self.bulk_bytes.try_grow(&mut bulk.bulk_bytes, bytes) {
+            return Err(self.overloaded());
+        }
+        self.enlarge(&mut bulk.admitted, bytes.min(self.max_bulk_bytes))
+    }
+
+    /// Waits until a key of a bulk request may be handled as a single request. Keep the result until that request is
+    /// answered. The wait ends at the deadline at the latest, and the single request then fails by itself.
+    pub async fn wait_for_turn(&self, deadline: Instant) -> Option<SemaphorePermit<'_>> {
+        tokio::time::timeout_at(deadline.into(), self.bulk_turns.acquire()).await.ok()?.ok()
     }
 
     /// Counts a refusal.
@@ -128,6 +174,17 @@ mod tests {
         assert!(admission.admit(2048).is_ok());
         drop(third);
         assert!(admission.admit(4097).is_err(), "a write above the limit is refused even when it is alone");
+    }
+
+    #[test]
+    fn bulk_requests_leave_half_of_the_bytes_to_single_requests() {
+        let admission = admission(9, 8192);
+        let (mut first, second) = (admission.admit_bulk(2048).unwrap(), admission.admit_bulk(2048).unwrap());
+        assert!(admission.admit_bulk(1).is_err() && admission.enlarge_bulk(&mut first, 3000).is_err());
+        assert!(admission.admit(4096).is_ok());
+        drop((first, second));
+        let alone = admission.admit_bulk(1 << 30);
+        assert!(alone.is_ok() && admission.admit(4096).is_ok());
     }
 
     #[test]

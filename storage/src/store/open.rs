@@ -10,7 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use starling_core::dot_generator::TrustedCounters;
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::ring::Ring;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::{CurrentSettings, GcState, Health, Store, StoreLimits, read_ring};
 use crate::damage_detector::DamageDetector;
@@ -21,7 +21,7 @@ use crate::meta::{self, OwnRun};
 use crate::metrics::StoreMetrics;
 use crate::shared::{PeerRuns, Shared, lock};
 use crate::trees::SumCache;
-use crate::writer::{EndedHistories, Writer};
+use crate::writer::{EndedHistories, Writer, job_queue};
 
 /// Why a store could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -147,7 +147,7 @@ impl Store {
         });
         let running = watch::Sender::new(());
         let shards = (0..writers).map(|shard| {
-            let (sender, queue) = mpsc::channel(limits.queue);
+            let (sender, queue) = job_queue(limits.queue);
             (sender, Writer::new(Arc::clone(&shared), shard, queue, running.subscribe()))
         });
         let (queues, shards) = shards.unzip();

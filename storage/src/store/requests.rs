@@ -9,18 +9,31 @@ use std::time::Instant;
 use starling_core::clock::Clock;
 use starling_core::coordinate::Mutation;
 use starling_core::ids::NodeId;
+use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::replica::{Confirmed, Minted};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::Store;
 use crate::error::StoreError;
 use crate::shared::lock;
-use crate::writer::{Change, Job};
+use crate::writer::{BulkKind, Change, Job};
+
+/// The arguments of [`Store::merge`], for one object of a bulk.
+#[derive(Debug)]
+pub struct Merge {
+    pub epoch: Epoch,
+    pub gc_fence: GcFence,
+    pub key: ObjectKey,
+    pub object: Object,
+    pub role: Role,
+}
+
+type Answer<T> = oneshot::Receiver<Result<T, StoreError>>;
 
 impl Store {
     /// Applies a client's write to this node's copy. The write is refused if the writer reaches it only after the
@@ -54,6 +67,26 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Coordinate { write, deadline, early: Some(early), reply }).await
     }
 
+    /// [`Store::coordinate_early`] for many keys, as one bulk. The first future returns the results that may be sent
+    /// before the sync, and the second future returns all results after the sync. Both keep the order of the writes.
+    pub fn coordinate_many(
+        &self,
+        epoch: Epoch,
+        writes: Vec<(ObjectKey, Mutation)>,
+        deadline: Option<Instant>,
+    ) -> (
+        impl Future<Output = Vec<Option<Minted>>> + use<>,
+        impl Future<Output = Vec<Result<Minted, StoreError>>> + use<>,
+    ) {
+        let mut unsynced = Vec::with_capacity(writes.len());
+        let synced = self.enqueue_bulk(BulkKind::NewWrites, writes, |(key, write), reply| {
+            let (early, minted) = oneshot::channel();
+            unsynced.push(minted);
+            Job { epoch, key, change: Change::Coordinate { write, deadline, early: Some(early), reply } }
+        });
+        (receive_all(unsynced, |minted| minted), receive_all(synced, or_unknown))
+    }
+
     /// Merges an object that another replica has sent, or that was read elsewhere. `over` is the GC fence of the
     /// partition that the sender knew before it read the object.
     ///
@@ -67,8 +100,7 @@ impl Store {
         object: Object,
         role: Role,
     ) -> Result<(), StoreError> {
-        let partition = self.serving_layout()?.partition_of(&key);
-        self.learn_rounds_over(epoch, &BTreeMap::from([(partition, gc_fence)]));
+        self.learn_fence(&*self.serving_layout()?, epoch, &key, gc_fence);
         self.submit(epoch, key, |reply| Change::Merge { gc_fence, object, role, reply }).await
     }
 
@@ -95,24 +127,34 @@ impl Store {
         self.submit(epoch, key, |reply| Change::Copy { object, reply }).await
     }
 
-    /// [`Store::merge`] for many objects of one partition, as their primary. The objects share syncs. Returns the result of
-    /// each object.
+    /// [`Store::merge`] for many objects, as one bulk. Returns the result of each object.
+    pub async fn merge_all(&self, merges: Vec<Merge>) -> Vec<Result<(), StoreError>> {
+        if let Some(layout) = self.layout() {
+            merges.iter().for_each(|merge| self.learn_fence(&layout, merge.epoch, &merge.key, merge.gc_fence));
+        }
+        let job = |Merge { epoch, gc_fence, key, object, role }, reply| Job {
+            epoch,
+            key,
+            change: Change::Merge { gc_fence, object, role, reply },
+        };
+        receive_all(self.enqueue_bulk(BulkKind::Copies, merges, job), or_unknown).await
+    }
+
+    /// [`Store::merge_all`] for objects of one partition, as their primary.
     pub async fn merge_many(
         &self,
         epoch: Epoch,
         gc_fence: GcFence,
         objects: Vec<(ObjectKey, Object)>,
     ) -> Vec<Result<(), StoreError>> {
-        if let Some(((key, _), layout)) = objects.first().zip(self.layout()) {
-            self.learn_rounds_over(epoch, &BTreeMap::from([(layout.partition_of(key), gc_fence)]));
-        }
-        self.submit_all(epoch, objects, |object, reply| Change::Merge { gc_fence, object, role: Role::Primary, reply })
-            .await
+        let merge = |(key, object)| Merge { epoch, gc_fence, key, object, role: Role::Primary };
+        self.merge_all(objects.into_iter().map(merge).collect()).await
     }
 
-    /// [`Store::copy`] for many objects, which share syncs. Returns the result of each object.
+    /// [`Store::copy`] for many objects, as one bulk. Returns the result of each object.
     pub async fn copy_many(&self, epoch: Epoch, objects: Vec<(ObjectKey, Object)>) -> Vec<Result<(), StoreError>> {
-        self.submit_all(epoch, objects, |object, reply| Change::Copy { object, reply }).await
+        let job = |(key, object), reply| Job { epoch, key, change: Change::Copy { object, reply } };
+        receive_all(self.enqueue_bulk(BulkKind::Copies, objects, job), or_unknown).await
     }
 
     /// Points the hints of a copy at the primaries of the current ring. Returns whether the copy has hints afterwards.
@@ -129,22 +171,14 @@ impl Store {
         key: ObjectKey,
         change: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Change,
     ) -> Result<T, StoreError> {
-        self.enqueue(epoch, key, change)?.await.unwrap_or(Err(StoreError::Unknown))
+        or_unknown(self.enqueue(epoch, key, change)?.await.ok())
     }
 
-    async fn submit_all<I, T>(
-        &self,
-        epoch: Epoch,
-        items: Vec<(ObjectKey, I)>,
-        change: impl Fn(I, oneshot::Sender<Result<T, StoreError>>) -> Change,
-    ) -> Vec<Result<T, StoreError>> {
-        let enqueue = |(key, item)| self.enqueue(epoch, key, |reply| change(item, reply));
-        let answers: Vec<_> = items.into_iter().map(enqueue).collect();
-        let mut results = Vec::with_capacity(answers.len());
-        for answer in answers {
-            results.push(async { answer?.await.unwrap_or(Err(StoreError::Unknown)) }.await);
+    fn learn_fence(&self, layout: &Layout, epoch: Epoch, key: &ObjectKey, gc_fence: GcFence) {
+        let partition = layout.partition_of(key);
+        if gc_fence > self.shared.gc.load().fences.over(epoch, partition) {
+            self.learn_rounds_over(epoch, &BTreeMap::from([(partition, gc_fence)]));
         }
-        results
     }
 
     fn enqueue<T>(
@@ -152,15 +186,55 @@ impl Store {
         epoch: Epoch,
         key: ObjectKey,
         change: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Change,
-    ) -> Result<oneshot::Receiver<Result<T, StoreError>>, StoreError> {
+    ) -> Result<Answer<T>, StoreError> {
         let (reply, answer) = oneshot::channel();
-        let layout = self.serving_layout()?;
-        let shard = usize::from(layout.partition_of(&key).0) % self.shared.batches.len();
+        let shard = self.shard_of(&*self.serving_layout()?, &key);
         let queue = lock(&self.queues).get(shard).cloned().ok_or(StoreError::Refused(Refusal::Stopping))?;
-        queue.try_send(Job { epoch, key, change: change(reply) }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => StoreError::Refused(Refusal::Overloaded),
-            mpsc::error::TrySendError::Closed(_) => StoreError::Refused(Refusal::Stopping),
-        })?;
+        queue.send(Job { epoch, key, change: change(reply) }).map_err(StoreError::Refused)?;
         Ok(answer)
     }
+
+    /// Gives each writer its part of the jobs as one bulk. A job that is refused is answered at once.
+    fn enqueue_bulk<I, T>(
+        &self,
+        kind: BulkKind,
+        items: Vec<I>,
+        mut job_of: impl FnMut(I, oneshot::Sender<Result<T, StoreError>>) -> Job,
+    ) -> Vec<Answer<T>> {
+        let queues = lock(&self.queues).clone();
+        let layout = self.shared.check_health().and_then(|()| self.layout().ok_or(Refusal::NotAMember));
+        let layout = layout.and_then(|layout| if queues.is_empty() { Err(Refusal::Stopping) } else { Ok(layout) });
+        let mut bulks: Vec<Vec<Job>> = queues.iter().map(|_| Vec::with_capacity(items.len() / queues.len())).collect();
+        let mut answers = Vec::with_capacity(items.len());
+        for item in items {
+            let (reply, answer) = oneshot::channel();
+            answers.push(answer);
+            let job = job_of(item, reply);
+            match &layout {
+                Ok(layout) => bulks[self.shard_of(layout, &job.key)].push(job),
+                Err(refusal) => job.refuse(*refusal),
+            }
+        }
+        queues.iter().zip(bulks).for_each(|(queue, jobs)| queue.send_bulk(jobs, kind));
+        answers
+    }
+
+    fn shard_of(&self, layout: &Layout, key: &ObjectKey) -> usize {
+        usize::from(layout.partition_of(key).0) % self.shared.batches.len()
+    }
+}
+
+/// Waits for the last answer first. A writer answers in order, so the caller wakes once, and not for each answer.
+async fn receive_all<T, R>(answers: Vec<oneshot::Receiver<T>>, result_of: fn(Option<T>) -> R) -> Vec<R> {
+    let mut results = Vec::with_capacity(answers.len());
+    for answer in answers.into_iter().rev() {
+        results.push(result_of(answer.await.ok()));
+    }
+    results.reverse();
+    results
+}
+
+/// A writer that has dropped a job without an answer may have applied it.
+fn or_unknown<T>(answer: Option<Result<T, StoreError>>) -> Result<T, StoreError> {
+    answer.unwrap_or(Err(StoreError::Unknown))
 }

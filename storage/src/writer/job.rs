@@ -15,8 +15,7 @@ use tokio::sync::oneshot;
 
 use super::early_sends::EarlySends;
 use crate::error::StoreError;
-use crate::keys::RecordKey;
-use crate::record_batch::RecordBatch;
+use crate::record_batch::{RecordBatch, Slot};
 
 type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
 
@@ -81,7 +80,7 @@ impl Job {
         matches!(&self.change, Change::Coordinate { deadline: Some(deadline), .. } if *deadline <= now)
     }
 
-    pub(super) fn refuse(self, refusal: Refusal) {
+    pub fn refuse(self, refusal: Refusal) {
         let error = StoreError::Refused(refusal);
         match self.change {
             Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
@@ -94,7 +93,7 @@ impl Job {
     /// Applies the job to its record.
     pub(super) fn apply(
         self,
-        at: &RecordKey,
+        at: Slot,
         records: &mut RecordBatch,
         early_sends: &mut EarlySends,
         limits: impl Fn(&BucketName) -> ObjectLimits,

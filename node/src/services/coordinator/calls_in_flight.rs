@@ -28,6 +28,10 @@ impl<'a, T> CallsInFlight<'a, T> {
         self.calls.push(call);
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
     /// Waits for the next result. Returns none if the time `wake` comes first.
     pub async fn next(&mut self, wake: Option<Instant>) -> Option<T> {
         let poll = |cx: &mut Context<'_>| match (self.poll_calls(cx), wake) {

@@ -6,21 +6,43 @@ use futures::FutureExt as _;
 use starling_core::coordinate::{Coordinated, Mutation};
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
-use starling_core::ids::{Birth, RequestId};
+use starling_core::ids::{Birth, NodeId, RequestId};
 use starling_core::kind::ValueKind;
+use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::options::NoOptions;
-use starling_core::put::{Answer, PutPlan, Verdict};
-use starling_core::quorum::{InvalidQuorum, Level, Quorum};
+use starling_core::put::{Answer, Candidate, PutPlan, Verdict};
+use starling_core::quorum::{Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::Refusal;
+use starling_core::ring::Ring;
+use starling_core::wall::WallTime;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
+use crate::services::coordinator::replicate::Decided;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::outcome_unknown;
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
+
+/// What the coordinator has settled about a write before it applies the write.
+pub(super) struct WriteTerms {
+    key: ObjectKey,
+    kind: ValueKind,
+    request_id: RequestId,
+    now: WallTime,
+    w: Level,
+    pw: Level,
+    quorum: Quorum,
+}
+
+impl WriteTerms {
+    /// The error if the replication ends without an answer.
+    pub fn outcome_unknown(&self) -> RequestError {
+        outcome_unknown(self.quorum)
+    }
+}
 
 impl Coordinator {
     /// Coordinates a write on this node.
@@ -33,12 +55,31 @@ impl Coordinator {
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
-        let (key, kind) = (put.key.clone(), ValueKind::of(ring.read(), &put.key));
-        let ((w, pw), quorum) = (self.write_levels(&request, &put), self.write_quorum(&request, &put)?);
+        let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time().now)?;
+        let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
+        let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;
+        let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
+        self.counters.writes_coordinated.add(1);
+        let (reply, answer) = oneshot::channel();
+        let work = task.replicate(Arc::clone(self), admitted, plan, write, reply).boxed();
+        let answer = self.cluster.tasks.run_until_answered(work, answer).await;
+        let decided = answer.unwrap_or_else(|| Err(terms.outcome_unknown()))?;
+        self.admission.note_answered(began);
+        self.reply_to_put(&ring, terms, decided)
+    }
+
+    /// Turns a put into the change of this node's copy.
+    pub(super) fn prepare_write(
+        &self,
+        request: &Request,
+        put: PutRequest,
+        now: WallTime,
+    ) -> Result<(WriteTerms, Mutation), RequestError> {
+        let (kind, (w, pw)) = (ValueKind::of(request.ring.read(), &put.key), self.write_levels(request, &put));
+        let quorum = Quorum::of_write(w, pw, request.ring.read().replicas_of(put.key.bucket())).map_err(invalid)?;
         self.check_clock(kind)?;
-        let now = self.cluster.expiry_time().now;
         let write = Mutation {
-            seen: seen_by_writer(&ring, &put)?,
+            seen: seen_by_writer(&request.ring, &put)?,
             value: put.value,
             request: put.request_id,
             condition: put.condition,
@@ -46,21 +87,21 @@ impl Coordinator {
             wall: Hlc::from_millis(now.0),
             fresh_birth: Birth(rand::random()),
         };
-        let task = Task::begin(self, request, key.clone(), |link| &link.writes)?;
-        let plan = task.write_plan(&self.cluster, w, pw).map_err(invalid)?;
-        let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
-        self.counters.writes_coordinated.add(1);
-        let (reply, answer) = oneshot::channel();
-        let work = task.replicate(Arc::clone(self), admitted, plan, write, reply).boxed();
-        let answer = self.cluster.tasks.run_until_answered(work, answer).await;
-        let (answer, minted) = answer.unwrap_or_else(|| Err(outcome_unknown(quorum)))?;
-        self.admission.note_answered(began);
+        Ok((WriteTerms { key: put.key, kind, request_id: put.request_id, now, w, pw, quorum }, write))
+    }
+
+    pub(super) fn reply_to_put(
+        &self,
+        ring: &Ring,
+        WriteTerms { key, kind, request_id, now, .. }: WriteTerms,
+        (answer, minted): Decided,
+    ) -> Result<PutReply, RequestError> {
         if let Some(minted) = &minted {
             self.counters.longest_clock.raise_to(minted.object.clock().len() as u64);
         }
         let Answer { verdict, quorum, acknowledged, replicas } = answer;
         tracing::debug!(?key, ?verdict, ?acknowledged, "coordinated a write");
-        match (verdict, minted.as_deref()) {
+        match (verdict, &minted) {
             (Verdict::NothingDone(refusal), _) => {
                 // Count a refusal by the store's full write queue here, because admission control counts only its own
                 // refusals.
@@ -73,7 +114,7 @@ impl Coordinator {
             }
             (Verdict::Acknowledged, Some(Minted { object, how })) => Ok(PutReply {
                 siblings: object.present(kind, now).len(),
-                context: stands_alone(object, put.request_id).then(|| context_of(&ring, &key, object.seen())),
+                context: stands_alone(object, request_id).then(|| context_of(ring, &key, object.seen())),
                 repeated: *how == Coordinated::Repeated,
                 expiry: Expiry::Unknown,
                 quorum,
@@ -115,13 +156,18 @@ fn stands_alone(object: &Object, request: RequestId) -> bool {
 
 impl Task {
     /// The plan has no fallbacks yet. `replicate` adds them when they may be needed.
-    fn write_plan(&self, cluster: &Cluster, w: Level, pw: Level) -> Result<PutPlan, InvalidQuorum> {
+    pub(super) fn write_plan(
+        &self,
+        cluster: &Cluster,
+        terms: &WriteTerms,
+        candidate: impl FnMut(NodeId) -> Candidate,
+    ) -> Result<PutPlan, RequestError> {
         let primaries = self.request.ring.primaries(&self.key);
         Ok(PutPlan {
             coordinator: cluster.id(),
-            primaries: self.candidates(cluster, &primaries.all()),
+            primaries: primaries.all().into_iter().map(candidate).collect(),
             fallbacks: Vec::new(),
-            quorums: primaries.write_quorums(w, pw)?,
+            quorums: primaries.write_quorums(terms.w, terms.pw).map_err(invalid)?,
             deadline: self.time_limit(),
             give_up_after: cluster.config.replica_timeout,
         })

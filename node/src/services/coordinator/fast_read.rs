@@ -31,6 +31,11 @@ enum Abandoned {
     Overloaded(RequestError),
 }
 
+/// Whether the fast path cannot answer this read, even if all replicas agree.
+pub(super) fn needs_full_read(request: &Request, get: &GetRequest) -> bool {
+    get.wait_for_repair || request.ring.phase() != Phase::Settled
+}
+
 impl Coordinator {
     /// Returns `None`, without any effect, if a full read is necessary.
     ///
@@ -43,8 +48,7 @@ impl Coordinator {
         quorum: Quorum,
         admitted: &mut Admitted,
     ) -> Result<Option<Answer>, RequestError> {
-        let is_settled = request.ring.phase() == Phase::Settled;
-        if get.wait_for_repair || !is_settled || self.full_reads.chooses_next() {
+        if needs_full_read(request, get) || self.full_reads.chooses_next() {
             return Ok(None);
         }
         let primaries = request.ring.read().primaries_of(&get.key);
@@ -60,28 +64,34 @@ impl Coordinator {
             Err(Abandoned::Overloaded(error)) => return Err(error),
         };
         replies.push(own);
-        // A key that no primary has may still exist as a hint on another node (R8).
-        let may_be_elsewhere = |answer: &Answer| {
-            answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node))
-        };
-        Ok(agreed(object, replies, quorum, self.cluster.expiry_time().now).filter(|answer| !may_be_elsewhere(answer)))
+        let answer = agreed(object, replies, quorum, self.cluster.expiry_time().now);
+        Ok(answer.filter(|answer| !self.may_be_elsewhere(answer, &primaries)))
     }
 
-    /// The peers to ask, so that their copies and this node's copy meet the quorum. Skips primaries that are down or
-    /// have hints waiting for them. `None` if too few peers remain, or if this node is not a primary or has hints
-    /// waiting for it.
-    fn peers_to_ask(&self, primaries: &[NodeId], quorum: Quorum) -> Option<Vec<Arc<Link>>> {
+    /// A key that no primary has may still exist as a hint on another node (R8).
+    pub(super) fn may_be_elsewhere(&self, answer: &Answer, primaries: &[NodeId]) -> bool {
+        answer.object.is_unwritten() && primaries.iter().any(|node| self.has_pending_hints(*node))
+    }
+
+    /// The peers to ask, so that their copies and this node's copy meet the quorum. `None` if too few peers can be asked,
+    /// or if this node is not a primary or has hints waiting for it.
+    pub(super) fn peers_to_ask(&self, primaries: &[NodeId], quorum: Quorum) -> Option<Vec<Arc<Link>>> {
         let own = self.cluster.id();
         if !primaries.contains(&own) || self.has_pending_hints(own) {
             return None;
         }
+        self.fastest_peers(primaries, quorum.replicas().max(quorum.primaries()).checked_sub(1)?)
+    }
+
+    /// This number of the other primaries. Skips primaries that are down or have hints waiting for them.
+    pub(super) fn fastest_peers(&self, primaries: &[NodeId], needed: usize) -> Option<Vec<Arc<Link>>> {
+        let own = self.cluster.id();
         let others = primaries.iter().filter(|node| **node != own && !self.has_pending_hints(**node));
         let others = others.filter(|node| self.cluster.is_available(**node));
         let links = others.filter_map(|node| self.cluster.links.get(*node, Class::Peer));
         let links = links.filter(|link| link.is_connected() && !link.is_silent());
         let mut links: Vec<(Arc<Link>, Duration)> = links.map(|link| (Arc::clone(&link), link.reads.mean())).collect();
         move_slow_ones_last(&mut links);
-        let needed = quorum.replicas().max(quorum.primaries()).checked_sub(1)?;
         (links.len() >= needed).then(|| links.into_iter().take(needed).map(|(link, _)| link).collect())
     }
 

@@ -12,7 +12,7 @@ use starling_core::expiry::ExpiryTime;
 use starling_core::get::Answer;
 use starling_core::name::ObjectKey;
 use starling_core::object::CausalContext;
-use starling_core::quorum::Quorum;
+use starling_core::quorum::{Level, Quorum};
 use starling_core::ring::Ring;
 use starling_proto::data::{GetReply, GetRequest, RequestError};
 
@@ -53,10 +53,14 @@ impl Coordinator {
         let began = Instant::now();
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());
+        self.note_siblings(&found);
+        found
+    }
+
+    pub(super) fn note_siblings(&self, found: &Result<Found, RequestError>) {
         if let Some(found) = found.as_ref().ok().filter(|found| !found.answer.object.is_unwritten()) {
             self.telemetry.metrics.note_siblings(found.answer.object.siblings().len());
         }
-        found
     }
 
     /// Reads a key, for a get or as a step of a write. Repeats the read when a newer ring is in effect.
@@ -75,11 +79,7 @@ impl Coordinator {
 
     /// Reads from replicas until the quorum is met or cannot be met. Read repair continues after that.
     async fn coordinate_read(self: &Arc<Self>, request: &Request, get: &GetRequest) -> Result<Found, RequestError> {
-        let copies = request.ring.read().replicas_of(get.key.bucket());
-        // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
-        let settings = self.cluster.store.bucket_settings(&get.key);
-        let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
-        let quorum = Quorum::of_read(r, pr, copies).map_err(invalid)?;
+        let (r, pr, quorum) = self.read_quorum(request, get)?;
         let (mut admitted, began) = (self.admission.admit(0)?, Instant::now());
         let answer = match self.fast_read(request, get, quorum, &mut admitted).await? {
             Some(answer) => {
@@ -91,6 +91,23 @@ impl Coordinator {
             }
         };
         self.admission.note_answered(began);
+        self.found(request, quorum, answer)
+    }
+
+    /// The levels `r` and `pr` of a read, and its quorum.
+    pub(super) fn read_quorum(
+        &self,
+        request: &Request,
+        get: &GetRequest,
+    ) -> Result<(Level, Level, Quorum), RequestError> {
+        let copies = request.ring.read().replicas_of(get.key.bucket());
+        // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
+        let settings = self.cluster.store.bucket_settings(&get.key);
+        let (r, pr) = (settings.r_for(get.r, copies), settings.pr_for(get.pr, copies));
+        Ok((r, pr, Quorum::of_read(r, pr, copies).map_err(invalid)?))
+    }
+
+    pub(super) fn found(&self, request: &Request, quorum: Quorum, answer: Answer) -> Result<Found, RequestError> {
         self.counters.longest_clock.raise_to(answer.object.clock().len() as u64);
         if !answer.met {
             self.counters.quorums_missed.add(1);

@@ -1,6 +1,7 @@
 //! Coordinates requests: drives the core's state machines against real replicas and real time.
 //!
-//! [`put`] lists the steps of a write, and [`get`] those of a read. The decisions are in
+//! [`put`] lists the steps of a write, and [`get`] those of a read. `bulk/` takes many keys through the same steps at
+//! once. The decisions are in
 //! [`starling_core::write_routing`], [`starling_core::put`] and [`starling_core::get`]. A request continues after the
 //! client's answer until every replica has answered or timed out.
 //!
@@ -184,15 +185,16 @@ impl Task {
         Ok(Task { request, key, begun, latency: coordinator.hedges.earn().then_some(latency) })
     }
 
-    /// These nodes, each with whether it is believed to be down, and when it counts as slow.
     fn candidates(&self, cluster: &Cluster, nodes: &[NodeId]) -> Vec<Candidate> {
-        let candidate = |&node: &NodeId| {
-            let link = cluster.links.get(node, Class::Peer);
-            let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
-            let usual = link.zip(self.latency).map(|(link, latency)| latency(&link).slow_after());
-            Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
-        };
-        nodes.iter().map(candidate).collect()
+        nodes.iter().map(|node| self.candidate(cluster, *node)).collect()
+    }
+
+    /// Whether the node is believed to be down, and when it counts as slow.
+    fn candidate(&self, cluster: &Cluster, node: NodeId) -> Candidate {
+        let link = cluster.links.get(node, Class::Peer);
+        let believed_down = !cluster.is_available(node) || link.as_ref().is_some_and(|link| link.is_silent());
+        let usual = link.zip(self.latency).map(|(link, latency)| latency(&link).slow_after());
+        Candidate { node, believed_down, slow_after: usual.unwrap_or(cluster.config.replica_timeout) }
     }
 
     /// The deadline, counted from the start.

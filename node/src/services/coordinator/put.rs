@@ -19,7 +19,7 @@ use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestErro
 
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
-use crate::services::coordinator::route::Origin;
+use crate::services::coordinator::route::{Origin, Route};
 use crate::services::coordinator::{Coordinator, Request};
 
 /// When the present value of a key expires. [`Ttl::Keep`] gives this time to the new value.
@@ -54,15 +54,8 @@ impl Coordinator {
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
         let put = self.validate(put)?;
-        let (began, key) = (Instant::now(), put.key.clone());
-        let written = async {
-            let put = self.read_before_write(&request, put, present).await?;
-            let expiry = put.value.until().map_or(Expiry::Never, Expiry::At);
-            let reply = self.route(Origin::Client, request, put).await?;
-            let context = reply.context.map(|context| self.signer.sign(&key, context));
-            Ok(PutReply { context, expiry: if reply.repeated { Expiry::Unknown } else { expiry }, ..reply })
-        }
-        .await;
+        let began = Instant::now();
+        let written = self.put_validated(request, put, present).await;
         self.writes.note(began.elapsed());
         written
     }
@@ -74,13 +67,39 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub async fn put_forwarded(self: Arc<Self>, request: Request, put: PutRequest) -> Result<PutReply, RequestError> {
-        if !request.ring.read().primaries_of(&put.key).contains(&self.cluster.id()) {
+        self.check_forwarded(&request, &put)?;
+        self.route(&mut self.begin_route(Origin::Peer, request, put)?, None).await
+    }
+
+    pub(super) async fn put_validated(
+        self: &Arc<Self>,
+        request: Request,
+        put: PutRequest,
+        present: Option<PresentExpiry>,
+    ) -> Result<PutReply, RequestError> {
+        let put = self.read_before_write(&request, put, present).await?;
+        let mut route = self.begin_route(Origin::Client, request, put)?;
+        let reply = self.route(&mut route, None).await?;
+        Ok(self.reply_to_origin(&route, reply))
+    }
+
+    /// Completes the coordinator's reply, if this node has received the put from the client.
+    pub(super) fn reply_to_origin(&self, Route { origin, put, .. }: &Route, reply: PutReply) -> PutReply {
+        if *origin == Origin::Peer {
+            return reply;
+        }
+        let expiry = if reply.repeated { Expiry::Unknown } else { put.value.until().map_or(Expiry::Never, Expiry::At) };
+        PutReply { context: reply.context.map(|context| self.signer.sign(&put.key, context)), expiry, ..reply }
+    }
+
+    pub(super) fn check_forwarded(&self, request: &Request, put: &PutRequest) -> Result<(), RequestError> {
+        if !request.ring.read().is_primary_of(&put.key, self.cluster.id()) {
             return Err(RequestError::Refused(Refusal::OtherLayout));
         }
         if self.cluster.store.may_lack_writes(&request.ring, &put.key) {
             return Err(RequestError::Refused(Refusal::Filling));
         }
-        self.route(Origin::Peer, request, put).await
+        Ok(())
     }
 
     /// Completes a write that depends on what the key holds. Other writes need no read.
@@ -91,6 +110,9 @@ impl Coordinator {
         present: Option<PresentExpiry>,
     ) -> Result<PutRequest, RequestError> {
         let seen = seen_by_writer(&request.ring, &put)?;
+        if !needs_read(&put) {
+            return Ok(put);
+        }
         if put.ttl == Ttl::Keep {
             let present = match present {
                 Some(present) => present,
@@ -152,6 +174,11 @@ impl Coordinator {
     async fn read_key_of(self: &Arc<Self>, request: &Request, put: &PutRequest) -> Result<Found, RequestError> {
         Box::pin(Arc::clone(self).read(request.clone(), read_for(put))).await
     }
+}
+
+/// Whether the write depends on what the key holds.
+pub(super) fn needs_read(put: &PutRequest) -> bool {
+    put.ttl == Ttl::Keep || put.condition.is_some() || (put.is_delete() && put.context.is_none())
 }
 
 fn read_for(put: &PutRequest) -> GetRequest {

@@ -8,9 +8,8 @@ use futures::future::BoxFuture;
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::put::{Action, Answer, Event, PutMachine, PutPlan};
+use starling_core::put::{Action, Answer, Candidate, Event, PutMachine, PutPlan};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::control::KeyLimit;
@@ -26,14 +25,88 @@ use crate::services::coordinator::{Coordinator, Task};
 use crate::support::admission::Admitted;
 use crate::support::telemetry::labels::LegCall;
 
+/// The answer of the state machine, and this node's copy if the write was applied to it.
+pub(super) type Decided = (Answer, Option<Minted>);
 /// What the task of a write reports when the client can be answered.
-type Outcome = Result<(Answer, Option<Arc<Minted>>), RequestError>;
+pub(super) type Outcome = Result<Decided, RequestError>;
 
-enum StepResult {
+pub(super) enum StepResult {
     /// This node's copy, before it is synced.
     Unsynced(Minted),
     OwnCopy(Result<Minted, StoreError>),
     Replica(Event),
+}
+
+impl StepResult {
+    pub fn of_replica(by: NodeId, stored: Result<(), Failure>) -> StepResult {
+        StepResult::Replica(stored.map_or_else(|failure| Event::Failed { by, failure }, |()| Event::Stored { by }))
+    }
+}
+
+/// The state of one key's replication. Single writes and bulk writes differ only in how they carry out its actions.
+pub(super) struct Replication {
+    pub task: Task,
+    pub machine: PutMachine,
+    minted: Option<Minted>,
+    has_fallbacks: bool,
+}
+
+impl Replication {
+    pub fn start(task: Task, plan: PutPlan) -> (Replication, Vec<Action>) {
+        let (machine, actions) = PutMachine::start(plan);
+        (Replication { task, machine, minted: None, has_fallbacks: false }, actions)
+    }
+
+    /// Passes a result to the state machine, and returns what has to be done.
+    ///
+    /// # Errors
+    /// The write is invalid. Nothing was done, and the replication has ended.
+    pub fn step(
+        &mut self,
+        coordinator: &Coordinator,
+        now: Duration,
+        result: StepResult,
+        candidate: impl FnMut(&Task, NodeId) -> Candidate,
+    ) -> Result<Vec<Action>, RequestError> {
+        let event = match result {
+            StepResult::Replica(event) => event,
+            StepResult::Unsynced(own) => {
+                self.minted.get_or_insert(own);
+                Event::Minted
+            }
+            StepResult::OwnCopy(Ok(own)) => {
+                self.minted.get_or_insert(own);
+                Event::Coordinated
+            }
+            StepResult::OwnCopy(Err(error)) => {
+                if let StoreError::Write(refused) = &error {
+                    coordinator.note_refused_write(&self.task.key, refused);
+                }
+                own_copy_failed(coordinator.cluster.id(), error)?
+            }
+        };
+        if !self.has_fallbacks && self.machine.may_need_fallbacks(now, &event) {
+            self.set_fallbacks(candidate);
+        }
+        Ok(self.machine.step(now, event))
+    }
+
+    /// The message for [`Action::Store`].
+    pub fn copy_for(&self, role: Role) -> Store {
+        let minted = self.minted.as_ref().expect("the machine sends only after it has coordinated");
+        let (epoch, key, gc_fence) = (self.task.epoch(), self.task.key.clone(), self.task.gc_rounds_over());
+        Store { epoch, key, object: minted.object.as_sent(), role, gc_fence }
+    }
+
+    pub fn decided(&self, answer: Answer) -> Decided {
+        (answer, self.minted.clone())
+    }
+
+    fn set_fallbacks(&mut self, mut candidate: impl FnMut(&Task, NodeId) -> Candidate) {
+        let preference = self.task.request.ring.preference(&self.task.key);
+        self.machine.set_fallbacks(preference.fallbacks().iter().map(|node| candidate(&self.task, *node)).collect());
+        self.has_fallbacks = true;
+    }
 }
 
 impl Task {
@@ -47,59 +120,39 @@ impl Task {
         write: Mutation,
         reply: oneshot::Sender<Outcome>,
     ) {
-        let coordinator = &*coordinator;
-        let (mut machine, mut actions) = PutMachine::start(plan);
-        let (mut running, mut now, mut has_fallbacks) = (CallsInFlight::new(self.begun), Duration::ZERO, false);
-        let (mut write, mut reply, mut minted) = (Some(write), Some(reply), None::<Arc<Minted>>);
+        let (coordinator, begun) = (&*coordinator, self.begun);
+        let (mut replication, mut actions) = Replication::start(self, plan);
+        let (mut running, mut now) = (CallsInFlight::new(begun), Duration::ZERO);
+        let (mut write, mut reply) = (Some(write), Some(reply));
         loop {
-            for action in std::mem::take(&mut actions) {
+            for action in actions {
                 match action {
                     Action::Coordinate => {
                         let write = write.take().expect("the machine coordinates once");
                         let (early, unsynced) = oneshot::channel();
-                        running.push(self.apply_to_own_copy(coordinator, write, early));
+                        running.push(replication.task.apply_to_own_copy(coordinator, write, early));
                         running.push(wait_for_unsynced(unsynced).boxed());
                     }
                     Action::Store { to, role } => {
-                        let minted = minted.as_ref().expect("the machine sends only after it has coordinated");
-                        running.push(self.send_to_replica(coordinator, to, role, &minted.object));
+                        running.push(replication.task.send_to_replica(coordinator, to, replication.copy_for(role)));
                     }
                     Action::Answer(answer) => {
                         coordinator.count_hedges(&answer.replicas);
-                        send_reply(&mut reply, Ok((answer, minted.clone())));
+                        send_reply(&mut reply, Ok(replication.decided(answer)));
                     }
                 }
             }
-            if machine.is_done() {
+            if replication.machine.is_done() {
                 return;
             }
-            let wake = machine.next_wake(now).map(|at| self.begun + at);
-            let event = match running.next(wake).await.unwrap_or(StepResult::Replica(Event::Tick)) {
-                StepResult::Replica(event) => event,
-                StepResult::Unsynced(own) => {
-                    minted.get_or_insert_with(|| Arc::new(own));
-                    Event::Minted
-                }
-                StepResult::OwnCopy(Ok(own)) => {
-                    minted.get_or_insert_with(|| Arc::new(own));
-                    Event::Coordinated
-                }
-                StepResult::OwnCopy(Err(error)) => {
-                    if let StoreError::Write(refused) = &error {
-                        coordinator.note_refused_write(&self.key, refused);
-                    }
-                    match own_copy_failed(coordinator.cluster.id(), error) {
-                        Ok(event) => event,
-                        Err(invalid) => return send_reply(&mut reply, Err(invalid)),
-                    }
-                }
+            let wake = replication.machine.next_wake(now).map(|at| begun + at);
+            let result = running.next(wake).await.unwrap_or(StepResult::Replica(Event::Tick));
+            now = begun.elapsed();
+            let candidate = |task: &Task, node| task.candidate(&coordinator.cluster, node);
+            actions = match replication.step(coordinator, now, result, candidate) {
+                Ok(actions) => actions,
+                Err(invalid) => return send_reply(&mut reply, Err(invalid)),
             };
-            now = self.begun.elapsed();
-            if machine.may_need_fallbacks(now, &event) && !std::mem::replace(&mut has_fallbacks, true) {
-                let preference = self.request.ring.preference(&self.key);
-                machine.set_fallbacks(self.candidates(&coordinator.cluster, preference.fallbacks()));
-            }
-            actions = machine.step(now, event);
         }
     }
 
@@ -125,15 +178,7 @@ impl Task {
         .boxed()
     }
 
-    fn send_to_replica<'a>(
-        &self,
-        coordinator: &'a Coordinator,
-        to: NodeId,
-        role: Role,
-        object: &Object,
-    ) -> BoxFuture<'a, StepResult> {
-        let gc_fence = self.gc_rounds_over();
-        let store = Store { epoch: self.epoch(), key: self.key.clone(), object: object.as_sent(), role, gc_fence };
+    fn send_to_replica<'a>(&self, coordinator: &'a Coordinator, to: NodeId, store: Store) -> BoxFuture<'a, StepResult> {
         let leg = coordinator.telemetry.leg(self.request.trace, LegCall::Store, to);
         async move {
             let cluster = &coordinator.cluster;
@@ -142,13 +187,10 @@ impl Task {
                 None => Err(Failure::Unreachable),
             };
             leg.end(stored.err());
-            StepResult::Replica(match stored {
-                Ok(()) => Event::Stored { by: to },
-                Err(failure) => {
-                    cluster.note_failure(to, failure);
-                    Event::Failed { by: to, failure }
-                }
-            })
+            if let Err(failure) = stored {
+                cluster.note_failure(to, failure);
+            }
+            StepResult::of_replica(to, stored)
         }
         .boxed()
     }
@@ -196,7 +238,7 @@ fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestErro
 }
 
 /// `None` if the write itself is invalid, and the store has not failed.
-fn failure_of_store(error: &StoreError) -> Option<Failure> {
+pub(super) fn failure_of_store(error: &StoreError) -> Option<Failure> {
     match error {
         StoreError::Refused(refusal) => Some(Failure::Refused(*refusal)),
         StoreError::Unknown => Some(Failure::SyncFailed),

@@ -9,7 +9,7 @@ use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::{Failure, Refusal};
 use starling_core::write_routing::{Action, Answer, Coordinator as Target, Event, Primary, RoutingPlan, WriteRouting};
-use starling_proto::data::{Effect, PutReply, PutRequest, RequestError};
+use starling_proto::data::{Effect, PutReply, PutRequest, RequestError, WithOptions};
 use starling_proto::hello::Class;
 use starling_proto::peer::PeerClient;
 use starling_proto::{CallContext, RpcError};
@@ -25,48 +25,72 @@ pub(super) enum Origin {
     Peer,
 }
 
+/// A write on its way to a coordinator.
+pub(super) struct Route {
+    pub origin: Origin,
+    pub request: Request,
+    pub put: PutRequest,
+    /// The coordinator of the next attempt.
+    pub target: Target,
+    quorum: Quorum,
+    routing: WriteRouting,
+}
+
+/// What a call to a primary carries.
+#[derive(Clone, Copy)]
+pub(super) enum Forwarded {
+    One,
+    Many { writes: usize, bytes: usize },
+}
+
+/// How an attempt has ended: the event for the routing, and what the coordinator said.
+pub(super) type Attempt = (Event, Result<PutReply, RequestError>);
+
 impl Coordinator {
-    /// Finds a coordinator for a write, and returns the outcome. The write is tried again, under the same request id, if a
-    /// coordinator does not accept it or a newer ring is in effect.
+    /// Chooses the first coordinator of a write.
+    pub(super) fn begin_route(&self, origin: Origin, request: Request, put: PutRequest) -> Result<Route, RequestError> {
+        let (quorum, mut routing) = (self.write_quorum(&request, &put)?, WriteRouting::default());
+        let target = routing.begin(&self.routing_plan(origin, &request, &put), request.time_left());
+        Ok(Route { origin, request, put, target, quorum, routing })
+    }
+
+    /// Has the write coordinated, and returns the outcome. The write is tried again, under the same request id, if a
+    /// coordinator does not accept it or a newer ring is in effect. `first` is the first attempt, if the caller has made it.
     pub(super) async fn route(
         self: &Arc<Self>,
-        origin: Origin,
-        mut request: Request,
-        put: PutRequest,
+        Route { origin, request, put, target, quorum, routing }: &mut Route,
+        mut first: Option<Attempt>,
     ) -> Result<PutReply, RequestError> {
-        let quorum = self.write_quorum(&request, &put)?;
-        let mut routing = WriteRouting::default();
-        let mut target = routing.begin(&self.routing_plan(origin, &request, &put), request.time_left());
         loop {
-            let (event, result) = match target {
-                Target::ThisNode => {
-                    let written = self.coordinate(request.clone(), put.clone()).await;
-                    (event_of(&written), written)
+            let (event, result) = match (first.take(), *target) {
+                (Some(attempt), _) => attempt,
+                (None, Target::ThisNode) => attempt_of(self.coordinate(request.clone(), put.clone()).await),
+                (None, Target::Primary { node, patience }) => {
+                    Box::pin(self.forward(node, patience, request, put)).await
                 }
-                Target::Primary { node, patience } => Box::pin(self.forward(node, patience, &request, &put)).await,
             };
             let answer = match routing.step(event, request.time_left()) {
                 Action::Try(next) => {
-                    target = next;
+                    *target = next;
                     continue;
                 }
                 Action::Answer(answer) => answer,
             };
             let newer = match origin {
-                Origin::Client => self.retry_by_newer_ring(&request, result.as_ref().err()).await,
+                Origin::Client => self.retry_by_newer_ring(request, result.as_ref().err()).await,
                 // Retry a forwarded write only after a GC round, which the forwarding node cannot know about. That node
                 // handles a newer ring itself.
-                Origin::Peer => self.retry_after_gc(&request, result.as_ref().err()).await,
+                Origin::Peer => self.retry_after_gc(request, result.as_ref().err()).await,
             };
             let Some(newer) = newer else {
                 return match answer {
                     Answer::AsSaid => result,
                     Answer::AcknowledgedAfterRetry => result.map(|written| PutReply { repeated: false, ..written }),
-                    Answer::Unknown => Err(outcome_unknown(quorum)),
+                    Answer::Unknown => Err(outcome_unknown(*quorum)),
                 };
             };
-            request = newer;
-            target = routing.begin(&self.routing_plan(origin, &request, &put), request.time_left());
+            *request = newer;
+            *target = routing.begin(&self.routing_plan(*origin, request, put), request.time_left());
         }
     }
 
@@ -104,46 +128,64 @@ impl Coordinator {
         place.filter(|_| !self.cluster.store.may_lack_writes(&request.ring, key))
     }
 
-    /// Sends the write to a primary. Returns the event for the routing, and the primary's answer.
-    async fn forward(
-        &self,
-        to: NodeId,
-        patience: Duration,
-        request: &Request,
-        put: &PutRequest,
-    ) -> (Event, Result<PutReply, RequestError>) {
-        let no_answer = |failure: Failure| Err(RequestError::Internal(format!("node {to} {failure}")));
-        let Some(link) = self.cluster.links.get(to, Class::Peer) else {
-            return (Event::Refused, no_answer(Failure::Unreachable));
-        };
+    /// Sends the write to a primary.
+    async fn forward(&self, to: NodeId, patience: Duration, request: &Request, put: &PutRequest) -> Attempt {
         // The value stays in this node's memory until the answer.
         let _admitted = match self.admission.admit(put.value.size()) {
             Ok(admitted) => admitted,
             Err(overloaded) => return (Event::NothingDone, Err(overloaded)),
         };
-        let (put, deadline) = (put.clone(), request.deadline);
+        let put = put.clone();
+        let call = |client: Arc<PeerClient>, context| async move { client.forward(context, put.into()).await };
+        attempt_of_primary(to, self.call_primary(to, patience, request, Forwarded::One, call).await)
+    }
+
+    pub(super) async fn call_primary<T, F>(
+        &self,
+        to: NodeId,
+        patience: Duration,
+        request: &Request,
+        forwarded: Forwarded,
+        call: impl FnOnce(Arc<PeerClient>, CallContext) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<WithOptions<T>, RpcError>>,
+    {
+        let link = self.cluster.links.get(to, Class::Peer).ok_or(Failure::Unreachable)?;
         let call = |client: Arc<PeerClient>, mut context: CallContext| {
-            context.deadline = deadline;
-            let forwarded = async move { client.forward(context, put.into()).await };
             // This node stops waiting after `patience`, but the primary may continue until the deadline.
-            tokio::time::timeout(patience, forwarded).map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
+            context.deadline = request.deadline;
+            let answer = tokio::time::timeout(patience, call(client, context));
+            answer.map(|answer| answer.unwrap_or(Err(RpcError::DeadlineExceeded)))
         };
-        self.counters.writes_forwarded.add(1);
+        let (link, writes) = match forwarded {
+            Forwarded::One => (&*link, 1),
+            Forwarded::Many { writes, bytes } => (link.link_for(bytes), writes as u64),
+        };
+        self.counters.writes_forwarded.add(writes);
         let leg = self.telemetry.leg(request.trace, LegCall::Forward, to);
         let answer = link.call(leg.trace(), patience, call).await;
         leg.end(answer.as_ref().err().copied());
-        match answer {
-            Ok(Err(RequestError::Refused(Refusal::Overloaded))) | Err(Failure::Refused(Refusal::Overloaded)) => {
-                (Event::Overloaded, Err(RequestError::Refused(Refusal::Overloaded)))
-            }
-            Ok(Err(refused @ (RequestError::Refused(_) | RequestError::NotServing(_)))) => {
-                (Event::Refused, Err(refused))
-            }
-            Ok(answer) => (event_of(&answer), answer),
-            Err(failure) if failure.is_definite() => (Event::Refused, no_answer(failure)),
-            Err(failure) => (Event::Silent, no_answer(failure)),
-        }
+        answer
     }
+}
+
+/// What the answer to a forwarded write means.
+pub(super) fn attempt_of_primary(node: NodeId, answer: Result<Result<PutReply, RequestError>, Failure>) -> Attempt {
+    let no_answer = |failure: Failure| Err(RequestError::Internal(format!("node {node} {failure}")));
+    match answer {
+        Ok(Err(RequestError::Refused(Refusal::Overloaded))) | Err(Failure::Refused(Refusal::Overloaded)) => {
+            (Event::Overloaded, Err(RequestError::Refused(Refusal::Overloaded)))
+        }
+        Ok(Err(refused @ (RequestError::Refused(_) | RequestError::NotServing(_)))) => (Event::Refused, Err(refused)),
+        Ok(answer) => attempt_of(answer),
+        Err(failure) if failure.is_definite() => (Event::Refused, no_answer(failure)),
+        Err(failure) => (Event::Silent, no_answer(failure)),
+    }
+}
+
+pub(super) fn attempt_of(written: Result<PutReply, RequestError>) -> Attempt {
+    (event_of(&written), written)
 }
 
 fn event_of(written: &Result<PutReply, RequestError>) -> Event {

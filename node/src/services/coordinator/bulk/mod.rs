@@ -1,37 +1,44 @@
 //! Gets and puts of many keys at once.
+//!
+//! A bulk request has no rules of its own. Each key passes the same steps and the same state machines as a single
+//! request, and only the messages are shared: one for each node, and one bulk for this node's store. A key that needs
+//! anything unusual continues as a single request.
+//!
+//! `put.rs` routes the keys of a bulk write, and `replicate.rs` replicates the keys that this node coordinates. `get.rs`
+//! is the fast path of a read for many keys.
 
-use std::sync::Arc;
+mod get;
+mod put;
+mod replicate;
 
-use futures::future::join_all;
-use starling_proto::bulk::Results;
-use starling_proto::data::{GetRequest, PutReply, PutRequest, RequestError};
+use std::time::Duration;
 
-use crate::services::coordinator::get::Found;
-use crate::services::coordinator::{Coordinator, Request};
+use starling_proto::bulk::MAX_BULK_KEYS;
+use starling_proto::data::RequestError;
+use starling_proto::hello::Features;
+
+use crate::services::coordinator::{Coordinator, invalid};
+
+/// The most keys of one bulk request that continue as single requests at once.
+const SINGLES_AT_ONCE: usize = 64;
+/// The memory that a key needs besides its name and its value, as admission control counts it.
+const KEY_OVERHEAD: usize = 512;
+/// For each key of a message, a node gets this much more time than for a single request.
+const TIME_PER_KEY: Duration = Duration::from_millis(1);
 
 impl Coordinator {
-    /// Carries out the gets of a client. Returns the results of the first gets: at least one, and no more than fit into
-    /// a reply.
-    ///
-    /// # Errors
-    /// The request exceeds a limit, or the node is overloaded.
-    pub async fn get_many(
-        self: Arc<Self>,
-        request: Request,
-        gets: Vec<GetRequest>,
-    ) -> Result<Results<Found>, RequestError> {
-        Ok(join_all(gets.into_iter().map(|get| Arc::clone(&self).get(request.clone(), get))).await)
+    fn all_members_take_bulks(&self) -> bool {
+        self.cluster.member_without(Features::BULK).is_none()
     }
+}
 
-    /// Carries out the puts and deletes of a client, and returns the result of each.
-    ///
-    /// # Errors
-    /// The request exceeds a limit or names a key twice, or the node is overloaded. Nothing was done then.
-    pub async fn put_many(
-        self: Arc<Self>,
-        request: Request,
-        puts: Vec<PutRequest>,
-    ) -> Result<Results<PutReply>, RequestError> {
-        Ok(join_all(puts.into_iter().map(|put| Arc::clone(&self).put(request.clone(), put, None))).await)
+fn check_count(keys: usize) -> Result<(), RequestError> {
+    if keys > MAX_BULK_KEYS {
+        return Err(invalid(format!("the request has {keys} keys, over the limit of {MAX_BULK_KEYS}; divide it")));
     }
+    Ok(())
+}
+
+fn extra_time_for(keys: usize) -> Duration {
+    TIME_PER_KEY.saturating_mul(u32::try_from(keys).unwrap_or(u32::MAX))
 }

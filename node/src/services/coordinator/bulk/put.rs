@@ -1,0 +1,207 @@
+//! A bulk write: validates and routes each key, and makes the first attempts of all keys with the same coordinator
+//! together. Writes that read first, and attempts after the first, continue as single writes.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::future::{join, join_all};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::ids::NodeId;
+use starling_core::report::Failure;
+use starling_core::write_routing::Coordinator as Target;
+use starling_proto::bulk::{MAX_BULK_BYTES, Results};
+use starling_proto::data::{PutReply, PutRequest, RequestError};
+use starling_proto::peer::PeerClient;
+
+use super::{KEY_OVERHEAD, SINGLES_AT_ONCE, check_count, extra_time_for};
+use crate::services::coordinator::put::needs_read;
+use crate::services::coordinator::route::{Attempt, Forwarded, Origin, Route, attempt_of, attempt_of_primary};
+use crate::services::coordinator::{Coordinator, Request, invalid};
+use crate::support::admission::AdmittedBulk;
+
+/// The position of a key in its request, and the key's result.
+type Written = (usize, Result<PutReply, RequestError>);
+
+/// The keys of a request, by how they continue.
+#[derive(Default)]
+struct Sorted {
+    refused: Vec<Written>,
+    /// The keys whose first attempt goes to each coordinator, with their positions.
+    groups: BTreeMap<NodeId, (Vec<usize>, Vec<Route>)>,
+    singles: Vec<(usize, Single)>,
+}
+
+/// A key that continues as a single write.
+#[allow(clippy::large_enum_variant, reason = "both variants are rare")]
+enum Single {
+    Validated(PutRequest),
+    Attempted(Route, Attempt),
+}
+
+impl Coordinator {
+    /// Carries out the puts and deletes of a client, and returns the result of each.
+    ///
+    /// # Errors
+    /// The request exceeds a limit or names a key twice, or the node is overloaded. Nothing was done then.
+    pub async fn put_many(
+        self: Arc<Self>,
+        request: Request,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        check_puts(&puts)?;
+        let now = Instant::now();
+        puts.iter().for_each(|put| self.telemetry.keys.note(&put.key, true, now));
+        // Only a lone value may be so large that admission control cannot count it both in a bulk and as a single write.
+        match <[PutRequest; 1]>::try_from(puts) {
+            Ok([only]) => Ok(vec![self.put(request, only, None).boxed().await]),
+            Err(puts) => self.write_many(Origin::Client, &request, puts).await,
+        }
+    }
+
+    /// [`Coordinator::put_forwarded`] for many puts.
+    ///
+    /// # Errors
+    /// As for [`Coordinator::put_many`].
+    pub async fn put_many_forwarded(
+        self: Arc<Self>,
+        request: Request,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        check_puts(&puts)?;
+        self.write_many(Origin::Peer, &request, puts).await
+    }
+
+    async fn write_many(
+        self: &Arc<Self>,
+        origin: Origin,
+        request: &Request,
+        puts: Vec<PutRequest>,
+    ) -> Result<Results<PutReply>, RequestError> {
+        let admitted = Arc::new(self.admission.admit_bulk(puts.iter().map(memory_of).sum())?);
+        let count = puts.len();
+        let Sorted { refused, groups, singles } = self.sort_puts(origin, request, puts);
+        let write = |(to, (positions, routes))| self.write_group(request, &admitted, to, positions, routes);
+        let groups = join_all(groups.into_iter().map(write));
+        let (groups, singles) = join(groups, self.write_singles(request, singles)).await;
+        let mut results = vec![None; count];
+        for (position, written) in groups.into_iter().flatten().chain(singles).chain(refused) {
+            results[position] = Some(written);
+        }
+        Ok(results.into_iter().map(|written| written.expect("each key has taken one path")).collect())
+    }
+
+    fn sort_puts(&self, origin: Origin, request: &Request, puts: Vec<PutRequest>) -> Sorted {
+        let (mut sorted, takes_bulks) = (Sorted::default(), self.all_members_take_bulks());
+        for (position, put) in puts.into_iter().enumerate() {
+            let accepted = match origin {
+                Origin::Client => self.validate(put),
+                Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
+            };
+            let routed = match accepted {
+                Ok(put) if origin == Origin::Client && (needs_read(&put) || !takes_bulks) => {
+                    sorted.singles.push((position, Single::Validated(put)));
+                    continue;
+                }
+                accepted => accepted.and_then(|put| self.begin_route(origin, request.clone(), put)),
+            };
+            match routed {
+                Ok(route) => {
+                    let (positions, routes) = sorted.groups.entry(self.node_of(route.target)).or_default();
+                    positions.push(position);
+                    routes.push(route);
+                }
+                Err(error) => sorted.refused.push((position, Err(error))),
+            }
+        }
+        sorted
+    }
+
+    fn node_of(&self, target: Target) -> NodeId {
+        match target {
+            Target::ThisNode => self.cluster.id(),
+            Target::Primary { node, .. } => node,
+        }
+    }
+
+    /// Writes the keys whose first coordinator is `to`.
+    async fn write_group(
+        self: &Arc<Self>,
+        request: &Request,
+        admitted: &Arc<AdmittedBulk>,
+        to: NodeId,
+        positions: Vec<usize>,
+        routes: Vec<Route>,
+    ) -> Vec<Written> {
+        let puts = routes.iter().map(|route| route.put.clone()).collect();
+        let attempts = if to == self.cluster.id() {
+            self.coordinate_many(request, Arc::clone(admitted), puts).await.into_iter().map(attempt_of).collect()
+        } else {
+            self.forward_many(to, request, puts).await
+        };
+        let (mut written, mut singles) = (Vec::with_capacity(routes.len()), Vec::new());
+        for ((position, route), attempt) in positions.into_iter().zip(routes).zip(attempts) {
+            match attempt {
+                (_, Ok(reply)) => written.push((position, Ok(self.reply_to_origin(&route, reply)))),
+                failed => singles.push((position, Single::Attempted(route, failed))),
+            }
+        }
+        written.extend(self.write_singles(request, singles).await);
+        written
+    }
+
+    async fn forward_many(&self, to: NodeId, request: &Request, puts: Vec<PutRequest>) -> Vec<Attempt> {
+        let count = puts.len();
+        let forwarded = Forwarded::Many { writes: count, bytes: puts.iter().map(|put| put.value.size()).sum() };
+        // The usual latency of single writes says little about a bulk. Keep half of the time for the next primary.
+        let patience = (self.cluster.config.replica_timeout + extra_time_for(count)).min(request.time_left() / 2);
+        let call = |client: Arc<PeerClient>, context| async move { client.forward_many(context, puts.into()).await };
+        let answers = match self.call_primary(to, patience, request, forwarded, call).await {
+            Ok(Ok(results)) if results.len() == count => results.into_iter().map(Ok).collect(),
+            // The primary may have carried out the writes, as after a broken connection.
+            Ok(Ok(_)) => vec![Err(Failure::Disconnected); count],
+            Ok(Err(error)) => vec![Ok(Err(error)); count],
+            Err(failure) => vec![Err(failure); count],
+        };
+        answers.into_iter().map(|answer| attempt_of_primary(to, answer)).collect()
+    }
+
+    async fn write_singles(self: &Arc<Self>, request: &Request, singles: Vec<(usize, Single)>) -> Vec<Written> {
+        let write = |(position, single)| async move { (position, self.write_single(request, single).await) }.boxed();
+        stream::iter(singles).map(write).buffer_unordered(SINGLES_AT_ONCE).collect().await
+    }
+
+    async fn write_single(self: &Arc<Self>, request: &Request, single: Single) -> Result<PutReply, RequestError> {
+        let _turn = self.admission.wait_for_turn(request.deadline).await;
+        match single {
+            Single::Validated(put) => self.put_validated(request.clone(), put, None).await,
+            Single::Attempted(mut route, attempt) => {
+                let reply = self.route(&mut route, Some(attempt)).await?;
+                Ok(self.reply_to_origin(&route, reply))
+            }
+        }
+    }
+}
+
+/// Two writes of one key would have no defined order, so a request may name each key only once.
+fn check_puts(puts: &[PutRequest]) -> Result<(), RequestError> {
+    check_count(puts.len())?;
+    let bytes: usize = puts.iter().filter_map(|put| put.value.bytes()).map(Bytes::len).sum();
+    if bytes > MAX_BULK_BYTES && puts.len() > 1 {
+        return Err(invalid(format!(
+            "the values have {bytes} bytes, over the limit of {MAX_BULK_BYTES}; divide the request"
+        )));
+    }
+    let mut keys = HashSet::with_capacity(puts.len());
+    match puts.iter().position(|put| !keys.insert(&put.key)) {
+        Some(index) => {
+            Err(invalid(format!("write {} names the same key as an earlier write of the request", index + 1)))
+        }
+        None => Ok(()),
+    }
+}
+
+fn memory_of(put: &PutRequest) -> usize {
+    KEY_OVERHEAD + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len)
+}
