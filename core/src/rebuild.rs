@@ -4,7 +4,9 @@
 //!
 //! 1. It accepts writes at once, and they count towards write quorums.
 //! 2. It compares each of its partitions with every other primary, and copies what it lacks. All primaries are needed,
-//!    because an acknowledged write may have been only on the lost disk and on one other primary.
+//!    because an acknowledged write may have been only on the lost disk and on one other primary. If most of a
+//!    partition is missing, the member first copies all of it from one peer ([`PartitionSizes`]). That copy only saves
+//!    time, and proves nothing.
 //! 3. [`Rebuild`] records the finished comparisons. A partition is *rebuilding* until it was compared with all other
 //!    primaries. For such a partition the node counts in no read quorum, serves no listing, and leaves coordination to
 //!    complete replicas.
@@ -23,6 +25,10 @@ use crate::fault::{self, Fault};
 use crate::ids::NodeId;
 use crate::ring::Ring;
 use crate::token::Partition;
+use crate::tree::{Answer, Sum};
+
+/// Anti-entropy repairs up to this many missing keys of a partition, even on a node that is rebuilding.
+const FEW_MISSING: u64 = 1000;
 
 /// The partitions that are rebuilding, each with the primaries that it was already compared with.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -84,10 +90,68 @@ impl Rebuild {
     }
 }
 
+/// The number of keys that this node and a peer have in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartitionSizes {
+    pub own: u64,
+    pub theirs: u64,
+}
+
+impl PartitionSizes {
+    /// `answer` is the peer's answer for the root of the hash tree, whose sum on this node is `own`.
+    pub fn of(own: Sum, answer: &Answer) -> PartitionSizes {
+        let theirs = match answer {
+            Answer::Same => own.keys,
+            Answer::Below(sums) => sums.iter().copied().fold(Sum::default(), Sum::plus).keys,
+            Answer::Keys(keys) => keys.len() as u64,
+        };
+        PartitionSizes { own: own.keys, theirs }
+    }
+
+    /// The sizes as the peer sees them.
+    pub fn reversed(self) -> PartitionSizes {
+        PartitionSizes { own: self.theirs, theirs: self.own }
+    }
+
+    /// Whether this node lacks most of the keys. Copying all of them is then cheaper than finding the missing ones.
+    pub fn lacks_most(self) -> bool {
+        self.own < self.theirs.div_ceil(2)
+    }
+
+    /// Whether anti-entropy leaves the partition alone, provided that this node is rebuilding. It would send the same
+    /// objects as the rebuild, but much more slowly.
+    pub fn is_left_to_rebuild(self) -> bool {
+        self.lacks_most() && self.theirs - self.own > FEW_MISSING
+    }
+}
+
 /// The other living primaries of a partition in the layout that reads use; none if `node` is not a primary of it.
 fn others(ring: &Ring, node: NodeId, partition: Partition) -> Option<BTreeSet<NodeId>> {
     let layout = ring.read();
     let primaries: BTreeSet<NodeId> = layout.primaries(partition, layout.replicas()).collect();
     let others = primaries.iter().copied().filter(|other| *other != node && !ring.is_dead(*other));
     primaries.contains(&node).then(|| others.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sizes(own: u64, theirs: u64) -> PartitionSizes {
+        let sum = |keys| Sum { keys, hash: 0 };
+        PartitionSizes::of(sum(own), &Answer::Below(vec![sum(1), sum(theirs - 1)]))
+    }
+
+    #[test]
+    fn a_partition_is_copied_whole_only_if_most_of_it_is_missing() {
+        assert!(sizes(0, 1).lacks_most() && sizes(49, 100).lacks_most());
+        assert!(!sizes(50, 100).lacks_most() && !sizes(200, 100).lacks_most());
+        assert!(!PartitionSizes::of(Sum::default(), &Answer::Same).lacks_most());
+    }
+
+    #[test]
+    fn anti_entropy_leaves_only_a_large_gap_to_the_rebuild() {
+        assert!(sizes(10, 5000).is_left_to_rebuild() && sizes(5000, 10).reversed().is_left_to_rebuild());
+        assert!(!sizes(0, 100).is_left_to_rebuild() && !sizes(5000, 10).is_left_to_rebuild());
+    }
 }

@@ -141,7 +141,7 @@ n3    removed  z3    33.3%  →   0.0%      -      8         -
 n4    removed  z1    16.7%  →   0.0%      -      4         -
 n5    removed  z2    16.7%  →   0.0%      -      4         -
 
-8 of 16 partition replicas move (50%), about 3.2 MiB; this takes about 1s at the nodes' handoff_rate.
+8 of 16 partition replicas move (50%), about 3.2 MiB; this takes about 1s at the nodes' expected rate.
 warning: no remaining member has a copy of 2 partitions: their data is lost
 warning: n3 is declared dead: what only its disk has is lost, and it can never come back under its id
 warning: n4 is declared dead: what only its disk has is lost, and it can never come back under its id

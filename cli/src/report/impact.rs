@@ -31,7 +31,7 @@ pub struct Impact {
     /// The size of these copies, estimated from the disk space that the nodes use. That includes data that RocksDB has
     /// not compacted yet. `null` if no node reports it.
     pub bytes: Option<u64>,
-    /// Roughly how long the copying takes, if every node copies as fast as its `handoff_rate` allows.
+    /// Roughly how long the copying takes, at the rate that each node has measured or assumes, within its `handoff_rate`.
     pub estimate_ms: Option<u64>,
     /// Warnings to read before the commit.
     pub warnings: Vec<String>,
@@ -171,7 +171,7 @@ fn gained(before: &Layout, after: &Layout) -> BTreeMap<NodeId, u32> {
 struct Facts {
     /// The average of all members that answered.
     bytes_per_replica: Option<f64>,
-    /// The rate at which each node may copy, in bytes per second.
+    /// The rate at which each node expects to copy, in bytes per second.
     rates: BTreeMap<NodeId, u64>,
     free: BTreeMap<NodeId, u64>,
     silent: BTreeSet<NodeId>,

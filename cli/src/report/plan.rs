@@ -103,7 +103,8 @@ impl Impact {
         let part = f64::from(self.moves) / f64::from(self.replicas.max(1)) * 100.0;
         let bytes = self.bytes.map(|bytes| format!(", about {}", size(bytes))).unwrap_or_default();
         let time = self.estimate_ms.filter(|ms| *ms >= 1_000).map(|ms| age(Duration::from_millis(ms)));
-        let time = time.map(|time| format!("; this takes about {time} at the nodes' handoff_rate")).unwrap_or_default();
+        let time =
+            time.map(|time| format!("; this takes about {time} at the nodes' expected rate")).unwrap_or_default();
         let (moves, replicas) = (count(self.moves), count(self.replicas));
         format!("{moves} of {replicas} partition replicas move ({part:.0}%){bytes}{time}.")
     }
@@ -221,7 +222,7 @@ n4             z1    16.7%  →  12.5%      -      1          -  1
 n5    removed  z2    16.7%  →   0.0%      -      4          -  1
 n6    joins    z2     0.0%  →  16.7%      4      -    1.6 MiB  1
 
-5 of 24 partition replicas move (21%), about 2.0 MiB; this takes about 1s at the nodes' handoff_rate.
+5 of 24 partition replicas move (21%), about 2.0 MiB; this takes about 1s at the nodes' expected rate.
 warning: n5 is declared dead: what only its disk has is lost, and it can never come back under its id
 warning: n2 does not answer: once the change is chosen it waits for n2, until it is back or removed
 note: n3 is the only member in zone z3 and gets a copy of every key, so it has to store and serve the whole data set, and \

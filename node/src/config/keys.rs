@@ -155,8 +155,11 @@ pub const KEYS: &[Key] = &[
         "A node whose clock is further ahead coordinates no last-write-wins writes. A node whose clock is further \
          off in either direction coordinates no writes with a TTL",
     ),
-    key("handoff_rate", "32MiB", "Bytes per second for moving data between nodes in the background")
-        .with_details("The node uses less while requests are slowed down"),
+    key("handoff_rate", "auto", "The most bytes per second for moving data between nodes in the background")
+        .with_details(
+            "`auto` sets no limit, so an idle node moves data as fast as it can. With any value, the node uses less \
+             while requests are slowed down",
+        ),
     key("anti_entropy_interval", "10s", "The pause between two comparisons of replicas"),
     key("reap_after", "1h", "The minimum age of a tombstone before tombstone GC starts for it")
         .with_details("A request that is retried later than this may bring back what it wrote"),

@@ -70,7 +70,7 @@ pub struct Config {
     pub request_timeout: Duration,
     pub replica_timeout: Duration,
     pub max_clock_drift: Duration,
-    /// The rate limit of background transfers, in bytes per second.
+    /// The rate limit of background transfers, in bytes per second; `u64::MAX` for `auto`.
     pub handoff_rate: u64,
     pub anti_entropy_interval: Duration,
     pub scrub_interval: Duration,
@@ -265,6 +265,7 @@ mod tests {
         let config = Config::from_settings(&settings(&[("name", "n1")])).unwrap();
         assert_eq!(config.advertise, "127.0.0.1:7401");
         assert_eq!(config.data_dir, PathBuf::from("starling-data/n1"));
+        assert_eq!(config.handoff_rate, u64::MAX);
     }
 
     #[test]

@@ -97,8 +97,9 @@ impl Reader<'_> {
         memory
     }
 
+    /// A limit in bytes per second. `auto` limits nothing.
     pub fn rate(&mut self, key: &'static str) -> u64 {
-        let rate = self.size(key);
+        let rate = if self.is_auto(key) { u64::MAX } else { self.size(key) };
         if rate == 0 && !self.is_noted(key) {
             self.note(key, "must be at least 1 byte a second".to_owned());
         }

@@ -1,7 +1,8 @@
-//! What several services share: admission control, comparing data with a peer, proposing layouts, security and telemetry.
+//! What several services share: admission control, comparing and copying data, proposing layouts, security and telemetry.
 
 pub(crate) mod admission;
 pub(crate) mod failing_peers;
+pub(crate) mod partition_copy;
 pub(crate) mod proposer;
 pub mod security;
 pub mod telemetry;

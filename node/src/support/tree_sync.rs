@@ -6,16 +6,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use starling_core::codec;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
-use starling_core::report::{Failure, Refusal, Role};
+use starling_core::object::{BorrowedObject, Object};
+use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::tree::{Answer, Branch, Comparison, Difference, ReplicationClass, Tree, answer};
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::peer::{BranchSum, Compare, Fetch, Fetched, MAX_BRANCHES, PeerClient, PeerError};
 use starling_proto::trace::Trace;
+use starling_storage::store::pages::Lookup;
 use starling_storage::{Store, StoreError};
 use tokio::sync::Semaphore;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,10 +30,10 @@ use crate::runtime::counters::Counters;
 
 /// Longest wait for a page of objects or a comparison.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The approximate maximum size of a page of objects.
-pub const PAGE_BYTES: usize = 1 << 20;
-/// Keys in one request for objects.
-pub const KEYS_PER_FETCH: usize = 128;
+/// The most keys in one request for objects.
+pub const KEYS_PER_FETCH: usize = 1024;
+/// A larger page is decoded on a blocking thread, so that requests do not wait for it.
+const MAX_BYTES_TO_DECODE_INLINE: usize = 64 << 10;
 /// Branches of one partition in one request.
 const BRANCHES_PER_REQUEST: usize = 32;
 /// Limits concurrent reads of hash trees, so that most disk threads stay free for requests. After a crash, reading a
@@ -63,13 +65,13 @@ impl TreeSync {
         Arc::new(TreeSync { cluster, counters, tree_reads: Arc::new(Semaphore::new(MAX_TREE_READS)) })
     }
 
-    /// Sends this node's hash sums of some tree branches to a peer, and returns the peer's answer for each branch.
+    /// Sends this node's hash sums of some tree branches to a peer, and returns each sum with the peer's answer.
     pub async fn exchange(
         &self,
         link: &Link,
         epoch: Epoch,
         branches: Vec<(Branch, ReplicationClass)>,
-    ) -> Result<Vec<(Branch, ReplicationClass, Answer)>, SyncError> {
+    ) -> Result<Vec<(BranchSum, Answer)>, SyncError> {
         let sums = move |store: &Store| -> Result<Vec<BranchSum>, StoreError> {
             let compared = |(branch, least)| Ok(BranchSum { branch, least, sum: store.tree(least)?.sum(branch)? });
             branches.into_iter().map(compared).collect()
@@ -88,7 +90,7 @@ impl TreeSync {
             );
             return Err(SyncError::Remote(Failure::Refused(Refusal::Damaged)));
         }
-        Ok(branches.into_iter().zip(answers).map(|(asked, answer)| (asked.branch, asked.least, answer)).collect())
+        Ok(branches.into_iter().zip(answers).collect())
     }
 
     /// Answers a peer's [`TreeSync::exchange`].
@@ -125,35 +127,45 @@ impl TreeSync {
         self.cluster.store.read_in(epoch, read).await
     }
 
-    /// Fetches a peer's copies of as many of `keys` as fit into one page. Returns the copies, and how many of the keys
-    /// the peer has looked up.
+    /// Fetches a peer's copies of as many of `keys` as fit into one page.
     ///
     /// # Errors
     ///
     /// The call fails, or the peer cannot send its copy of the first key. In the second case, the other keys can still
     /// be fetched.
-    pub async fn fetch(
-        &self,
-        link: &Link,
-        epoch: Epoch,
-        keys: Vec<ObjectKey>,
-    ) -> Result<(Vec<(ObjectKey, Object)>, usize), Failure> {
-        let asked = keys.len();
-        let request = Fetch { epoch, keys, bytes: PAGE_BYTES };
+    pub async fn fetch(&self, link: &Link, epoch: Epoch, keys: &[ObjectKey]) -> Result<Lookup, Failure> {
+        let asked = keys.len().min(KEYS_PER_FETCH);
+        let request = Fetch { epoch, keys: keys[..asked].to_vec(), bytes: self.cluster.store.pace.page_bytes() };
         let call = |client: Arc<PeerClient>, context| async move { client.fetch(context, request.into()).await };
         let fetched = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
-        self.cluster.store.pace.wait_for(fetched.objects.len()).await;
-        let damaged = Failure::Refused(Refusal::Damaged);
-        if xxh3_64(&fetched.objects) != fetched.checksum || fetched.looked_at == 0 {
-            tracing::error!("objects from a peer do not match their checksum");
-            return Err(damaged);
+        if fetched.looked_at == 0 {
+            tracing::error!("a peer has looked up none of the requested keys");
+            return Err(Failure::Refused(Refusal::Damaged));
         }
-        let objects = codec::decode(&fetched.objects, MAX_LARGE_BYTES, "copies of a peer").map_err(|_| damaged)?;
-        Ok((objects, fetched.looked_at.min(asked)))
+        let bytes = fetched.objects.len();
+        self.cluster.store.pace.wait_for(bytes).await;
+        let objects = self.decode(fetched.objects, fetched.checksum).await?;
+        Ok(Lookup { objects, bytes, looked_at: fetched.looked_at.min(asked) })
     }
 
-    /// Merges a fetched object into this node's copy. `gc_fence` counts the GC rounds that had ended before the fetch
-    /// (R11). Returns false if only this object cannot be merged.
+    /// Checks and decodes a page from a peer. The values share the memory of the page.
+    ///
+    /// # Errors
+    /// The page is damaged.
+    pub async fn decode(&self, page: Bytes, checksum: u64) -> Result<Vec<(ObjectKey, Object)>, Failure> {
+        let objects = if page.len() <= MAX_BYTES_TO_DECODE_INLINE {
+            decode_page(&page, checksum)
+        } else {
+            self.cluster.store.read(move |_| Ok(decode_page(&page, checksum))).await.map_err(store_failure)?
+        };
+        objects.ok_or_else(|| {
+            tracing::error!("objects from a peer do not match their checksum, or cannot be decoded");
+            Failure::Refused(Refusal::Damaged)
+        })
+    }
+
+    /// Merges fetched objects of one partition into this node's copies. `gc_fence` counts the GC rounds that had ended
+    /// before the fetch (R11). Returns the number of objects that cannot be merged.
     ///
     /// # Errors
     ///
@@ -162,21 +174,22 @@ impl TreeSync {
         &self,
         epoch: Epoch,
         gc_fence: GcFence,
-        key: ObjectKey,
-        object: Object,
-    ) -> Result<bool, Failure> {
-        match self.cluster.store.merge(epoch, gc_fence, key, object, Role::Primary).await {
-            Ok(()) => {
-                self.counters.objects_repaired.add(1);
-                Ok(true)
+        objects: Vec<(ObjectKey, Object)>,
+    ) -> Result<usize, Failure> {
+        let store = &self.cluster.store;
+        let results = store.in_batches(objects, |batch| store.merge_many(epoch, gc_fence, batch)).await;
+        let mut unmerged = 0;
+        for error in results.into_iter().filter_map(Result::err) {
+            match error {
+                StoreError::Damaged(reason) => {
+                    tracing::error!(reason, "cannot merge a peer's object into the local copy")
+                }
+                StoreError::Refused(refusal) if refusal.concerns_the_object() => {}
+                error => return Err(store_failure(error)),
             }
-            Err(StoreError::Damaged(reason)) => {
-                tracing::error!(reason, "cannot merge a peer's object into the local copy");
-                Ok(false)
-            }
-            Err(StoreError::Refused(refusal)) if refusal.concerns_the_object() => Ok(false),
-            Err(error) => Err(store_failure(error)),
+            unmerged += 1;
         }
+        Ok(unmerged)
     }
 
     /// Answers a peer's [`TreeSync::fetch`].
@@ -184,13 +197,18 @@ impl TreeSync {
     /// # Errors
     /// As for [`TreeSync::answer_exchange`].
     pub async fn answer_fetch(&self, request: Fetch, capacity: Capacity) -> Result<Fetched, PeerError> {
-        let Fetch { epoch, keys, bytes } = request;
+        let Fetch { epoch, mut keys, bytes } = request;
         self.check_adopted(epoch)?;
-        let bytes = bytes.min(PAGE_BYTES);
-        let copies = move |store: &Store| first_copies(store, keys, bytes, capacity);
-        let (objects, looked_at) = self.cluster.store.read_in(epoch, copies).await.map_err(unreadable)?;
-        let objects = codec::encode(&objects);
-        Ok(Fetched { checksum: xxh3_64(&objects), objects: objects.into(), looked_at })
+        keys.truncate(KEYS_PER_FETCH);
+        let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
+        let read = move |store: &Store| {
+            let Lookup { objects, looked_at, .. } = store.look_up(keys, bytes)?;
+            let (objects, checksum) = encode_page(&objects, capacity)?;
+            Ok(Fetched { objects, checksum, looked_at })
+        };
+        let fetched = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
+        self.cluster.store.pace.yield_to_requests(fetched.objects.len()).await;
+        Ok(fetched)
     }
 
     /// Checks that a peer in `epoch` would get a complete copy of this node's data (R16).
@@ -233,7 +251,7 @@ impl<'a> PartitionSync<'a> {
         }
         let asked = branches.into_iter().map(|branch| (branch, self.least)).collect();
         let answers = self.sync.exchange(self.link, epoch, asked).await?;
-        let answers = answers.into_iter().map(|(branch, _, answer)| (branch, answer)).collect();
+        let answers = answers.into_iter().map(|(asked, answer)| (asked.branch, answer)).collect();
         self.apply(epoch, answers).await.map(Some)
     }
 
@@ -256,36 +274,27 @@ impl<'a> PartitionSync<'a> {
     }
 }
 
-/// Reads copies of the first keys, up to about `bytes` in total. Also returns how many keys were looked up.
-fn first_copies(
-    store: &Store,
-    keys: Vec<ObjectKey>,
-    bytes: usize,
-    capacity: Capacity,
-) -> Result<(Vec<(ObjectKey, Object)>, usize), StoreError> {
-    let (mut objects, mut left, mut looked_at) = (Vec::new(), bytes, 0);
-    for key in keys.into_iter().take(KEYS_PER_FETCH) {
-        let held = match store.get(&key) {
-            Ok(Some(object)) if !capacity.takes(&key, &object) => Err(StoreError::Refused(Refusal::TooLarge)),
-            held => held,
-        };
-        match held {
-            // Return an error only for the first key, so that the peer knows which key failed.
-            Err(_) if looked_at > 0 => break,
-            Ok(Some(object)) if looked_at > 0 && size(&key, &object) > left => break,
-            held => {
-                let held = held?.map(|object| (key, object));
-                left = left.saturating_sub(held.as_ref().map_or(0, |(key, object)| size(key, object)));
-                objects.extend(held);
-            }
-        }
-        looked_at += 1;
+/// Encodes objects for a peer, and returns them with their checksum.
+///
+/// # Errors
+/// [`Refusal::TooLarge`] if they do not fit into a message.
+pub fn encode_page(objects: &[(ObjectKey, Object)], capacity: Capacity) -> Result<(Bytes, u64), StoreError> {
+    let bytes: usize = objects.iter().map(|(key, object)| key.key().len() + object.value_bytes()).sum();
+    if bytes > capacity.payload {
+        return Err(StoreError::Refused(Refusal::TooLarge));
     }
-    Ok((objects, looked_at))
+    let page = codec::encode(&objects);
+    let checksum = xxh3_64(&page);
+    Ok((page.into(), checksum))
 }
 
-fn size(key: &ObjectKey, object: &Object) -> usize {
-    key.key().len() + object.value_bytes()
+fn decode_page(page: &Bytes, checksum: u64) -> Option<Vec<(ObjectKey, Object)>> {
+    if xxh3_64(page) != checksum {
+        return None;
+    }
+    let objects: Vec<(ObjectKey, BorrowedObject)> = codec::decode(page, MAX_LARGE_BYTES, "copies of a peer").ok()?;
+    let share = |value: &[u8]| page.slice_ref(value);
+    objects.into_iter().map(|(key, object)| Some((key, object.into_object(share).ok()?))).collect()
 }
 
 /// The answer to a peer if this node cannot read its own data.

@@ -72,7 +72,8 @@ pub struct Transfers {
     /// The number of keys that the node holds for other nodes. It is a lower bound: the count for the target with the
     /// most keys.
     pub held: u64,
-    /// The node's bandwidth limit for transfers.
+    /// The rate that the node expects of a transfer: what it has measured, or 32 MiB/s if that is more. Never above its
+    /// `handoff_rate`.
     pub most_bytes_a_second: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the records of a partition in pages, for other nodes. These calls block on the disk.
+//! Reads records in pages, for other nodes. These calls block on the disk.
 
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
@@ -19,6 +19,16 @@ pub struct Page {
     pub objects: Vec<(ObjectKey, Object)>,
     /// The key after which the next page begins; none if this is the last page.
     pub next: Option<ObjectKey>,
+}
+
+/// The objects that a node has under the first keys of a list.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Lookup {
+    pub objects: Vec<(ObjectKey, Object)>,
+    /// The approximate size of the objects.
+    pub bytes: usize,
+    /// The number of keys that were looked up, including those without an object.
+    pub looked_at: usize,
 }
 
 impl Store {
@@ -49,6 +59,37 @@ impl Store {
             }
         }
         Ok(Page { objects, next: None })
+    }
+
+    /// Reads the objects of the first keys, up to about `bytes` in total. An object above that size comes alone.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the first key cannot be read. A later key that cannot be read ends the page, so the caller always
+    /// knows which key has failed.
+    pub fn look_up(&self, keys: Vec<ObjectKey>, bytes: usize) -> Result<Lookup, StoreError> {
+        let mut page = Lookup::default();
+        for key in keys {
+            let held = match self.get(&key) {
+                Err(_) if page.looked_at > 0 => break,
+                held => held?,
+            };
+            let size = held.as_ref().map_or(0, |object| key.key().len() + object.value_bytes());
+            if page.looked_at > 0 && page.bytes + size > bytes {
+                break;
+            }
+            page.objects.extend(held.map(|object| (key, object)));
+            page.bytes += size;
+            page.looked_at += 1;
+            if page.bytes >= bytes {
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// How many records of pages may wait for a writer at once. The rest of the writer's queue is left to requests.
+    pub fn room_for_pages(&self) -> usize {
+        self.shared.limits.queue.div_ceil(4)
     }
 
     /// Up to `limit` keys of a partition that have a record and come after `after`.

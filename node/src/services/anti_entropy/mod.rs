@@ -5,7 +5,7 @@
 //! For each partition, one node of each pair starts the comparison. The node ids and the partition decide which node,
 //! so that both start about equally many. If a partition is in sync, the comparison exchanges only its root hash.
 //! Objects that differ are sent within the budget for background transfers, and are delayed while many requests are in
-//! flight.
+//! flight. A partition that a rebuild has yet to copy is left to the rebuild.
 
 pub mod repair;
 
@@ -18,12 +18,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
+use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Role};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, Pairs, ReplicationClass};
 use starling_proto::hello::Class;
-use starling_proto::peer::{MAX_BRANCHES, Store};
+use starling_proto::peer::{BranchSum, MAX_BRANCHES, Store};
 use starling_proto::trace::Trace;
 use starling_storage::StoreError;
 
@@ -33,10 +34,12 @@ use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 use crate::support::admission::Admission;
-use crate::support::tree_sync::{KEYS_PER_FETCH, PartitionSync, TreeSync};
+use crate::support::tree_sync::{PartitionSync, TreeSync};
 
-/// Objects merged at once, so that they share syncs.
-const PARALLEL_MERGES: usize = 16;
+/// Differences that are repaired in one step. Anti-entropy is not urgent, so its steps are small.
+const REPAIRS_PER_STEP: usize = 128;
+/// Objects sent at once, so that they share syncs.
+const PARALLEL_SENDS: usize = 16;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What one comparison looks for, and what it has found so far.
@@ -44,6 +47,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Scope {
     /// Ignore differences in other buckets.
     pub bucket: Option<BucketName>,
+    /// An operator has asked for this comparison, so it leaves nothing to a rebuild.
+    pub is_requested: bool,
     pub compared: AtomicU64,
     pub differences: AtomicU64,
     /// Objects that still differ: too large to be sent, or unreadable on one side.
@@ -174,7 +179,11 @@ impl AntiEntropy {
     ) -> Result<(), Failure> {
         self.admission.yield_to_requests().await;
         let roots = partitions.iter().map(|(partition, least)| (Branch::root(*partition), *least)).collect();
-        for (root, least, answer) in self.sync.exchange(link, ring.epoch(), roots).await? {
+        for (BranchSum { branch: root, least, sum }, answer) in self.sync.exchange(link, ring.epoch(), roots).await? {
+            let sizes = PartitionSizes::of(sum, &answer);
+            if !scope.is_requested && self.is_left_to_rebuild(link.node, root.partition, sizes) {
+                continue;
+            }
             if answer != Answer::Same {
                 self.counters.partitions_differing.add(1);
                 self.repair_partition(link, ring, (root, least), answer, scope).await?;
@@ -187,6 +196,12 @@ impl AntiEntropy {
             }
         }
         Ok(())
+    }
+
+    fn is_left_to_rebuild(&self, peer: NodeId, partition: Partition, sizes: PartitionSizes) -> bool {
+        let peer_rebuilds = || self.cluster.view().peer(peer).is_some_and(|peer| peer.announcement.is_rebuilding);
+        (sizes.is_left_to_rebuild() && self.cluster.store.is_rebuilding(partition))
+            || (sizes.reversed().is_left_to_rebuild() && peer_rebuilds())
     }
 
     /// Follows the differences down the tree, and merges the objects on both sides.
@@ -206,7 +221,7 @@ impl AntiEntropy {
         while let Some(mut found) = differences {
             found.retain(|difference| scope.includes(&difference.key) && self.is_shared(link, ring, &difference.key));
             scope.differences.fetch_add(found.len() as u64, Ordering::Relaxed);
-            for chunk in found.chunks(KEYS_PER_FETCH) {
+            for chunk in found.chunks(REPAIRS_PER_STEP) {
                 self.admission.yield_to_requests().await;
                 self.repair_objects(link, ring, chunk, scope).await?;
             }
@@ -237,21 +252,24 @@ impl AntiEntropy {
         let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key.clone()).collect();
         while !wanted.is_empty() {
             let gc_fence = self.cluster.store.gc_rounds_over(ring.epoch(), &wanted[0]).map_err(store_failure)?;
-            let (objects, looked_at) = match self.sync.fetch(link, ring.epoch(), wanted.clone()).await {
+            let page = match self.sync.fetch(link, ring.epoch(), &wanted).await {
                 // The peer cannot send the first object. Continue with the next one.
                 Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
                     scope.skipped.fetch_add(1, Ordering::Relaxed);
-                    (Vec::new(), 1)
+                    wanted.remove(0);
+                    continue;
                 }
                 fetched => fetched?,
             };
-            wanted.drain(..looked_at);
-            let merge = |(key, object)| self.sync.merge_fetched(ring.epoch(), gc_fence, key, object);
-            stream::iter(objects).map(merge).buffer_unordered(PARALLEL_MERGES).try_for_each(note).await?;
+            wanted.drain(..page.looked_at);
+            let fetched = page.objects.len();
+            let unmerged = self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects).await?;
+            self.counters.objects_repaired.add((fetched - unmerged) as u64);
+            scope.skipped.fetch_add(unmerged as u64, Ordering::Relaxed);
         }
         let ours = found.iter().filter(|difference| difference.own.is_some());
         let send = |difference: &Difference| self.send_to_peer(link, ring.epoch(), difference.clone());
-        let sent = stream::iter(ours.map(send).collect::<Vec<_>>()).buffer_unordered(PARALLEL_MERGES);
+        let sent = stream::iter(ours.map(send).collect::<Vec<_>>()).buffer_unordered(PARALLEL_SENDS);
         sent.try_for_each(note).await
     }
 

@@ -69,7 +69,7 @@ impl Repairs {
             partitions.retain(|(of, _)| partition.is_none_or(|wanted| wanted == *of));
         }
         pairs.retain(|_, partitions| !partitions.is_empty());
-        let scope = |peer: &NodeId| (*peer, Scope { bucket: bucket.clone(), ..Scope::default() });
+        let scope = |peer: &NodeId| (*peer, Scope { bucket: bucket.clone(), is_requested: true, ..Scope::default() });
         let repair = Arc::new(Repair {
             all: pairs.values().map(|partitions| partitions.len() as u64).sum(),
             by_peer: pairs.keys().map(scope).collect(),

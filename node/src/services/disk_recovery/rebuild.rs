@@ -1,7 +1,8 @@
 //! Rebuild (R8): a node whose directory replaces a lost one compares each of its partitions with every other primary,
-//! and copies the objects that it lacks.
+//! and copies the objects that it lacks. If most of a partition is missing, the node first copies it in pages.
 //!
-//! Progress is durable, so a rebuild continues after a restart. A peer that fails is skipped for the rest of a round.
+//! The finished comparisons are durable, so a rebuild continues after a restart. A peer that fails is skipped for the rest
+//! of a round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -10,35 +11,40 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
+use starling_core::rebuild::PartitionSizes;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::Ring;
 use starling_core::token::Partition;
-use starling_core::tree::{Comparison, ReplicationClass};
+use starling_core::transition::Pull;
+use starling_core::tree::{Branch, ReplicationClass};
 use starling_proto::control::RebuildProgress;
-use starling_proto::hello::Class;
+use starling_proto::hello::Features;
 
 use crate::cluster::Cluster;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
-use crate::support::tree_sync::{KEYS_PER_FETCH, PartitionSync, SyncError, TreeSync};
+use crate::support::partition_copy::{Copies, Destination, PartitionCopy, spread};
+use crate::support::tree_sync::{SyncError, TreeSync};
 
-/// Objects merged at once, so that they share syncs.
-const PARALLEL_MERGES: usize = 64;
 /// Pause between two rounds.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Rebuild {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
+    copy: PartitionCopy,
     counters: Arc<Counters>,
     failing: Mutex<FailingPeers>,
+    /// Where an unfinished copy of pages continues. All peers have the same key order, so any peer can continue it.
+    cursors: Mutex<BTreeMap<Partition, ObjectKey>>,
 }
 
 impl Rebuild {
     pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<Rebuild> {
-        Arc::new(Rebuild { cluster, sync, counters, failing: Mutex::default() })
+        let copy = PartitionCopy::new(Arc::clone(&cluster), Arc::clone(&sync));
+        Arc::new(Rebuild { cluster, sync, copy, counters, failing: Mutex::default(), cursors: Mutex::default() })
     }
 
     /// Rebuilds partitions whenever some are incomplete.
@@ -94,15 +100,19 @@ impl Rebuild {
         peers: BTreeSet<NodeId>,
         failed: &FailedSources,
     ) -> Result<(), Failure> {
+        let mut peers = Vec::from_iter(peers);
+        spread(partition, &mut peers);
         for peer in peers {
             if failed.contains(peer) {
                 continue;
             }
-            match self.copy_from(partition, peer).await {
+            match self.copy_from(Pull { partition, source: peer }).await {
                 Ok(()) => {
                     let noted = self.cluster.store.change(move |store| store.note_compared(partition, peer)).await;
                     noted.map_err(store_failure)?;
                 }
+                // A round of tombstone GC has ended in this partition meanwhile (R11). The other partitions continue.
+                Err(SyncError::Local(Failure::Refused(Refusal::Reaped))) => break,
                 Err(SyncError::Local(failure)) => return Err(failure),
                 // The unreadable object may be the only copy that is left, so this partition stays incomplete. The
                 // other partitions continue.
@@ -120,39 +130,57 @@ impl Rebuild {
     }
 
     /// Takes all objects of a partition that a peer has and this node lacks.
-    async fn copy_from(&self, partition: Partition, peer: NodeId) -> Result<(), SyncError> {
-        let link = self.cluster.links.get(peer, Class::Bulk).ok_or(SyncError::Remote(Failure::Unreachable))?;
-        let mut comparison = PartitionSync::new(&self.sync, &link, Comparison::of(partition), ReplicationClass::ANY);
-        loop {
-            let ring = self.adopted_ring().map_err(SyncError::Local)?;
-            let Some(found) = comparison.next(ring.epoch()).await? else { return Ok(()) };
-            let theirs = found.into_iter().filter(|difference| difference.theirs.is_some());
-            // Hints that the peer holds for others are left to handoff.
-            let is_own = |key: &ObjectKey| ring.primaries(key).read().contains(&self.cluster.id());
-            let mut wanted: Vec<ObjectKey> = theirs.map(|difference| difference.key).filter(is_own).collect();
-            while !wanted.is_empty() {
-                let epoch = self.adopted_ring().map_err(SyncError::Local)?.epoch();
-                let gc_fence = self.cluster.store.rounds_over(epoch, partition);
-                let keys = wanted.iter().take(KEYS_PER_FETCH).cloned().collect();
-                let (objects, looked_at) = self.sync.fetch(&link, epoch, keys).await.map_err(SyncError::Remote)?;
-                wanted.drain(..looked_at);
-                self.counters.objects_filled.add(objects.len() as u64);
-                let merge = |(key, object)| self.sync.merge_fetched(epoch, gc_fence, key, object);
-                let merged = stream::iter(objects).map(merge).buffer_unordered(PARALLEL_MERGES);
-                // If this disk cannot merge an object, the disk has to be replaced. Until then the partition stays
-                // incomplete.
-                if !merged.try_all(std::future::ready).await.map_err(SyncError::Local)? {
-                    return Err(SyncError::Local(Failure::Refused(Refusal::Damaged)));
-                }
+    async fn copy_from(&self, pull: Pull) -> Result<(), SyncError> {
+        let cursor = lock(&self.cursors).get(&pull.partition).cloned();
+        if cursor.is_some() || self.lacks_most_of(pull).await? {
+            match self.copy.copy_pages(self, pull, cursor).await {
+                // The comparison may not need the object that has failed.
+                Err(SyncError::Local(Failure::Refused(refusal)) | SyncError::Remote(Failure::Refused(refusal)))
+                    if refusal.concerns_the_object() => {}
+                copied => copied?,
             }
+            lock(&self.cursors).remove(&pull.partition);
         }
+        self.copy.copy_differences(self, pull).await
     }
 
-    /// # Errors
-    /// The store may still accept writes of an earlier ring. A comparison would miss those writes.
-    fn adopted_ring(&self) -> Result<Arc<Ring>, Failure> {
+    /// Whether the peer can send pages, and this node lacks most of the keys that both should hold.
+    async fn lacks_most_of(&self, pull: Pull) -> Result<bool, SyncError> {
+        let (ring, link) = (self.ring().map_err(SyncError::Local)?, self.copy.link_to(pull)?);
+        // An older peer would read the whole partition, only to send empty pages.
+        if !link.features().include(Features::BULK) {
+            return Ok(false);
+        }
+        let layout = ring.read();
+        let place = |node| layout.primaries(pull.partition, layout.replicas()).take_while(|at| *at != node).count();
+        let shared = ReplicationClass::shared_by(place(self.cluster.id()), place(pull.source));
+        let roots = self.sync.exchange(&link, ring.epoch(), vec![(Branch::root(pull.partition), shared)]).await?;
+        Ok(roots.iter().any(|(own, answer)| PartitionSizes::of(own.sum, answer).lacks_most()))
+    }
+}
+
+impl Destination for Rebuild {
+    /// Fails if the store may still accept writes of an earlier ring. A comparison would miss those writes.
+    fn ring(&self) -> Result<Arc<Ring>, Failure> {
         let ring = self.cluster.serving_ring()?;
         let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;
         if adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
+    }
+
+    /// Hints that the peer holds for others are left to handoff.
+    fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool {
+        ring.read().is_primary_of(key, self.cluster.id())
+    }
+
+    async fn store(&self, Copies { epoch, gc_fence, objects, .. }: Copies) -> Result<(), Failure> {
+        self.counters.objects_filled.add(objects.len() as u64);
+        // If this disk cannot merge an object, the disk has to be replaced. Until then the partition stays incomplete.
+        let unmerged = self.sync.merge_fetched(epoch, gc_fence, objects).await?;
+        if unmerged == 0 { Ok(()) } else { Err(Failure::Refused(Refusal::Damaged)) }
+    }
+
+    async fn note_progress(&self, pull: Pull, last: ObjectKey) -> Result<(), Failure> {
+        lock(&self.cursors).insert(pull.partition, last);
+        Ok(())
     }
 }

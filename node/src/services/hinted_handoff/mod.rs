@@ -1,6 +1,6 @@
 //! Hinted handoff (Dynamo, section 4.6): delivers the copies that this node holds for primaries that were down.
 //!
-//! For each target, page by page: offer the keys with their clocks, send the objects that the target lacks, and tell
+//! For each target, page by page: offer the keys with their clocks, send the objects that the target lacks in batches, and tell
 //! this node's store what the target has made durable. The store drops a hint, and finally the copy, only if the
 //! confirmed clock covers the copy's current clock (R9, R10). Handoff can stop at any point: hints are durable, and a
 //! lost confirmation is asked for again.
@@ -17,14 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
-use starling_core::clock::Clock;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::report::{Failure, Refusal, Role};
-use starling_core::ring::Epoch;
+use starling_core::report::{Failure, Role};
+use starling_core::ring::{Epoch, Ring};
 use starling_proto::hello::Class;
 use starling_proto::peer::{Offer, PeerClient, Store};
 use starling_proto::trace::Trace;
@@ -36,10 +36,15 @@ use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 
-/// Hints in one offer.
-const PAGE: usize = 128;
-/// Objects of a page that are sent at once, so that they share syncs.
-const PARALLEL_SENDS: usize = 16;
+/// Hints in one offer. Both sides read the objects of an offer, so it grows only while pages are delivered quickly.
+const MIN_PAGE: usize = 128;
+const MAX_PAGE: usize = 1024;
+const QUICK_PAGE: Duration = Duration::from_millis(250);
+/// The most objects that are sent together. Several nodes may deliver at once, and the target's requests need room in its
+/// write queue too.
+const BATCH: usize = 256;
+/// One batch is sent while another batch is confirmed.
+const PARALLEL_BATCHES: usize = 2;
 /// Pause between two deliveries to a target. Doubled after each failure, up to the maximum.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_INTERVAL: Duration = Duration::from_secs(4);
@@ -149,88 +154,112 @@ impl HintedHandoff {
     }
 
     async fn deliver_all(&self, link: &Link) -> Result<(), Failure> {
-        let (target, mut after) = (link.node, None::<ObjectKey>);
+        let (target, mut after, mut limit) = (link.node, None::<ObjectKey>, MIN_PAGE);
         loop {
-            let from = after.clone();
-            let page = self.cluster.store.read(move |store| store.hints_for(target, from.as_ref(), PAGE)).await;
+            let (from, began) = (after.clone(), Instant::now());
+            let page = self.cluster.store.read(move |store| store.hints_for(target, from.as_ref(), limit)).await;
             let page = page.map_err(store_failure)?;
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.key.clone());
             let delivered = self.deliver_page(link, page).await;
             delivered.inspect_err(|failure| self.cluster.note_failure(target, *failure))?;
+            limit = if began.elapsed() < QUICK_PAGE { (limit * 2).min(MAX_PAGE) } else { MIN_PAGE };
         }
     }
 
     async fn deliver_page(&self, link: &Link, page: Vec<Hint>) -> Result<(), Failure> {
-        let epoch = self.cluster.ring_for_handoff()?.epoch();
+        let ring = self.cluster.ring_for_handoff()?;
         let hints = page.iter().map(|hint| (hint.key.clone(), hint.clock.clone())).collect();
-        let offer = Offer { epoch, hints };
+        let offer = Offer { epoch: ring.epoch(), hints };
         let call = |client: Arc<PeerClient>, context| async move { client.offer(context, offer.into()).await };
         let reply = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
-        let deliver = |(hint, wanted)| self.deliver_hint(link, epoch, hint, wanted);
-        stream::iter(page.into_iter().zip(reply.wanted))
-            .map(deliver)
-            .buffer_unordered(PARALLEL_SENDS)
-            .try_collect()
-            .await
+        let (mut present, mut wanted, now) = (Vec::new(), Vec::new(), Instant::now());
+        for (hint, is_wanted) in page.into_iter().zip(reply.wanted) {
+            if !is_wanted {
+                present.push(hint);
+            } else if !lock(&self.skipped).is_recent(link.node, &hint.key, now) && !fault::is_on(Fault::NeverDeliver) {
+                wanted.push(hint.key);
+            }
+        }
+        self.confirm(ring.epoch(), link.node, present).await?;
+        let batches = wanted.chunks(BATCH.min(self.cluster.store.room_for_pages()));
+        let deliveries: Vec<_> = batches.map(|keys| self.deliver_batch(link, &ring, keys)).collect();
+        stream::iter(deliveries).buffer_unordered(PARALLEL_BATCHES).try_collect().await
     }
 
-    /// Sends the object if the target wants it, and drops the hint when the target has it.
-    async fn deliver_hint(&self, link: &Link, epoch: Epoch, hint: Hint, wanted: bool) -> Result<(), Failure> {
-        if wanted && lock(&self.skipped).is_recent(link.node, &hint.key, Instant::now()) {
-            return Ok(());
-        }
-        let confirmed = match wanted {
-            false => Ok(Some(hint.clock)),
-            true => self.send(link, epoch, &hint.key).await,
-        };
-        match confirmed {
-            Ok(None) => Ok(()),
-            Ok(Some(clock)) => {
-                self.cluster.store.confirm(epoch, hint.key, link.node, clock).await.map_err(store_failure)?;
-                if let Some(delivery) = lock(&self.deliveries).get_mut(&link.node) {
-                    delivery.confirmed = delivery.confirmed.saturating_add(1);
+    /// Sends the current copies of the keys, and drops the hints of those that the target has made durable.
+    async fn deliver_batch(&self, link: &Link, ring: &Ring, mut keys: &[ObjectKey]) -> Result<(), Failure> {
+        let epoch = ring.epoch();
+        while let Some(first) = keys.first() {
+            // The fences have to be older than the read (R11).
+            let fences = self.cluster.store.fences();
+            let (page, _share) = match self.cluster.store.read_page_to_send(keys).await {
+                Ok(read) => read,
+                Err(error) => {
+                    self.skip_or_fail(link.node, first.clone(), store_failure(error))?;
+                    keys = &keys[1..];
+                    continue;
                 }
-                Ok(())
-            }
-            Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => {
-                self.counters.hints_not_taken.add(1);
-                tracing::debug!(target = %link.node, %refusal, key = ?hint.key, "the target refused a hinted object");
-                lock(&self.skipped).note(link.node, hint.key, Instant::now());
-                Ok(())
-            }
-            Err(failure) => Err(failure),
+            };
+            keys = &keys[page.looked_at..];
+            self.cluster.store.pace.wait_for(page.bytes).await;
+            let request = |(key, object)| {
+                let gc_fence = fences.over(epoch, ring.read().partition_of(&key));
+                Store { epoch, key, object, role: Role::Primary, gc_fence }
+            };
+            self.send(link, epoch, page.objects.into_iter().map(request).collect()).await?;
         }
+        Ok(())
     }
 
-    /// Sends the current copy, and returns its clock when the target has made it durable. None if there is no copy any
-    /// more.
-    async fn send(&self, link: &Link, epoch: Epoch, key: &ObjectKey) -> Result<Option<Clock>, Failure> {
-        if fault::is_on(Fault::NeverDeliver) {
-            return Ok(None);
+    async fn send(&self, link: &Link, epoch: Epoch, requests: Vec<Store>) -> Result<(), Failure> {
+        let describe = |Store { key, object, .. }: &Store| {
+            (Hint { key: key.clone(), clock: object.clock().clone() }, object.value_bytes())
+        };
+        let sent: Vec<(Hint, usize)> = requests.iter().map(describe).collect();
+        let results = link.store_many(requests, Trace::random(), CALL_TIMEOUT).await;
+        let (mut stored, mut outcome) = (Vec::new(), Ok(()));
+        for ((hint, bytes), result) in sent.into_iter().zip(results) {
+            match result {
+                Ok(()) => stored.push(hint),
+                Err(Failure::NoAnswer) if bytes >= LARGE => {
+                    // Skip this object next time, so that the objects after it get through.
+                    lock(&self.skipped).note(link.node, hint.key, Instant::now());
+                    outcome = result;
+                }
+                Err(failure) => outcome = outcome.and(self.skip_or_fail(link.node, hint.key, failure)),
+            }
         }
-        let gc_fence = self.cluster.store.gc_rounds_over(epoch, key).map_err(store_failure)?;
-        let held = self.cluster.store.read_to_send(key).await.map_err(store_failure)?;
-        let Some((object, _share)) = held else { return Ok(None) };
-        if !link.can_carry(key, &object) {
-            return Err(Failure::Refused(Refusal::TooLarge));
+        self.counters.hints_delivered.add(stored.len() as u64);
+        self.confirm(epoch, link.node, stored).await.and(outcome)
+    }
+
+    /// Skips an object for a while, if the failure concerns only this object. Returns any other failure.
+    fn skip_or_fail(&self, target: NodeId, key: ObjectKey, failure: Failure) -> Result<(), Failure> {
+        if !matches!(failure, Failure::Refused(refusal) if refusal.concerns_the_object()) {
+            return Err(failure);
         }
-        let (clock, bytes) = (object.clock().clone(), object.value_bytes());
-        self.cluster.store.pace.wait_for(bytes).await;
-        let store = Store { epoch, key: key.clone(), object, role: Role::Primary, gc_fence };
-        let stored = link.store(store, Trace::random(), CALL_TIMEOUT).await;
-        if stored == Err(Failure::NoAnswer) && bytes >= LARGE {
-            // Skip this object next time, so that the objects after it get through.
-            lock(&self.skipped).note(link.node, key.clone(), Instant::now());
+        self.counters.hints_not_taken.add(1);
+        tracing::debug!(%target, %failure, ?key, "a hinted object cannot be delivered");
+        lock(&self.skipped).note(target, key, Instant::now());
+        Ok(())
+    }
+
+    /// Tells the store that the target has these keys on disk, each up to the given clock.
+    async fn confirm(&self, epoch: Epoch, target: NodeId, hints: Vec<Hint>) -> Result<(), Failure> {
+        let store = &self.cluster.store;
+        let confirm = |Hint { key, clock }| store.confirm(epoch, key, target, clock);
+        let results = store.in_batches(hints, |batch| join_all(batch.into_iter().map(confirm))).await;
+        if let Some(delivery) = lock(&self.deliveries).get_mut(&target) {
+            let confirmed = results.iter().filter(|result| result.is_ok()).count();
+            delivery.confirmed = delivery.confirmed.saturating_add(confirmed as u32);
         }
-        stored?;
-        self.counters.hints_delivered.add(1);
-        Ok(Some(clock))
+        results.into_iter().find_map(Result::err).map_or(Ok(()), |error| Err(store_failure(error)))
     }
 
     /// The deliberate fault [`Fault::DropCopyForDeparted`]: treats a silent target as if it had left the cluster.
     async fn drop_hints_unconfirmed(&self, target: NodeId) -> Result<(), Failure> {
-        let page = self.cluster.store.read(move |store| store.hints_for(target, None, PAGE)).await;
+        let page = self.cluster.store.read(move |store| store.hints_for(target, None, MIN_PAGE)).await;
         for hint in page.map_err(store_failure)? {
             let epoch = self.cluster.ring_for_handoff()?.epoch();
             self.cluster.store.confirm(epoch, hint.key, target, hint.clock).await.map_err(store_failure)?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::future::join_all;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::report::Failure;
 use starling_core::ring::{Phase, Ring};
@@ -22,8 +22,6 @@ use crate::services::hinted_handoff::HintedHandoff;
 
 /// Keys that are read at once.
 const PAGE: usize = 256;
-/// Changes made at once, so that they share syncs.
-const PARALLEL_CHANGES: usize = 64;
 /// Pause before a failed run is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -128,13 +126,12 @@ impl HintedHandoff {
     }
 
     async fn retarget_keys(&self, ring: &Ring, keys: Vec<ObjectKey>) -> Result<(), Failure> {
-        let retarget = |key| async {
-            match self.cluster.store.retarget_hints(ring.epoch(), key).await.map_err(store_failure) {
-                // One unreadable object must not stop the others.
-                Err(Failure::Refused(refusal)) if refusal.concerns_the_object() => Ok(()),
-                retargeted => retargeted.map(drop),
-            }
-        };
-        stream::iter(keys).map(retarget).buffer_unordered(PARALLEL_CHANGES).try_collect().await
+        let store = &self.cluster.store;
+        let retarget = |key| store.retarget_hints(ring.epoch(), key);
+        let results = store.in_batches(keys, |batch| join_all(batch.into_iter().map(retarget))).await;
+        let mut failures = results.into_iter().filter_map(Result::err).map(store_failure);
+        // One unreadable object must not stop the others.
+        let stops = |failure: &Failure| !matches!(failure, Failure::Refused(refusal) if refusal.concerns_the_object());
+        failures.find(stops).map_or(Ok(()), Err)
     }
 }

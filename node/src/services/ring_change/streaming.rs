@@ -1,8 +1,9 @@
 //! Streaming: copies the partitions that this node is about to become a primary of (R16).
 //!
 //! Each partition is copied from each of its old primaries. The first source is read page by page, in key order. From
-//! the other sources, only objects that differ in the hash trees are fetched, so that little is sent twice. A page is
-//! durable before the progress is recorded, so an interrupted copy continues where it stopped.
+//! the other sources, only objects that differ in the hash trees are fetched, so that little is sent twice
+//! ([`crate::support::partition_copy`]). Pages are durable before the progress is recorded, so an interrupted copy
+//! continues close to where it stopped.
 //!
 //! A source counts only if it had adopted this ring change, in any of its epochs, when it read the data. Until then,
 //! the source may still accept writes that go only to the old layout.
@@ -12,38 +13,27 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use starling_core::codec;
 use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
 use starling_core::report::{Failure, Refusal};
-use starling_core::ring::{Epoch, Phase};
+use starling_core::ring::{Phase, Ring};
 use starling_core::token::Partition;
 use starling_core::transition::Pull;
-use starling_core::tree::{Comparison, ReplicationClass};
-use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::control::{CopyProgress, Transfers};
-use starling_proto::hello::Class;
-use starling_proto::peer::{PeerClient, PeerError, PullPage, PulledPage};
-use starling_proto::trace::Trace;
-use starling_storage::{Page, Pulled, Store};
-use xxhash_rust::xxh3::xxh3_64;
+use starling_proto::peer::{PeerError, PullPage, PulledPage};
+use starling_storage::{Pulled, Store};
 
 use crate::cluster::Cluster;
 use crate::cluster::capacity::Capacity;
-use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
 use crate::support::failing_peers::{FailedSources, FailingPeers};
-use crate::support::tree_sync::{
-    CALL_TIMEOUT, KEYS_PER_FETCH, PAGE_BYTES, PartitionSync, SyncError, TreeSync, unreadable,
-};
+use crate::support::partition_copy::{Copies, Destination, PartitionCopy, spread};
+use crate::support::tree_sync::{SyncError, TreeSync, encode_page, unreadable};
 
-/// Objects of a page that are stored at once, so that they share syncs.
-const PARALLEL_STORES: usize = 64;
 /// Pause before a failed round is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -76,13 +66,15 @@ impl ChangeProgress {
 pub struct Streaming {
     cluster: Arc<Cluster>,
     sync: Arc<TreeSync>,
+    copy: PartitionCopy,
     counters: Arc<Counters>,
     progress: Mutex<Option<ChangeProgress>>,
 }
 
 impl Streaming {
     pub fn new(cluster: Arc<Cluster>, sync: Arc<TreeSync>, counters: Arc<Counters>) -> Arc<Streaming> {
-        Arc::new(Streaming { cluster, sync, counters, progress: Mutex::default() })
+        let copy = PartitionCopy::new(Arc::clone(&cluster), Arc::clone(&sync));
+        Arc::new(Streaming { cluster, sync, copy, counters, progress: Mutex::default() })
     }
 
     /// Copies new partitions whenever a ring change needs it.
@@ -133,7 +125,7 @@ impl Streaming {
         // A node that has left must stay up until the log says that it holds nothing.
         let is_needed = ring.as_ref().is_some_and(|ring| ring.handing_off().contains_key(&self.cluster.id()));
         let held = held.max(u64::from(is_needed));
-        let most_bytes_a_second = self.cluster.config.handoff_rate;
+        let most_bytes_a_second = self.cluster.store.pace.capacity();
         Transfers { epoch: ring.map(|ring| ring.epoch()), copying, held, most_bytes_a_second }
     }
 
@@ -180,16 +172,20 @@ impl Streaming {
         failed: &FailedSources,
     ) -> Result<(), Failure> {
         let Remaining { pulls, mut has_one } = remaining;
+        let to = NextLayout { streaming: self, version };
         for (pull, after) in pulls {
             if failed.contains(pull.source) {
                 continue;
             }
             let copied = match after {
-                None if has_one => self.copy_differences(version, pull).await,
-                after => self.copy_pages(version, pull, after).await,
+                None if has_one => self.copy.copy_differences(&to, pull).await,
+                after => self.copy.copy_pages(&to, pull, after).await,
             };
             match copied {
-                Ok(()) => has_one = true,
+                Ok(()) => {
+                    self.record_pull(version, pull, Pulled::All).await?;
+                    has_one = true;
+                }
                 Err(SyncError::Local(failure)) => return Err(failure),
                 Err(SyncError::Remote(failure)) => {
                     self.cluster.note_failure(pull.source, failure);
@@ -199,64 +195,6 @@ impl Streaming {
             }
         }
         Ok(())
-    }
-
-    async fn copy_pages(
-        &self,
-        version: LayoutVersion,
-        pull: Pull,
-        mut after: Option<ObjectKey>,
-    ) -> Result<(), SyncError> {
-        loop {
-            let epoch = self.epoch_of_change(version).map_err(SyncError::Local)?;
-            let page = self.fetch_page(epoch, &pull, after).await.map_err(SyncError::Remote)?;
-            self.store_copies(epoch, page.objects).await.map_err(SyncError::Local)?;
-            let pulled = page.next.clone().map_or(Pulled::All, Pulled::UpTo);
-            self.record_pull(version, pull, pulled).await.map_err(SyncError::Local)?;
-            match page.next {
-                None => return Ok(()),
-                next => after = next,
-            }
-        }
-    }
-
-    /// Copies from a further source of a partition: most of its objects are already here.
-    async fn copy_differences(&self, version: LayoutVersion, pull: Pull) -> Result<(), SyncError> {
-        let link = self.cluster.links.get(pull.source, Class::Bulk).ok_or(SyncError::Remote(Failure::Unreachable))?;
-        let mut partition =
-            PartitionSync::new(&self.sync, &link, Comparison::of(pull.partition), ReplicationClass::ANY);
-        loop {
-            let epoch = self.epoch_of_change(version).map_err(SyncError::Local)?;
-            let Some(found) = partition.next(epoch).await? else { break };
-            let ring = self.cluster.serving_ring().map_err(|not| SyncError::Local(not.into()))?;
-            let theirs = found.into_iter().filter(|difference| difference.theirs.is_some());
-            let theirs = theirs.map(|difference| difference.key).filter(|key| ring.is_pulled(key, self.cluster.id()));
-            let mut wanted: Vec<ObjectKey> = theirs.collect();
-            while !wanted.is_empty() {
-                let epoch = self.epoch_of_change(version).map_err(SyncError::Local)?;
-                let keys = wanted.iter().take(KEYS_PER_FETCH).cloned().collect();
-                let (objects, looked_at) = self.sync.fetch(&link, epoch, keys).await.map_err(SyncError::Remote)?;
-                wanted.drain(..looked_at);
-                let bytes: usize = objects.iter().map(|(key, object)| key.key().len() + object.value_bytes()).sum();
-                self.count_copied(objects.len(), bytes);
-                self.store_copies(epoch, objects).await.map_err(SyncError::Local)?;
-            }
-        }
-        self.record_pull(version, pull, Pulled::All).await.map_err(SyncError::Local)
-    }
-
-    /// # Errors
-    /// The ring change has ended, or the store may still accept writes of an earlier epoch. A comparison would miss
-    /// those writes.
-    fn epoch_of_change(&self, version: LayoutVersion) -> Result<Epoch, Failure> {
-        let ring = self.cluster.serving_ring()?;
-        let is_under_way = ring.phase() == Phase::Dual && ring.newest().version() == version;
-        let adopted = self.cluster.store.progress().map_err(store_failure)?.adopted;
-        if is_under_way && adopted >= ring.epoch() {
-            Ok(ring.epoch())
-        } else {
-            Err(Failure::Refused(Refusal::OtherLayout))
-        }
     }
 
     /// Records the progress of a pull. The copied objects have to be durable first.
@@ -280,35 +218,7 @@ impl Streaming {
         });
     }
 
-    /// # Errors
-    /// Failures of the source; also if the page does not match its checksum.
-    async fn fetch_page(&self, epoch: Epoch, pull: &Pull, after: Option<ObjectKey>) -> Result<Page, Failure> {
-        let link = self.cluster.links.get(pull.source, Class::Bulk).ok_or(Failure::Unreachable)?;
-        let request = PullPage { epoch, partition: pull.partition, after, bytes: PAGE_BYTES };
-        let call = |client: Arc<PeerClient>, context| async move { client.pull(context, request.into()).await };
-        let pulled = link.call(Trace::random(), CALL_TIMEOUT, call).await?.map_err(peer_failure)?;
-        self.cluster.store.pace.wait_for(pulled.objects.len()).await;
-        let damaged = Failure::Refused(Refusal::Damaged);
-        if xxh3_64(&pulled.objects) != pulled.checksum {
-            tracing::error!("a page of a partition does not match its checksum");
-            return Err(damaged);
-        }
-        let objects = codec::decode(&pulled.objects, MAX_LARGE_BYTES, "a page of a copy").map_err(|_| damaged)?;
-        let page = Page { objects, next: pulled.next };
-        self.count_copied(page.objects.len(), pulled.objects.len());
-        Ok(page)
-    }
-
-    async fn store_copies(&self, epoch: Epoch, objects: Vec<(ObjectKey, Object)>) -> Result<(), Failure> {
-        if fault::is_on(Fault::LosePage) && objects.first().is_some_and(|(key, _)| key.key().len() % 2 == 0) {
-            return Ok(());
-        }
-        let copy = |(key, object)| self.cluster.store.copy(epoch, key, object);
-        let stored = stream::iter(objects).map(copy).buffer_unordered(PARALLEL_STORES);
-        stored.try_collect::<()>().await.map_err(store_failure)
-    }
-
-    /// A page of the objects that another node copies from this one.
+    /// A page of the objects that another node copies from this one, for the next layout or for its rebuild.
     ///
     /// # Errors
     /// [`PeerError`]. It is also an error if this node may still accept writes that go only to the old layout, because
@@ -320,23 +230,62 @@ impl Streaming {
         capacity: Capacity,
     ) -> Result<PulledPage, PeerError> {
         let PullPage { epoch, partition, after, bytes } = request;
-        let bytes = bytes.min(PAGE_BYTES);
-        self.cluster.store.pace.yield_to_requests(bytes).await;
+        let bytes = self.cluster.store.pace.page_bytes_for_peer(bytes);
         self.sync.check_adopted(epoch)?;
         let ring = self.cluster.serving_ring()?;
-        let read = move |store: &Store| store.page(partition, after.as_ref(), bytes, |key| ring.is_pulled(key, to));
+        let read = move |store: &Store| {
+            let is_gained = ring.pulls_of(to).iter().any(|pull| pull.partition == partition);
+            let is_wanted =
+                |key: &ObjectKey| if is_gained { ring.is_pulled(key, to) } else { ring.read().is_primary_of(key, to) };
+            let page = store.page(partition, after.as_ref(), bytes, is_wanted)?;
+            let (objects, checksum) = encode_page(&page.objects, capacity)?;
+            Ok(PulledPage { objects, checksum, next: page.next })
+        };
         let page = self.cluster.store.read_in(epoch, read).await.map_err(unreadable)?;
-        let objects = codec::encode(&page.objects);
-        if objects.len() > capacity.payload || !page.objects.iter().all(|(key, object)| capacity.takes(key, object)) {
-            return Err(PeerError::Refused(Refusal::TooLarge));
-        }
-        Ok(PulledPage { checksum: xxh3_64(&objects), objects: objects.into(), next: page.next })
+        self.cluster.store.pace.yield_to_requests(page.objects.len()).await;
+        Ok(page)
     }
 
     fn update_progress(&self, change: impl FnOnce(&mut ChangeProgress)) {
         if let Some(progress) = lock(&self.progress).as_mut() {
             change(progress);
         }
+    }
+}
+
+/// Takes the copies for the layout `version`.
+struct NextLayout<'a> {
+    streaming: &'a Streaming,
+    version: LayoutVersion,
+}
+
+impl Destination for NextLayout<'_> {
+    /// Fails if the ring change has ended, or if the store may still accept writes of an earlier epoch. A comparison
+    /// would miss those writes.
+    fn ring(&self) -> Result<Arc<Ring>, Failure> {
+        let cluster = &self.streaming.cluster;
+        let ring = cluster.serving_ring()?;
+        let is_under_way = ring.phase() == Phase::Dual && ring.newest().version() == self.version;
+        let adopted = cluster.store.progress().map_err(store_failure)?.adopted;
+        if is_under_way && adopted >= ring.epoch() { Ok(ring) } else { Err(Failure::Refused(Refusal::OtherLayout)) }
+    }
+
+    fn wants(&self, ring: &Ring, key: &ObjectKey) -> bool {
+        ring.is_pulled(key, self.streaming.cluster.id())
+    }
+
+    async fn store(&self, Copies { epoch, objects, bytes, .. }: Copies) -> Result<(), Failure> {
+        self.streaming.count_copied(objects.len(), bytes);
+        if fault::is_on(Fault::LosePage) && objects.first().is_some_and(|(key, _)| key.key().len() % 2 == 0) {
+            return Ok(());
+        }
+        let store = &self.streaming.cluster.store;
+        let results = store.in_batches(objects, |batch| store.copy_many(epoch, batch)).await;
+        results.into_iter().collect::<Result<(), _>>().map_err(store_failure)
+    }
+
+    async fn note_progress(&self, pull: Pull, last: ObjectKey) -> Result<(), Failure> {
+        self.streaming.record_pull(self.version, pull, Pulled::UpTo(last)).await
     }
 }
 
@@ -352,5 +301,10 @@ fn remaining(wanted: &BTreeSet<Pull>, begun: &BTreeMap<Pull, Pulled>) -> BTreeMa
         }
     }
     all.retain(|_, remaining| !remaining.pulls.is_empty());
+    for (partition, Remaining { pulls, .. }) in &mut all {
+        spread(*partition, pulls);
+        // An interrupted copy continues first. The other sources then only need a comparison.
+        pulls.sort_by_key(|(_, after)| after.is_none());
+    }
     all
 }
