@@ -12,6 +12,8 @@ use crate::{keys, record};
 
 /// A page ends after this many records, even if none of them is wanted.
 const PAGE_RECORDS: usize = 4096;
+/// The records that are read first, while their size is unknown.
+const FIRST_RECORDS: usize = 4;
 
 /// Part of the records of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -46,19 +48,26 @@ impl Store {
     ) -> Result<Page, StoreError> {
         self.check_health()?;
         let (mut objects, mut bytes_left) = (Vec::new(), bytes);
-        let entries = keys::records_of(partition, after).entries(&*self.shared.engine, Space::Objects);
-        for (count, entry) in (1..).zip(entries) {
-            let (at, value) = entry?;
-            let key = keys::object_of(&at).ok_or_else(misplaced)?;
-            if is_wanted(&key) {
-                objects.push((key.clone(), record::read(&value)?.object));
-                bytes_left = bytes_left.saturating_sub(value.len());
-            }
-            if bytes_left == 0 || count == PAGE_RECORDS {
-                return Ok(Page { objects, next: Some(key) });
+        let (mut range, mut count, mut read_bytes) = (keys::records_of(partition, after), 0, 0);
+        loop {
+            // Each call of the engine costs a seek in every level. So ask for as many records as will probably fit.
+            let fitting = usize::checked_div(read_bytes, count).and_then(|size| bytes_left.checked_div(size));
+            let limit = fitting.map_or(FIRST_RECORDS, |fitting| fitting + 1).min(PAGE_RECORDS - count);
+            let entries = range.first(&*self.shared.engine, Space::Objects, limit)?;
+            let Some((last, _)) = entries.last() else { return Ok(Page { objects, next: None }) };
+            range = range.after(Some(last));
+            for (at, value) in entries {
+                let key = keys::object_of(&at).ok_or_else(misplaced)?;
+                (count, read_bytes) = (count + 1, read_bytes + value.len());
+                if is_wanted(&key) {
+                    objects.push((key.clone(), record::read(&value)?.object));
+                    bytes_left = bytes_left.saturating_sub(value.len());
+                }
+                if bytes_left == 0 || count == PAGE_RECORDS {
+                    return Ok(Page { objects, next: Some(key) });
+                }
             }
         }
-        Ok(Page { objects, next: None })
     }
 
     /// Reads the objects of the first keys, up to about `bytes` in total. An object above that size comes alone.
