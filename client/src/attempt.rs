@@ -13,7 +13,7 @@ use crate::error::{Attempt, ClientError, Error};
 pub(crate) const PENALTY: Duration = Duration::from_secs(2);
 
 /// Why an attempt failed. The variants differ in what the retries may do.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum AttemptError {
     /// Try another node. This node could not be reached, so the attempt put no load on it.
     Unreachable(String),
@@ -39,6 +39,14 @@ pub(crate) enum AttemptError {
     LoginEnded(ClientError),
     /// Do not try again: every node would refuse this request.
     Final(Error),
+}
+
+impl AttemptError {
+    /// Whether the attempt put load on a node, so that its retry is charged to the retry budget. A retry after an ended
+    /// login is free: the login ends for all requests on the connection at once, and none of them has reached a replica.
+    pub fn is_costly(&self) -> bool {
+        !matches!(self, AttemptError::Unreachable(_) | AttemptError::Insecure(_) | AttemptError::LoginEnded(_))
+    }
 }
 
 /// Classifies the error that a node returned. The second value says how long to avoid the node: `None` if it is healthy and

@@ -51,7 +51,7 @@ impl Bucket {
         Put::new(self.clone(), key.into(), value.into())
     }
 
-    /// Reads many keys. The results have the order of the keys.
+    /// Reads many keys, with few calls to each node. The results have the order of the keys.
     ///
     /// ```no_run
     /// # async fn example(carts: starling_client::Bucket) -> Result<(), starling_client::ClientError> {
@@ -66,8 +66,8 @@ impl Bucket {
         gets.into()
     }
 
-    /// Writes many values. Each is a [`Bucket::put`] of its own, so some can succeed while others fail. Several values
-    /// for one key are written in their order.
+    /// Writes many values, with few calls to each node. Each is a [`Bucket::put`] of its own, so some can succeed while
+    /// others fail. Several values for one key are written in their order.
     ///
     /// ```no_run
     /// # async fn example(carts: starling_client::Bucket) -> Result<(), starling_client::ClientError> {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(crate) struct OpenConnection {
     service: DataClient,
     /// Calls above the node's limit wait here, because the node would reject them.
     pub in_flight: Semaphore,
+    /// Set once the node has not understood a bulk call. An upgrade of the node ends the connection.
+    pub lacks_bulk: AtomicBool,
     liveness: Arc<Liveness>,
     /// Carries the calls. Ends with the connection.
     task: AbortHandle,
@@ -255,7 +258,7 @@ where
     let (service, calls) = spawn_client(Watched::new(stream, &liveness), protocol);
     let task = tokio::spawn(carry(service.clone(), Arc::clone(&liveness), calls.boxed())).abort_handle();
     let in_flight = Semaphore::new(calls_at_once(Class::Data));
-    Arc::new(OpenConnection { service, in_flight, liveness, task })
+    Arc::new(OpenConnection { service, in_flight, lacks_bulk: AtomicBool::new(false), liveness, task })
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

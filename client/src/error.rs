@@ -21,7 +21,7 @@ use starling_core::report::ReplicaReport;
 /// }
 /// # }
 /// ```
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 #[error("{details}")]
 pub struct Error {
     kind: ErrorKind,
@@ -119,7 +119,7 @@ pub struct Attempt {
 /// After [`WriteQuorumNotMet`](Self::WriteQuorumNotMet), [`DeadlinePassed`](Self::DeadlinePassed) and
 /// [`OutcomeUnknown`](Self::OutcomeUnknown) a write may have happened. To repeat it safely, keep its
 /// [id](crate::Put::request_id) and pass it to [`Put::request`](crate::Put::request).
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
     /// The request is not valid, or it was [denied](ClientError::is_denied). Repeating it fails again. Nothing was done.
     #[error("{0}")]

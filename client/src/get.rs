@@ -8,19 +8,20 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::clock::Clock;
 use starling_core::metadata::Metadata;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::ReplicaReport;
 use starling_core::wall::WallTime;
 use starling_proto::data::{GetReply, GetRequest, LiveSibling, SiblingView};
 
 use crate::bucket::Bucket;
-use crate::client::object_key;
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::error::{ClientError, Error};
+use crate::error::{ClientError, Error, invalid};
 use crate::many::KeyedRequest;
 use crate::retry::Access;
+use crate::router::bulk::Batcher;
 use crate::router::{Reply, Target};
 
 /// The result of a read.
@@ -107,12 +108,13 @@ pub struct Get {
     pr: Level,
     wait_for_repair: bool,
     timeout: Duration,
+    batcher: Option<Batcher>,
 }
 
 impl Get {
     pub(crate) fn new(bucket: Bucket, key: Bytes) -> Get {
         let timeout = bucket.client.timeout;
-        Get { bucket, key, r: Level::Default, pr: Level::Default, wait_for_repair: false, timeout }
+        Get { bucket, key, r: Level::Default, pr: Level::Default, wait_for_repair: false, timeout, batcher: None }
     }
 
     /// How many replicas have to answer.
@@ -143,11 +145,17 @@ impl Get {
     ///
     /// # Errors
     /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
-    pub async fn send(self) -> Result<Fetched, Error> {
-        let key = object_key(&self.bucket.name, self.key)?;
-        let client = &self.bucket.client;
-        let context = client.request(Target::Key(key.clone()), Access::Read, self.timeout);
-        let get = GetRequest { r: self.r, pr: self.pr, wait_for_repair: self.wait_for_repair, ..GetRequest::new(key) };
+    pub async fn send(mut self) -> Result<Fetched, Error> {
+        match self.batcher.take() {
+            Some(batcher) => self.send_through(batcher).await,
+            None => self.send_alone().await,
+        }
+    }
+
+    async fn send_alone(self) -> Result<Fetched, Error> {
+        let timeout = self.timeout;
+        let (client, get) = self.into_request()?;
+        let context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
         let call = move |node: Connection, context| {
             let get = get.clone();
             async move { node.get(context, get).await }
@@ -155,11 +163,29 @@ impl Get {
         let Reply { answer, via, .. } = client.router.call(&context, call).await?;
         Ok(Fetched::new(answer, via))
     }
+
+    async fn send_through(self, batcher: Batcher) -> Result<Fetched, Error> {
+        let timeout = self.timeout;
+        let (client, get) = self.into_request()?;
+        let Reply { answer, via, .. } = batcher.get(client, get, timeout).await?;
+        Ok(Fetched::new(answer, via))
+    }
+
+    fn into_request(self) -> Result<(Client, GetRequest), ClientError> {
+        let Get { bucket, key, r, pr, wait_for_repair, .. } = self;
+        let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
+        Ok((bucket.client, GetRequest { r, pr, wait_for_repair, ..GetRequest::new(key) }))
+    }
 }
 
 impl KeyedRequest for Get {
     fn place(&self) -> (BucketName, Bytes) {
         (self.bucket.name.clone(), self.key.clone())
+    }
+
+    fn batch(&mut self, batcher: &Batcher) -> Option<usize> {
+        self.batcher = Some(batcher.clone());
+        Some(self.key.len())
     }
 }
 
@@ -167,7 +193,11 @@ impl IntoFuture for Get {
     type Output = Result<Fetched, ClientError>;
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
-    fn into_future(self) -> Self::IntoFuture {
-        self.send().map_err(Error::into_details).boxed()
+    fn into_future(mut self) -> Self::IntoFuture {
+        // Boxed separately, because the future of a batched request is much smaller.
+        match self.batcher.take() {
+            Some(batcher) => self.send_through(batcher).map_err(Error::into_details).boxed(),
+            None => self.send_alone().map_err(Error::into_details).boxed(),
+        }
     }
 }

@@ -78,7 +78,7 @@
 //! # The code
 //!
 //! Where to read next: [`Client`], then `router.rs` for how a node is chosen, and `retry.rs` for when
-//! another one is tried.
+//! another one is tried. `many.rs` and `router/bulk/` send many requests in one call.
 //!
 //! Not in this crate: a cache, and merging siblings, which only the application can do.
 
@@ -114,8 +114,9 @@ pub use control::ControlClient;
 pub use error::{Attempt, ClientError, Error, ErrorKind};
 pub use get::{Fetched, Get};
 pub use keys::Keys;
-pub use many::{DEFAULT_CONCURRENCY, KeyedRequest, Many};
+pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
+pub use router::bulk::Batcher;
 /// Only the types named under [Stability](crate#stability) are stable. The rest of `core` can change in any release.
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;

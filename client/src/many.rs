@@ -1,26 +1,34 @@
 //! Sends many requests concurrently.
 //!
-//! Each request has its own quorum, deadline and result; together they are not atomic. Concurrent requests are much
-//! cheaper than sequential ones, because they share connections, and a node syncs all writes that arrive together at
-//! once.
+//! Each request has its own quorum, deadline and result; together they are not atomic. This module keeps the requests of
+//! one key in order, limits the requests in flight, and returns the results in order. `router/bulk/` combines gets, puts
+//! and deletes into bulk calls.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::future::IntoFuture;
+use std::hash::BuildHasher as _;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::channel::oneshot::{self, Canceled};
-use futures::future::{BoxFuture, FutureExt as _};
-use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use futures::future::{self, BoxFuture, FutureExt as _, Join, Ready};
+use futures::stream::{self, BoxStream, Fuse, FuturesUnordered, Stream, StreamExt as _};
 use starling_core::name::BucketName;
+use starling_proto::bulk::MAX_BULK_KEYS;
 
-/// Default number of concurrent requests.
+use crate::router::bulk::{Batcher, Dispatcher};
+
+/// Default number of concurrent requests that do not share bulk calls.
 pub const DEFAULT_CONCURRENCY: usize = 32;
+/// Default number of concurrent gets, puts and deletes: two full bulk calls for each of three nodes.
+pub const DEFAULT_BULK_CONCURRENCY: usize = 6 * MAX_BULK_KEYS;
+/// While the requests in flight have this many bytes, the next request waits.
+pub(crate) const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 
 /// Many requests. Set their options, and send them with `.await`. The results have the order of the requests.
 #[must_use = "requests are sent when they are awaited"]
 pub struct Many<'a, R> {
     requests: BoxStream<'a, R>,
-    at_once: usize,
+    at_once: Option<usize>,
 }
 
 impl<'a, R: Send + 'a> From<Vec<R>> for Many<'a, R> {
@@ -33,7 +41,7 @@ impl<'a, R: Send + 'a> Many<'a, R> {
     /// Takes requests from a stream, which need not fit into memory. A request is taken from the stream only when it
     /// can be sent.
     pub fn of(requests: impl Stream<Item = R> + Send + 'a) -> Many<'a, R> {
-        Many { requests: requests.boxed(), at_once: DEFAULT_CONCURRENCY }
+        Many { requests: requests.boxed(), at_once: None }
     }
 
     /// Sets options of each request.
@@ -41,10 +49,13 @@ impl<'a, R: Send + 'a> Many<'a, R> {
         Many { requests: self.requests.map(set_options).boxed(), ..self }
     }
 
-    /// Sets the number of concurrent requests, which is at least 1. If it is too high for the cluster, nodes refuse
-    /// some requests as overloaded, and the client retries these a little later.
+    /// Sets the most requests in flight, which is at least 1. The default is [`DEFAULT_BULK_CONCURRENCY`] for requests
+    /// that share bulk calls, and [`DEFAULT_CONCURRENCY`] for others.
+    ///
+    /// With bulk calls, the client approaches this number while the nodes answer promptly. It sends fewer requests if
+    /// nodes are slow or overloaded, or if the values in flight exceed 32 MiB.
     pub fn at_once(self, at_once: usize) -> Many<'a, R> {
-        Many { at_once: at_once.max(1), ..self }
+        Many { at_once: Some(at_once.max(1)), ..self }
     }
 }
 
@@ -57,38 +68,8 @@ where
     /// Sends the requests, and returns their results as a stream, in the order of the requests. Requests for one key
     /// are sent one after another. New requests are sent only while the stream is polled.
     pub fn outcomes(self) -> impl Stream<Item = R::Output> + Send + 'a {
-        let mut queues = KeyQueues { last: HashMap::new(), capacity: self.at_once.saturating_mul(2) };
-        let send = move |request: R| {
-            let (done, previous) = queues.join(request.place());
-            async move {
-                if let Some(previous) = previous {
-                    // This ends when the sender is dropped, with or without a result.
-                    previous.await.unwrap_or_default();
-                }
-                let outcome = request.await;
-                drop(done);
-                outcome
-            }
-        };
-        self.requests.map(send).buffered(self.at_once)
-    }
-}
-
-/// The last request for each key, so that the next one can wait for it.
-struct KeyQueues {
-    last: HashMap<(BucketName, Bytes), oneshot::Receiver<()>>,
-    /// Finished entries are removed when the map reaches this size, which exceeds the number of concurrent requests.
-    capacity: usize,
-}
-
-impl KeyQueues {
-    /// Returns a sender to drop when the request has ended, and a receiver that waits for the previous request.
-    fn join(&mut self, place: (BucketName, Bytes)) -> (oneshot::Sender<()>, Option<oneshot::Receiver<()>>) {
-        if self.last.len() >= self.capacity {
-            self.last.retain(|_, last| last.try_recv() != Err(Canceled));
-        }
-        let (done, is_done) = oneshot::channel();
-        (done, self.last.insert(place, is_done))
+        let mut sending = Sending::new(self);
+        stream::poll_fn(move |cx| sending.poll_next(cx))
     }
 }
 
@@ -110,6 +91,133 @@ where
 pub trait KeyedRequest {
     /// The bucket and the key. Requests with the same place are sent one after another.
     fn place(&self) -> (BucketName, Bytes);
+
+    /// Lets the request share bulk calls with the other requests of a [`Many`], which calls this method before it awaits
+    /// the request. Returns the bytes that the request holds, or `None` if it makes no bulk calls.
+    ///
+    /// A sequence of requests keeps the batcher, and passes it to this method of each of its gets, puts and deletes.
+    /// These must be for the sequence's own place, and must be awaited one after another.
+    fn batch(&mut self, _batcher: &Batcher) -> Option<usize> {
+        None
+    }
+}
+
+/// A [`Many`] that is being sent. Its requests are numbered from 0.
+struct Sending<'a, R: IntoFuture> {
+    requests: Fuse<BoxStream<'a, R>>,
+    /// The limit for requests that make no bulk calls.
+    at_once: usize,
+    is_batched: bool,
+    /// The requests in flight, until their results are returned. The first one has the number `first`.
+    slots: VecDeque<Slot<R>>,
+    first: u64,
+    /// The bytes of all slots.
+    bytes: usize,
+    /// The last unfinished request of each place, by the hash of the place. A collision would only delay a request.
+    last: HashMap<u64, u64>,
+    running: FuturesUnordered<Join<Ready<u64>, R::IntoFuture>>,
+    batcher: Batcher,
+    dispatcher: Dispatcher,
+}
+
+struct Slot<R: IntoFuture> {
+    place: u64,
+    bytes: usize,
+    /// The next request of the same place, with its number. It starts when this request has ended.
+    follower: Option<Box<(u64, R)>>,
+    output: Option<R::Output>,
+}
+
+impl<'a, R: KeyedRequest + IntoFuture> Sending<'a, R> {
+    fn new(Many { requests, at_once }: Many<'a, R>) -> Sending<'a, R> {
+        let (batcher, dispatcher) = Dispatcher::new(at_once.unwrap_or(DEFAULT_BULK_CONCURRENCY));
+        Sending {
+            requests: requests.fuse(),
+            at_once: at_once.unwrap_or(DEFAULT_CONCURRENCY),
+            is_batched: false,
+            slots: VecDeque::new(),
+            first: 0,
+            bytes: 0,
+            last: HashMap::new(),
+            running: FuturesUnordered::new(),
+            batcher,
+            dispatcher,
+        }
+    }
+
+    /// Returns all finished results before it takes new requests. The new requests then fill a batch together.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<R::Output>> {
+        if let Some(output) = self.pop() {
+            return Poll::Ready(Some(output));
+        }
+        self.refill(cx);
+        while let Poll::Ready(Some((number, output))) = self.running.poll_next_unpin(cx) {
+            self.finish(number, output);
+        }
+        self.dispatcher.poll(cx, self.slots.len());
+        match self.pop() {
+            None if !self.slots.is_empty() || !self.requests.is_done() => Poll::Pending,
+            output => Poll::Ready(output),
+        }
+    }
+
+    fn pop(&mut self) -> Option<R::Output> {
+        let slot = self.slots.pop_front_if(|slot| slot.output.is_some())?;
+        self.first += 1;
+        self.bytes -= slot.bytes;
+        slot.output
+    }
+
+    fn refill(&mut self, cx: &mut Context<'_>) {
+        // Refilling each free slot at once would make ever smaller batches.
+        let is_nearly_full = |used: usize, limit: usize| used > limit - limit / 4;
+        if self.is_batched
+            && (is_nearly_full(self.slots.len(), self.limit()) || is_nearly_full(self.bytes, MAX_BYTES_IN_FLIGHT))
+        {
+            return;
+        }
+        while self.slots.len() < self.limit()
+            && self.bytes < MAX_BYTES_IN_FLIGHT
+            && let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(cx)
+        {
+            self.push(request);
+        }
+    }
+
+    fn limit(&self) -> usize {
+        if self.is_batched { self.dispatcher.window.limit() } else { self.at_once }
+    }
+
+    fn push(&mut self, mut request: R) {
+        let bytes = request.batch(&self.batcher);
+        self.is_batched |= bytes.is_some();
+        let (place, bytes) = (self.last.hasher().hash_one(request.place()), bytes.unwrap_or(0));
+        let number = self.first + self.slots.len() as u64;
+        self.bytes += bytes;
+        self.slots.push_back(Slot { place, bytes, follower: None, output: None });
+        match self.last.insert(place, number) {
+            Some(previous) => self.slot(previous).follower = Some(Box::new((number, request))),
+            None => self.start(number, request),
+        }
+    }
+
+    fn start(&mut self, number: u64, request: R) {
+        self.running.push(future::join(future::ready(number), request.into_future()));
+    }
+
+    fn finish(&mut self, number: u64, output: R::Output) {
+        let slot = self.slot(number);
+        slot.output = Some(output);
+        let place = slot.place;
+        match slot.follower.take().map(|follower| *follower) {
+            Some((number, request)) => self.start(number, request),
+            None => drop(self.last.remove(&place)),
+        }
+    }
+
+    fn slot(&mut self, number: u64) -> &mut Slot<R> {
+        &mut self.slots[(number - self.first) as usize]
+    }
 }
 
 #[cfg(test)]
@@ -161,19 +269,13 @@ mod tests {
         assert!(at(("start", 1)) < at(("end", 0)) && at(("end", 0)) < at(("start", 2)), "{log:?}");
     }
 
-    #[test]
-    fn finished_queues_are_removed() {
-        let mut queues = KeyQueues { last: HashMap::new(), capacity: 4 };
-        let place = |key: u32| ("b".parse().unwrap(), key.to_string().into());
-        let (waiting, _) = queues.join(place(0));
-        for key in 1..100 {
-            let (done, previous) = queues.join(place(key));
-            assert!(previous.is_none());
-            drop(done);
-            assert!(queues.last.len() <= 4);
-        }
-        assert!(queues.join(place(0)).1.is_some(), "the first request has not ended");
-        drop(waiting);
+    #[tokio::test]
+    async fn finished_requests_leave_nothing_behind() {
+        let log = Arc::new(Mutex::default());
+        let logged = |number: usize| Logged { key: ["a", "b", "a"][number % 3], number, log: Arc::clone(&log) };
+        let mut sending = Sending::new(Many::from((0..100).map(logged).collect::<Vec<_>>()));
+        assert_eq!(stream::poll_fn(|cx| sending.poll_next(cx)).count().await, 100);
+        assert!(sending.last.is_empty() && sending.slots.is_empty());
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::metadata::Metadata;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::ReplicaReport;
@@ -17,12 +17,13 @@ use starling_proto::connection::{MAX_MESSAGE_BYTES, payload_of};
 use starling_proto::data::{Expiry, PutOptions, PutReply, PutRequest, Ttl};
 
 use crate::bucket::Bucket;
-use crate::client::object_key;
+use crate::client::Client;
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::error::{ClientError, Error};
+use crate::error::{ClientError, Error, invalid};
 use crate::many::KeyedRequest;
 use crate::retry::Access;
+use crate::router::bulk::Batcher;
 use crate::router::{Reply, Target};
 
 /// The largest key and value together that fit into a message. Nodes have a lower limit by default.
@@ -38,6 +39,10 @@ pub struct Stored {
 }
 
 impl Stored {
+    fn new(Reply { answer, via, uncertain }: Reply<PutReply>, request: RequestId) -> Stored {
+        Stored { reply: answer, via, request, attempts: uncertain.saturating_add(1) }
+    }
+
     /// The number of siblings after the write, at its coordinator. It is above 1 if another client wrote concurrently.
     pub fn siblings(&self) -> usize {
         self.reply.siblings
@@ -105,6 +110,7 @@ struct PendingWrite {
     r: Level,
     options: PutOptions,
     timeout: Duration,
+    batcher: Option<Batcher>,
 }
 
 impl PendingWrite {
@@ -122,24 +128,35 @@ impl PendingWrite {
             pw: Level::Default,
             r: Level::Default,
             options: PutOptions::default(),
+            batcher: None,
         }
     }
 
     async fn send(self) -> Result<Stored, Error> {
-        let PendingWrite { bucket, key, value, ttl, context, condition, request, w, pw, r, mut options, timeout } =
-            self;
-        let key = object_key(&bucket.name, key)?;
-        check_payload(key.key(), &value)?;
-        options.read_expiry = context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
-        let context = context.map(|context| context.as_bytes().clone());
-        let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };
-        let context = bucket.client.request(target_of(&put), Access::Write, timeout);
+        let timeout = self.timeout;
+        let (client, put) = self.into_request()?;
+        let (context, request) = (client.request(target_of(&put), Access::Write, timeout), put.request_id);
         let call = move |node: Connection, context| {
             let put = put.clone();
             async move { node.put(context, put).await }
         };
-        let Reply { answer, via, uncertain } = bucket.client.router.call(&context, call).await?;
-        Ok(Stored { reply: answer, via, request, attempts: uncertain.saturating_add(1) })
+        Ok(Stored::new(client.router.call(&context, call).await?, request))
+    }
+
+    async fn send_through(self, batcher: Batcher) -> Result<Stored, Error> {
+        let (timeout, request) = (self.timeout, self.request);
+        let (client, put) = self.into_request()?;
+        Ok(Stored::new(batcher.put(client, put, timeout).await?, request))
+    }
+
+    fn into_request(self) -> Result<(Client, PutRequest), ClientError> {
+        let PendingWrite { bucket, key, value, ttl, context, condition, request, w, pw, r, mut options, .. } = self;
+        let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
+        check_payload(key.key(), &value)?;
+        options.read_expiry = context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
+        let context = context.map(|context| context.as_bytes().clone());
+        let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };
+        Ok((bucket.client, put))
     }
 }
 
@@ -201,8 +218,11 @@ macro_rules! write_options {
             ///
             /// # Errors
             /// [`Error`], which distinguishes more kinds of failure than the [`ClientError`] that `.await` returns.
-            pub async fn send(self) -> Result<Stored, Error> {
-                self.0.send().await
+            pub async fn send(mut self) -> Result<Stored, Error> {
+                match self.0.batcher.take() {
+                    Some(batcher) => self.0.send_through(batcher).await,
+                    None => self.0.send().await,
+                }
             }
         }
 
@@ -210,14 +230,23 @@ macro_rules! write_options {
             fn place(&self) -> (BucketName, Bytes) {
                 (self.0.bucket.name.clone(), self.0.key.clone())
             }
+
+            fn batch(&mut self, batcher: &Batcher) -> Option<usize> {
+                self.0.batcher = Some(batcher.clone());
+                Some(self.0.key.len() + self.0.value.size())
+            }
         }
 
         impl IntoFuture for $name {
             type Output = Result<Stored, ClientError>;
             type IntoFuture = BoxFuture<'static, Self::Output>;
 
-            fn into_future(self) -> Self::IntoFuture {
-                self.0.send().map_err(Error::into_details).boxed()
+            fn into_future(mut self) -> Self::IntoFuture {
+                // Boxed separately, because the future of a batched request is much smaller.
+                match self.0.batcher.take() {
+                    Some(batcher) => self.0.send_through(batcher).map_err(Error::into_details).boxed(),
+                    None => self.0.send().map_err(Error::into_details).boxed(),
+                }
             }
         }
     };

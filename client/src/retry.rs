@@ -59,10 +59,11 @@ pub(crate) enum Step {
 }
 
 /// Limits the retries of a client, over all its requests. Each request pays for a fifth of a retry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct RetryBudget(f64);
 
 impl RetryBudget {
+    pub const ONE_RETRY: RetryBudget = RetryBudget(1.0);
     /// Retries available before the first request.
     const RESERVE: f64 = 20.0;
     const PER_REQUEST: f64 = 0.2;
@@ -74,6 +75,11 @@ impl RetryBudget {
 
     pub fn deposit(&mut self) {
         self.0 = (self.0 + RetryBudget::PER_REQUEST).min(RetryBudget::MAX);
+    }
+
+    /// Moves one retry into a budget of its own. That budget is empty if this one is used up.
+    pub fn split_off_one(&mut self) -> RetryBudget {
+        if self.withdraw() { RetryBudget::ONE_RETRY } else { RetryBudget(0.0) }
     }
 
     /// Pays for a retry. False if the budget is used up.
@@ -189,6 +195,13 @@ impl Retry {
         };
     }
 
+    /// Begins the first round, whose first attempt was already sent to `first` at the time `began`.
+    pub fn begin_round_with(&mut self, first: &str, began: Instant, addresses: Vec<String>) {
+        self.begin_round(addresses);
+        self.round.waiting.retain(|address| address != first);
+        self.attempted = Some(began);
+    }
+
     /// The next step. `jitter` is random, from 0.5 to 1.5.
     pub fn next(&mut self, now: Instant, jitter: f64, budget: &mut RetryBudget) -> Step {
         if let Some(error) = self.refused.take() {
@@ -208,10 +221,7 @@ impl Retry {
     /// Records a failed attempt.
     pub fn failed(&mut self, address: String, error: AttemptError) {
         self.overloaded = None;
-        // A retry after an ended login is free: the login ends for all requests on the connection at once, and none of
-        // them has reached a replica.
-        self.is_costly =
-            !matches!(error, AttemptError::Unreachable(_) | AttemptError::Insecure(_) | AttemptError::LoginEnded(_));
+        self.is_costly = error.is_costly();
         match error {
             AttemptError::Unreachable(reason) | AttemptError::NotDone(reason) => self.can_retry(address, reason),
             AttemptError::Overloaded { retry_after } => {

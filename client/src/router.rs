@@ -4,7 +4,7 @@
 //! Other requests go to any member. Nodes that failed are tried last until they answer again (`avoided.rs`,
 //! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
-//! of the cluster up to date.
+//! of the cluster up to date. `bulk/` does the same for many requests in one call.
 //!
 //! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
 //! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
@@ -13,6 +13,7 @@
 //! Rare steps are boxed, because the future of each request is as large as its largest step.
 
 mod avoided;
+pub(crate) mod bulk;
 mod recovery;
 mod refresh;
 mod slow_nodes;

@@ -16,6 +16,14 @@ pub struct Record {
     pub content: Result<Content, String>,
 }
 
+impl Record {
+    /// The size of the key, the value and the metadata.
+    pub fn bytes(&self) -> usize {
+        let bytes = |content: &Content| content.key.len() + content.value.len() + content.metadata.as_bytes().len();
+        self.content.as_ref().map_or(0, bytes)
+    }
+}
+
 pub struct Content {
     pub key: Bytes,
     pub value: Bytes,

@@ -17,6 +17,8 @@ const START_BYTES: usize = 1 << 20;
 /// Enough to recognise a binary file.
 const SAMPLE_BYTES: u64 = 4096;
 const END_BYTES: usize = 4 * export::TAIL_BYTES;
+/// The middle of a line is skipped in blocks of this size.
+const BLOCK_BYTES: usize = 32;
 
 #[derive(Debug)]
 pub struct Scan {
@@ -91,6 +93,18 @@ struct Lines {
 
 impl Lines {
     fn read(&mut self, text: &[u8]) {
+        let (blocks, rest) = text.as_chunks::<BLOCK_BYTES>();
+        for block in blocks {
+            // Without an early exit, this compiles to a few vector instructions.
+            let has_line_end = block.iter().fold(false, |found, byte| found | (*byte == b'\n') | (*byte == b'\r'));
+            if has_line_end || !self.is_filled {
+                self.read_each(block);
+            }
+        }
+        self.read_each(rest);
+    }
+
+    fn read_each(&mut self, text: &[u8]) {
         for byte in text {
             self.counter.step(*byte);
             match byte {
@@ -156,6 +170,12 @@ mod tests {
     fn lines_that_are_not_blank_are_counted() {
         let filled = |text: &[u8]| scan(text, None).unwrap().filled_lines;
         assert_eq!([&b"a\nb\n"[..], b"a\r\n \r\n\r\nb", b"", b"\n"].map(filled), [2, 2, 0, 0]);
+        for length in BLOCK_BYTES - 2..3 * BLOCK_BYTES {
+            let (blank, full) = (" ".repeat(length), "x".repeat(length));
+            let mut lines = Lines::default();
+            lines.read(format!("{full}\r\n{blank}\r{blank}x{blank}\n{full}\r{full}\n").as_bytes());
+            assert_eq!((lines.filled, lines.counter.line), (4, 6), "{length}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests the client with mock nodes, which speak the real protocol over TCP.
 #![allow(clippy::unwrap_used, reason = "helpers fail like their tests")]
 
+mod bulk;
 mod control;
 mod denials;
 mod failover;

@@ -10,14 +10,14 @@ use starling_core::ids::{ClusterId, DirectoryId, NodeId, Run};
 use starling_core::layout::{FirstLayout, Layout, Member};
 use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
-use starling_core::quorum::ReplicaCount;
+use starling_core::quorum::{Level, Quorum, ReplicaCount, Tally};
 use starling_core::token::PartitionCount;
 use starling_proto::bulk::{Bulk, Results};
 use starling_proto::connection::{MAX_MESSAGE_BYTES, ReceiveBudget, channel, drive};
 use starling_proto::control::ClusterView;
 use starling_proto::data::{
-    BucketsRequest, DataService, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply,
-    PutRequest, RequestError, WithOptions,
+    BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location,
+    PutReply, PutRequest, RequestError, WithOptions,
 };
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
@@ -28,6 +28,7 @@ use tarpc::server::{Channel as _, Serve};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
+use crate::bulk::{Call, Script};
 use crate::ring::MockRing;
 
 /// How a node treats requests for data.
@@ -56,6 +57,8 @@ pub struct MockNode {
     /// Notified when the network forgets the open connections: nothing arrives on them any more, and no reset comes.
     pub forgotten: Arc<Notify>,
     pub guard: Guard,
+    /// Answers gets and puts, in place of `behaviour`.
+    pub script: Option<Script>,
     /// Connections that it has accepted.
     pub connections: Arc<AtomicUsize>,
 }
@@ -91,6 +94,7 @@ impl MockNode {
             ring: Arc::new(ring),
             forgotten: Arc::default(),
             guard: Arc::new(|_, _| None),
+            script: None,
             connections: Arc::default(),
         }
     }
@@ -133,6 +137,13 @@ impl MockNode {
         tokio::select! {
             () = &mut served => {}
             () = forgotten.notified() => std::future::pending().await,
+        }
+    }
+
+    async fn follow_script(&self, call: Call) -> Result<Results<()>, RequestError> {
+        match self.script.as_ref().expect("a test of bulk calls has a script")(call) {
+            Some(answer) => answer,
+            None => std::future::pending().await,
         }
     }
 
@@ -179,11 +190,17 @@ pub async fn listener() -> (TcpListener, String) {
 }
 
 impl DataService for MockNode {
-    async fn get(self, _: CallContext, _: GetRequest) -> Result<GetReply, RequestError> {
+    async fn get(self, context: CallContext, get: GetRequest) -> Result<GetReply, RequestError> {
+        if self.script.is_some() {
+            return self.get_many(context, vec![get].into()).await?.body.remove(0);
+        }
         self.respond(GetReply::default()).await
     }
 
-    async fn put(self, _: CallContext, _: PutRequest) -> Result<PutReply, RequestError> {
+    async fn put(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
+        if self.script.is_some() {
+            return self.put_many(context, vec![put].into()).await?.body.remove(0);
+        }
         self.respond(()).await?;
         Err(RequestError::NotServing("a mock stores nothing".to_owned()))
     }
@@ -203,17 +220,34 @@ impl DataService for MockNode {
     async fn get_many(
         self,
         _: CallContext,
-        _: Bulk<GetRequest>,
+        gets: Bulk<GetRequest>,
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
-        unreachable!("no test calls this")
+        let keys = gets.body.iter().map(|get| get.key.clone()).collect();
+        let results = self.follow_script(Call { keys, ids: Vec::new(), bytes: 0 }).await?;
+        let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
+        let replies = results.into_iter().zip(gets.body).map(|(result, get)| result.map(|()| reply(get)));
+        Ok(replies.collect::<Vec<_>>().into())
     }
 
     async fn put_many(
         self,
         _: CallContext,
-        _: Bulk<PutRequest>,
+        puts: Bulk<PutRequest>,
     ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
-        unreachable!("no test calls this")
+        let (keys, ids) = puts.body.iter().map(|put| (put.key.clone(), put.request_id)).unzip();
+        let bytes = puts.body.iter().map(|put| put.value.size()).sum();
+        let results = self.follow_script(Call { keys, ids, bytes }).await?;
+        let reply = |()| PutReply {
+            siblings: 1,
+            context: None,
+            repeated: false,
+            expiry: Expiry::Never,
+            quorum: Quorum::of_write(Level::All, Level::All, ReplicaCount::DEFAULT).unwrap(),
+            acknowledged: Tally { primaries: 3, fallbacks: 0 },
+            replicas: Vec::new(),
+            options: NoOptions {},
+        };
+        Ok(results.into_iter().map(|result| result.map(reply)).collect::<Vec<_>>().into())
     }
 
     async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {

@@ -1,9 +1,9 @@
 //! JSON files: either one object on each line, or arrays and multi-line objects, which `objects.rs` splits.
 
+mod field;
 mod mistakes;
 pub mod objects;
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::{self, BufRead, Read};
 
@@ -32,9 +32,10 @@ pub fn next_line(text: &mut impl BufRead, line: &mut u64) -> io::Result<Option<L
             text.skip_until(b'\n')?;
             return Ok(Some((*line, Err(too_long()))));
         }
-        let trimmed = read.trim_ascii();
-        if !trimmed.is_empty() {
-            return Ok(Some((*line, Ok(trimmed.to_vec()))));
+        read.truncate(read.trim_ascii_end().len());
+        read.drain(..read.len() - read.trim_ascii_start().len());
+        if !read.is_empty() {
+            return Ok(Some((*line, Ok(read))));
         }
     }
 }
@@ -43,17 +44,9 @@ fn too_long() -> String {
     format!("longer than {}", ByteSize(MAX_LINE_BYTES as u64))
 }
 
-/// Parses a JSON object. The error never contains the data.
-fn parse_object(text: &[u8]) -> Result<HashMap<Cow<'_, str>, &RawValue>, String> {
-    if !text.starts_with(b"{") {
-        return Err(mistakes::not_an_object(text));
-    }
-    serde_json::from_slice(text).map_err(|error| mistakes::malformed(text, &error))
-}
-
 /// Fails if the text is an object without the key field.
 pub fn check_key_field(text: &[u8], field: &str) -> Result<(), ImportError> {
-    match parse_object(text) {
+    match serde_json::from_slice::<HashMap<String, &RawValue>>(text) {
         Ok(fields) if !fields.contains_key(field) => {
             Err(mistakes::no_key(field, fields.iter().map(|(name, value)| (&**name, *value))))
         }
@@ -70,9 +63,13 @@ pub fn element_record(text: &[u8], field: &str) -> Result<Content, String> {
     Ok(Content::plain(key_of(text, field)?, compact(text).into()))
 }
 
+/// The error never contains the data.
 fn key_of(text: &[u8], field: &str) -> Result<Bytes, String> {
-    let fields = parse_object(text)?;
-    let raw = fields.get(field).ok_or_else(|| format!("no field `{field}`"))?.get();
+    if !text.starts_with(b"{") {
+        return Err(mistakes::not_an_object(text));
+    }
+    let found = field::find(text, field).map_err(|error| mistakes::malformed(text, &error))?;
+    let raw = found.ok_or_else(|| format!("no field `{field}`"))?.get();
     let key = match raw.as_bytes().first() {
         Some(b'"') => serde_json::from_str::<String>(raw).map_err(|_| format!("field `{field}` is malformed"))?,
         Some(b'-' | b'0'..=b'9') => raw.to_owned(),

@@ -47,7 +47,9 @@ impl Checkpoint {
             Some(failure) => drop(self.failures.insert(number, failure)),
             None => drop(self.failures.remove(&number)),
         }
-        if number > self.done {
+        if number == self.done + 1 {
+            self.done = number;
+        } else if number > self.done {
             self.ahead.insert(number);
         }
         while self.ahead.remove(&(self.done + 1)) {

@@ -51,11 +51,16 @@ impl Counts {
         match problem {
             Problem::Different => self.different += 1,
             Problem::Missing => self.missing += 1,
-            Problem::Malformed => self.failed += 1,
-            Problem::Request(kind) => {
-                self.failed += 1;
-                self.undecided = self.undecided.or((kind.code() == UNDECIDED).then_some(kind));
-            }
+            Problem::Malformed | Problem::Request(_) => self.failed += 1,
+        }
+        self.note_doubt(problem);
+    }
+
+    /// Remembers if a record may or may not have been written. The exit code needs this even for a record that is not
+    /// counted.
+    pub fn note_doubt(&mut self, problem: Problem) {
+        if let Problem::Request(kind) = problem {
+            self.undecided = self.undecided.or((kind.code() == UNDECIDED).then_some(kind));
         }
     }
 

@@ -1,8 +1,8 @@
 //! Writes a record, or compares it with the stored value. Transient failures are retried.
 
 use std::future::IntoFuture;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use starling_admin::blob::Blob;
 use starling_admin::names::Names;
 use starling_admin::units::plural;
-use starling_client::{Bucket, ClientError, Context, Fetched, KeyedRequest, Metadata, Stored};
+use starling_client::{Batcher, Bucket, ClientError, Context, Fetched, KeyedRequest, Metadata, Stored};
 use starling_core::ids::RequestId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -29,6 +29,8 @@ use crate::report::import::{Problem, RecordFailure};
 const ATTEMPTS: u32 = 6;
 /// The pause before the second attempt. It doubles for each further attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// Within one attempt, a request is repeated this often if the cluster stays overloaded until `--timeout`.
+const OVERLOAD_REPEATS: u32 = 10;
 
 pub struct RecordResult {
     pub number: u64,
@@ -62,6 +64,11 @@ impl KeyedRequest for Job {
     fn place(&self) -> (BucketName, Bytes) {
         let key = self.record.content.as_ref().map_or_else(|_| Bytes::new(), |content| content.key.clone());
         (self.worker.bucket.name().clone(), key)
+    }
+
+    fn batch(&mut self, batcher: &Batcher) -> Option<usize> {
+        self.worker.batcher.get_or_init(|| batcher.clone());
+        Some(self.record.bytes())
     }
 }
 
@@ -98,6 +105,9 @@ pub struct Worker {
     timeout: Duration,
     clock: ClusterClock,
     stop: Arc<AtomicBool>,
+    batcher: OnceLock<Batcher>,
+    /// The pause before a second attempt, with jitter. All records pause equally long, so that they are retried in bulk.
+    first_pause: Duration,
 }
 
 enum Action {
@@ -129,12 +139,14 @@ impl Worker {
             timeout: args.timeout,
             clock,
             stop,
+            batcher: OnceLock::new(),
+            first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
         })
     }
 
     /// None if the import was interrupted before the record was done.
     async fn import(&self, number: u64, line: u64, content: &Content) -> Option<Outcome> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = self.first_pause;
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
         for attempt in 1..=ATTEMPTS {
@@ -149,7 +161,7 @@ impl Worker {
                 }
                 Err(failure) if attempt < ATTEMPTS && failure.kind.is_transient() => {
                     doubt = doubt.or((failure.kind == Kind::OutcomeUnknown).then_some(failure));
-                    tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
+                    tokio::time::sleep(pause).await;
                     pause *= 2;
                 }
                 Err(failure) => {
@@ -208,8 +220,8 @@ impl Worker {
     }
 
     async fn read(&self, content: &Content) -> Result<Fetched, Failure> {
-        let read = self.bucket.get(content.key.clone()).r(self.r).pr(self.pr).timeout(self.timeout);
-        read.await.map_err(|error| self.failure(error, Intent::Read))
+        let get = || self.bucket.get(content.key.clone()).r(self.r).pr(self.pr).timeout(self.timeout);
+        self.send(get).await.map_err(|error| self.failure(error, Intent::Read))
     }
 
     /// `after` goes into the request id, so that this write differs from the first import of the record.
@@ -223,15 +235,39 @@ impl Worker {
     ) -> Result<Stored, Failure> {
         let Content { key, value, expiry, metadata } = content;
         let request = request_id(self.bucket.name().as_str(), key, (value, metadata), after.as_ref());
-        let put =
-            self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone()).request(request).context(context);
-        let put = match expiry {
-            Expiry::BucketDefault => put,
-            Expiry::Never => put.for_good(),
-            Expiry::At(until) => put.ttl(self.clock.now().until(*until).max(Lifetime::LEAST)),
+        let put = || {
+            let put = self.bucket.put(key.clone(), value.clone()).metadata(metadata.clone()).request(request);
+            let put = match expiry {
+                Expiry::BucketDefault => put,
+                Expiry::Never => put.for_good(),
+                Expiry::At(until) => put.ttl(self.clock.now().until(*until).max(Lifetime::LEAST)),
+            };
+            put.context(context.clone()).w(w).pw(pw).timeout(self.timeout)
         };
-        let stored = put.w(w).pw(pw).timeout(self.timeout).await;
-        stored.map_err(|error| self.failure(error, Intent::Write(None)))
+        self.send(put).await.map_err(|error| self.failure(error, Intent::Write(None)))
+    }
+
+    /// Sends a request in a bulk call. An overloaded cluster is working, so the import waits longer for it than for a
+    /// cluster that fails.
+    async fn send<R, T>(&self, request: impl Fn() -> R) -> Result<T, ClientError>
+    where
+        R: KeyedRequest + IntoFuture<Output = Result<T, ClientError>>,
+    {
+        let batched = || {
+            let mut request = request();
+            if let Some(batcher) = self.batcher.get() {
+                request.batch(batcher);
+            }
+            request.into_future()
+        };
+        for _ in 0..OVERLOAD_REPEATS {
+            let pause = match batched().await {
+                Err(ClientError::Overloaded { retry_after, .. }) if !self.stop.load(Ordering::Relaxed) => retry_after,
+                answer => return answer,
+            };
+            tokio::time::sleep(pause).await;
+        }
+        batched().await
     }
 
     fn failure(&self, error: ClientError, intent: Intent) -> Failure {

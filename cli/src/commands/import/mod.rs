@@ -1,8 +1,9 @@
 //! `starling import`: writes the records of a file into a bucket, in parallel and resumably.
 //!
-//! `starling-import` parses the file. In `pipeline.rs` a thread reads the records, and each record becomes a job (`job.rs`). The
-//! client runs many jobs at once, but the jobs of one key in the order of the file. The results are counted (`counts.rs`) and advance
-//! the checkpoint (`checkpoint.rs`), which is saved in a file (`state.rs`). An interrupted import resumes after the checkpoint.
+//! `starling-import` parses the file, on a thread of its own (`reader.rs`). In `pipeline.rs` each record becomes a job (`job.rs`).
+//! The client runs thousands of jobs at once, and combines their requests into bulk calls. It runs the jobs of one key in the
+//! order of the file. The results are counted (`counts.rs`) and advance the checkpoint (`checkpoint.rs`), which is saved in a file
+//! (`state.rs`). An interrupted import resumes after the checkpoint.
 //!
 //! The request id of a record is a hash of its bucket, key and value. So a record that is sent again makes no sibling.
 //!
@@ -14,6 +15,7 @@ mod counts;
 mod job;
 mod pipeline;
 mod progress;
+mod reader;
 mod state;
 
 use std::fmt::Write as _;
@@ -23,6 +25,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
 use starling_import::{Encoding, ImportFile, ReadOptions, RecordFormat, parse_encoding};
@@ -107,8 +110,8 @@ pub struct ImportArgs {
     /// Start again instead of continuing an interrupted import
     #[arg(long)]
     restart: bool,
-    /// The number of records that are imported concurrently
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    /// The most records in flight; fewer are sent while the nodes are slow or overloaded
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_BULK_CONCURRENCY as u16, value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
     #[command(flatten)]
     write: WriteQuorum,

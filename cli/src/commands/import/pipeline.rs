@@ -6,29 +6,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::stream::{self, Stream, StreamExt as _};
+use futures::stream::{Stream, StreamExt as _};
 use starling_admin::units::{millis, plural};
 use starling_client::Many;
-use starling_import::{Fingerprint, Record, RecordFormat, RepeatedHeader, Source};
-use tokio::sync::mpsc;
+use starling_import::{Fingerprint, RecordFormat, RepeatedHeader, Source};
+use tokio::time::MissedTickBehavior;
 
 use crate::commands::import::checkpoint::{Checkpoint, MOST_FAILED};
 use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::counts::Counts;
 use crate::commands::import::job::{Job, Outcome, RecordResult, Worker};
-use crate::commands::import::progress::{Position, Progress};
+use crate::commands::import::progress::{Position, Progress, REDRAW_EVERY};
 use crate::commands::import::state::{Options, StateFile};
-use crate::commands::import::{ImportArgs, reading_options};
+use crate::commands::import::{ImportArgs, reader, reading_options};
 use crate::connect::session::Session;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
 use crate::report::import::{ImportReport, RecordFailure, VerifyReport};
 
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// A run ends after this many records in a row get no answer, or after `--concurrency` records if that is more. The
-/// higher limit ensures that a whole batch of concurrent records has failed.
+/// A run ends after `--concurrency` records in a row get no answer, within these limits. Their keys are spread over the
+/// ring, so a longer series would prove no more.
 const FEWEST_UNANSWERED: u64 = 5;
-/// Records that are read in advance.
-const READ_AHEAD: usize = 64;
+const MOST_UNANSWERED: u64 = 32;
+/// The timers and interrupts are checked after this many results at the latest.
+const RESULTS_AT_ONCE: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -89,7 +90,7 @@ impl Import {
         }
         let progress = Progress::new(input.size, out.shows_progress());
         let (skipped, counts, started) = (checkpoint.succeeded(), Counts::default(), Instant::now());
-        let most_unanswered = u64::from(args.concurrency).max(FEWEST_UNANSWERED);
+        let most_unanswered = u64::from(args.concurrency).clamp(FEWEST_UNANSWERED, MOST_UNANSWERED);
         Ok(Import {
             input,
             format,
@@ -149,13 +150,12 @@ impl Import {
     ) -> Result<Option<Failure>, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
         let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop))?);
-        let (sender, records) = mpsc::channel(READ_AHEAD);
+        let (sender, records) = reader::channel();
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
         let reader = tokio::task::spawn_blocking(move || {
-            let read = read(&mut source, &checkpoint, &sender, &reader_stop);
+            let read = reader::read(&mut source, &checkpoint, &sender, &reader_stop);
             (read, source.repeated_header())
         });
-        let records = stream::unfold(records, async |mut records| Some((records.recv().await?, records)));
         let jobs = Many::of(records.map(move |record| Job { record, worker: Arc::clone(&worker) }));
         let halted = self.collect(jobs.at_once(args.concurrency.into()).outcomes(), &stop).await?;
         let (read, repeated_header) =
@@ -182,14 +182,15 @@ impl Import {
         let mut outcomes = pin!(outcomes);
         let mut halted = None;
         let mut saving = tokio::time::interval(SAVE_EVERY);
+        let mut redrawing = tokio::time::interval(REDRAW_EVERY);
+        redrawing.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut interrupts = listen_for_ctrl_c()?;
         loop {
             tokio::select! {
-                result = outcomes.next() => match result {
-                    None => return Ok(halted),
-                    Some(None) => {}
-                    Some(Some(result)) => halted = halted.or(self.count(result, stop)),
+                has_more = self.count_some(&mut outcomes, &mut halted, stop) => if !has_more {
+                    return Ok(halted);
                 },
+                _ = redrawing.tick() => self.progress.show(self.counts.records, self.failed(), self.started.elapsed()),
                 _ = saving.tick() => self.save()?,
                 _ = interrupts.recv() => {
                     // After the first interrupt, the records in flight are finished. A second interrupt ends the
@@ -204,6 +205,34 @@ impl Import {
         }
     }
 
+    /// Counts the next results. Returns false after the last result. Dropping the future loses no result.
+    async fn count_some(
+        &mut self,
+        outcomes: &mut (impl Stream<Item = Option<RecordResult>> + Unpin),
+        halted: &mut Option<Failure>,
+        stop: &AtomicBool,
+    ) -> bool {
+        for _ in 0..RESULTS_AT_ONCE {
+            match outcomes.next().await {
+                None => return false,
+                Some(None) => {}
+                // Thousands of records may be in flight when the import halts. Failures beyond the limit stay
+                // unfinished, so the next run reads these records again.
+                Some(Some(RecordResult { outcome: Outcome::Failed(failure, _), .. }))
+                    if halted.is_some() && self.failed() > MOST_FAILED as u64 =>
+                {
+                    self.counts.note_doubt(failure.kind);
+                }
+                Some(Some(result)) => {
+                    if let Some(failure) = self.count(result, stop) {
+                        halted.get_or_insert(failure);
+                    }
+                }
+            }
+        }
+        true
+    }
+
     /// Counts a result. Returns a failure if the import has to end: no node can be reached, a permission is missing,
     /// too many records in a row had no answer, or too many records failed.
     fn count(&mut self, RecordResult { number, end, outcome }: RecordResult, stop: &AtomicBool) -> Option<Failure> {
@@ -214,12 +243,7 @@ impl Import {
         };
         let is_new = failure.is_some() && !self.checkpoint.failures.contains_key(&number);
         self.checkpoint.finish(number, failure.filter(|_| !is_new || self.keeps_more()));
-        self.progress.show(
-            Position { record: number, end },
-            self.counts.records,
-            self.failed(),
-            self.started.elapsed(),
-        );
+        self.progress.advance(Position { record: number, end });
         let halted = cause
             .and_then(|cause| self.fatal(cause))
             .or_else(|| (is_new && self.failed() > MOST_FAILED as u64).then(too_many));
@@ -336,25 +360,6 @@ impl Import {
             per_second,
         }
     }
-}
-
-/// Reads the records that are not imported yet, on its own thread. Returns the number of all records, or none if it was stopped
-/// before the end.
-fn read(
-    source: &mut Source,
-    checkpoint: &Checkpoint,
-    records: &mpsc::Sender<Record>,
-    stop: &AtomicBool,
-) -> Result<Option<u64>, Failure> {
-    let mut number = 0;
-    while !stop.load(Ordering::Relaxed) {
-        let Some(record) = source.next_record()? else { return Ok(Some(number)) };
-        number = record.number;
-        if checkpoint.wants(number) && records.blocking_send(record).is_err() {
-            break;
-        }
-    }
-    Ok(None)
 }
 
 fn too_many() -> Failure {

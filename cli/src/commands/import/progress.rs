@@ -7,6 +7,7 @@ use starling_admin::units::{age, count};
 
 /// The number of redraws per second.
 const REDRAWS: u8 = 10;
+pub const REDRAW_EVERY: Duration = Duration::from_millis(1000 / REDRAWS as u64);
 
 pub struct Progress {
     bar: ProgressBar,
@@ -34,12 +35,15 @@ impl Progress {
     }
 
     /// Records finish out of order, and the bar only moves forward.
-    pub fn show(&mut self, at: Position, records: u64, failed: u64, elapsed: Duration) {
-        if self.bar.is_hidden() {
-            return;
+    pub fn advance(&mut self, to: Position) {
+        if to.end > self.furthest.end {
+            self.furthest = to;
         }
-        if at.end > self.furthest.end {
-            self.furthest = at;
+    }
+
+    pub fn show(&self, records: u64, failed: u64, elapsed: Duration) {
+        if self.bar.is_hidden() || records == 0 {
+            return;
         }
         self.bar.set_position(self.furthest.end);
         let rate = records as f64 / elapsed.as_secs_f64().max(0.1);
