@@ -31,7 +31,15 @@ pub struct ScanRequest {
     /// At most [`MAX_SCAN_BYTES`].
     pub bytes: usize,
     pub contents: ScanContents,
-    pub options: NoOptions,
+    pub options: ScanOptions,
+}
+
+starling_core::options! {
+    pub struct ScanOptions {
+        /// A page exceeds `bytes` only for an entry whose key is at most this key. The page ends before any other large
+        /// entry, even if the page is then empty. A reader that holds a page of each partition bounds its memory this way.
+        optional 1 => pub oversized_up_to: Option<Bytes>,
+    }
 }
 
 impl ScanRequest {
@@ -46,7 +54,7 @@ impl ScanRequest {
             limit: MAX_SCAN_KEYS,
             bytes: MAX_SCAN_BYTES,
             contents: ScanContents::default(),
-            options: NoOptions {},
+            options: ScanOptions::default(),
         }
     }
 }
@@ -73,6 +81,11 @@ impl ScanPosition {
     pub fn start_of(partition: Partition) -> ScanPosition {
         ScanPosition { partition, key: Bytes::new() }
     }
+}
+
+/// The position within a partition that directly follows a key.
+pub fn key_after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
