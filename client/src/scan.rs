@@ -255,8 +255,6 @@ impl Entry {
     }
 
     /// The context for the next write of this key. None without [`Scan::clocks`].
-    ///
-    /// [`Put::keep_ttl`](crate::Put::keep_ttl) learns the expiry time from this context only with [`Scan::values`].
     pub fn context(&self) -> Option<Context> {
         let expiry_times = self.0.siblings.iter().map(|sibling| sibling.expires);
         let longest_lived = expiry_times.max_by_key(|until| (until.is_none(), *until));

@@ -31,6 +31,11 @@ impl KeyRange {
         KeyRange { from: self.from.max(resume), ..self }
     }
 
+    /// The rest of the range from the key `first` on.
+    pub fn starting_at(self, first: Vec<u8>) -> KeyRange {
+        KeyRange { from: self.from.max(first), ..self }
+    }
+
     /// The rest of the range after all keys with this prefix.
     pub fn after_prefix(self, prefix: &[u8]) -> Option<KeyRange> {
         Some(KeyRange { from: self.from.max(after_prefix(prefix)?), ..self })

@@ -121,7 +121,7 @@ impl Run {
 mod tests {
     use std::collections::BTreeMap;
 
-    use rand::rngs::StdRng;
+    use rand::rngs::SmallRng;
     use rand::{RngExt as _, SeedableRng as _};
     use starling_core::token::Partition;
     use starling_proto::scan::key_after;
@@ -135,7 +135,7 @@ mod tests {
     type Keys = BTreeMap<Bytes, (u16, usize)>;
 
     /// Answers as a node does. A page can end early, and then does not know the next key.
-    fn answer(keys: &Keys, wanted: &WantedPage, random: &mut StdRng) -> ScanPage {
+    fn answer(keys: &Keys, wanted: &WantedPage, random: &mut SmallRng) -> ScanPage {
         let (partition, mut page, mut bytes) = (wanted.from.partition, ScanPage::default(), 0);
         for (key, (_, size)) in keys.range(wanted.from.key.clone()..).filter(|(_, (of, _))| *of == partition.0) {
             bytes += size;
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn pages_that_arrive_in_any_order_are_merged_by_key_in_bounded_memory() {
         for seed in 0..200 {
-            let random = &mut StdRng::seed_from_u64(seed);
+            let random = &mut SmallRng::seed_from_u64(seed);
             let mut key = |_| {
                 let size = [0, 1, 1, 1, 3, 100][random.random_range(0..6)];
                 (random.random_range(0..1000).to_string().into(), (random.random_range(0..=PARTITIONS), size))

@@ -1,4 +1,4 @@
-//! This node's part of a listing: keys and buckets from its own store.
+//! This node's part of a listing or a scan: keys, records and buckets from its own store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
@@ -9,10 +9,14 @@ use starling_core::fault::{self, Fault};
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::report::Refusal;
+use starling_core::ring::Epoch;
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::peer::{List, ListReply};
+use starling_storage::store::scans::{ScanStep, Scanned};
 use starling_storage::{ListedKey, Store, StoreError};
+
+use crate::local_store::LocalStore;
 
 /// Maximum number of buckets in a listing.
 pub const MAX_BUCKETS: usize = 10_000;
@@ -139,6 +143,21 @@ impl Cursor {
         let enough = MAX_LISTED / request.partitions.len().max(1);
         self.read_ahead = (self.read_ahead * 2).min(enough).max(self.read_ahead);
         Ok(())
+    }
+}
+
+impl LocalStore {
+    /// This node's records for a step of a scan.
+    ///
+    /// # Errors
+    /// As for [`LocalStore::read_in`], and [`Refusal::Filling`] if the node is rebuilding the partition (R8).
+    pub async fn scan_in(&self, epoch: Epoch, step: ScanStep) -> Result<Scanned, StoreError> {
+        if self.is_rebuilding(step.partition) {
+            return Err(StoreError::Refused(Refusal::Filling));
+        }
+        let scanned = self.read_objects(move |store| store.scan(&step)).await?;
+        self.check_epoch(epoch)?;
+        Ok(scanned)
     }
 }
 

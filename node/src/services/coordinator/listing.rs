@@ -40,7 +40,7 @@ use crate::services::coordinator::{Coordinator, Request};
 /// for this many times more records.
 const STEP_GROWTH: usize = 16;
 /// When the answers are sufficient, silent nodes get this much more time after each answer.
-const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Coordinator {
     /// A page of a bucket's live keys.
@@ -121,7 +121,8 @@ impl Coordinator {
             });
             ask(Source { node: holder, part: Part::Hints }, held)
         });
-        let listed = collect_answers(own.chain(hints).collect(), holders, layout, copies).await?;
+        let listed =
+            collect_answers(own.chain(hints).collect(), holders, |nodes| covers_ring(layout, copies, nodes)).await?;
         Ok(merge_pages(layout, keys, &listed, self.cluster.expiry_time().now))
     }
 
@@ -158,13 +159,13 @@ impl Coordinator {
             let (this, request) = (Arc::clone(&self), request.clone());
             async move { (source, this.buckets_at(source.node, &request).await) }
         });
-        let listed = collect_answers(asked.collect(), holders, layout, copies).await?;
+        let listed = collect_answers(asked.collect(), holders, |nodes| covers_ring(layout, copies, nodes)).await?;
         Ok(listed.into_iter().flatten().collect())
     }
 
     /// For each member, the nodes that may hold hints for it. A holder counts only if it is not a primary of some
     /// partition of that member.
-    fn hint_holders(&self, layout: &Layout, copies: ReplicaCount) -> HintHolders {
+    pub(super) fn hint_holders(&self, layout: &Layout, copies: ReplicaCount) -> HintHolders {
         let members = || layout.members().iter().map(|member| member.node);
         let unknown: BTreeSet<NodeId> = members().filter(|node| self.cluster.may_hold_unknown_hints(*node)).collect();
         let holders_for = |primary: NodeId| -> BTreeSet<NodeId> {
@@ -181,7 +182,7 @@ impl Coordinator {
 
     /// Prepares another attempt if there is a newer ring, or if other nodes hold the hints now, for example because a holder
     /// has died.
-    async fn retry_listing(
+    pub(super) async fn retry_listing(
         &self,
         request: &Request,
         failed: FailedNodes,
@@ -198,7 +199,7 @@ impl Coordinator {
         self.retry_by_newer_ring(request, outdated.as_ref()).await.ok_or_else(|| incomplete(layout, &failed))
     }
 
-    async fn list_at(&self, node: NodeId, list: List, request: &Request) -> Result<ListReply, Failure> {
+    pub(super) async fn list_at(&self, node: NodeId, list: List, request: &Request) -> Result<ListReply, Failure> {
         if node == self.cluster.id() {
             let scan = ScanLimits::new(request.deadline, self.cluster.store.wall(), Instant::now);
             let listed = self.cluster.store.read_in(list.epoch, move |store| list_partitions(store, &list, &scan));
@@ -244,7 +245,7 @@ impl PageTime {
 }
 
 /// A fifth of the time is left for the answer to the client.
-fn timeout(request: &Request) -> Duration {
+pub(super) fn timeout(request: &Request) -> Duration {
     request.time_left().mul_f64(0.8)
 }
 
@@ -255,20 +256,20 @@ fn partitions_where(layout: &Layout, copies: ReplicaCount, is_wanted: impl Fn(&[
 }
 
 /// For each primary, the nodes that may hold writes that it lacks.
-type HintHolders = BTreeMap<NodeId, BTreeSet<NodeId>>;
+pub(super) type HintHolders = BTreeMap<NodeId, BTreeSet<NodeId>>;
 
 /// The nodes that failed. It is the error of a listing in which some partition lacks a majority of its primaries.
-type FailedNodes = BTreeMap<NodeId, Failure>;
+pub(super) type FailedNodes = BTreeMap<NodeId, Failure>;
 
 /// Who answers for a part of a listing.
 #[derive(Debug, Clone, Copy)]
-struct Source {
-    node: NodeId,
-    part: Part,
+pub(super) struct Source {
+    pub node: NodeId,
+    pub part: Part,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+pub(super) enum Part {
     /// The partitions of which the node is a primary.
     Primary,
     /// The hints that the node holds for other primaries.
@@ -276,22 +277,20 @@ enum Part {
     All,
 }
 
-/// Waits for all answers. Once every partition is covered, it waits only a little longer for slow nodes. A primary
-/// counts when all holders of its hints have answered too.
+/// Waits for all answers. Once the [`complete_primaries`] cover every partition, it waits only a little longer for slow
+/// nodes.
 ///
 /// # Errors
 /// [`FailedNodes`] if a partition is not covered.
-async fn collect_answers<T>(
+pub(super) async fn collect_answers<T>(
     mut asked: FuturesUnordered<impl Future<Output = (Source, Result<T, Failure>)>>,
     holders: &HintHolders,
-    layout: &Layout,
-    copies: ReplicaCount,
+    is_covered: impl Fn(&BTreeSet<NodeId>) -> bool,
 ) -> Result<Vec<T>, FailedNodes> {
     let (mut listed, mut failed) = (Vec::new(), BTreeMap::new());
     let (mut as_primary, mut with_hints) = (BTreeSet::new(), BTreeSet::new());
     loop {
-        let is_complete = |node| holders.get(&node).is_none_or(|holders| holders.is_subset(&with_hints));
-        let covered = is_covered(layout, copies, |node| as_primary.contains(&node) && is_complete(node));
+        let covered = is_covered(&complete_primaries(&as_primary, &with_hints, holders));
         let (source, reply) = tokio::select! {
             next = asked.next() => match next {
                 Some(reply) => reply,
@@ -311,12 +310,24 @@ async fn collect_answers<T>(
     }
 }
 
-/// Whether a majority of the primaries of every partition has answered.
-fn is_covered(layout: &Layout, copies: ReplicaCount, has_answered: impl Fn(NodeId) -> bool) -> bool {
-    layout.partitions().all().all(|partition| {
-        let answered = layout.primaries(partition, copies).filter(|node| has_answered(*node)).count();
-        answered >= usize::from(copies.majority())
-    })
+/// The primaries that count: those that have answered, and for which all holders of hints have answered too.
+pub(super) fn complete_primaries(
+    as_primary: &BTreeSet<NodeId>,
+    with_hints: &BTreeSet<NodeId>,
+    holders: &HintHolders,
+) -> BTreeSet<NodeId> {
+    let is_complete = |node: &NodeId| holders.get(node).is_none_or(|holders| holders.is_subset(with_hints));
+    as_primary.iter().copied().filter(is_complete).collect()
+}
+
+/// Whether these nodes are a majority of the primaries of every partition.
+fn covers_ring(layout: &Layout, copies: ReplicaCount, nodes: &BTreeSet<NodeId>) -> bool {
+    layout.partitions().all().all(|partition| covers(layout, copies, partition, nodes))
+}
+
+/// Whether these nodes are a majority of the primaries of a partition.
+pub(super) fn covers(layout: &Layout, copies: ReplicaCount, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
+    layout.primaries(partition, copies).filter(|node| nodes.contains(node)).count() >= usize::from(copies.majority())
 }
 
 fn incomplete(layout: &Layout, failed: &FailedNodes) -> RequestError {
@@ -392,7 +403,8 @@ mod tests {
     /// Node 1 holds hints for node 2.
     async fn gathered(asked: impl IntoIterator<Item = Reply>) -> Result<Vec<u64>, FailedNodes> {
         let holders = HintHolders::from([(NodeId(2), BTreeSet::from([NodeId(1)]))]);
-        collect_answers(asked.into_iter().collect(), &holders, &three(), ReplicaCount::DEFAULT).await
+        let is_covered = |nodes: &BTreeSet<NodeId>| covers_ring(&three(), ReplicaCount::DEFAULT, nodes);
+        collect_answers(asked.into_iter().collect(), &holders, is_covered).await
     }
 
     #[test]
