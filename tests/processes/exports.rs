@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +10,8 @@ use starling_client::{Bucket, ClientError, Stored};
 use starling_proto::data::RequestError;
 use starling_tests::{Cluster, Starling, eventually, list, text, texts};
 
-/// Enough keys that the test can kill an export before it ends.
-const MANY: usize = 5_000;
+/// Enough keys that an export exceeds the limit of its file's size.
+const MANY: usize = 2_000;
 
 fn unwrap_all(outcomes: Vec<Result<Stored, ClientError>>) {
     outcomes.into_iter().for_each(|outcome| drop(outcome.unwrap()));
@@ -47,6 +47,11 @@ async fn an_export_with_a_node_down_restores_siblings_expiry_times_and_binary_va
     assert!(text(&refused["message"]).contains("exists already"), "{refused}");
     let printed = starling.run(&["export", "carts"]);
     assert_eq!(printed.stdout, fs::read(&file).unwrap(), "standard output gets the same bytes");
+    assert_eq!(
+        starling.run(&["export", "carts", "--r", "quorum"]).stdout,
+        printed.stdout,
+        "gets find what a scan finds"
+    );
 
     let imported = starling.json(0, &["import", "copies", &file]);
     assert_eq!(
@@ -176,17 +181,14 @@ async fn a_killed_export_resumes_and_contains_every_key_once() {
     fs::remove_file(&file).unwrap();
     let partial = format!("{file}.partial");
 
-    let mut export = starling.command(&["export", "many", &file, "--concurrency", "1"]);
-    let mut export = export.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    eventually("the export has written something", || {
-        let ended = export.try_wait().unwrap();
-        assert!(ended.is_none(), "the export ended before it was killed: {ended:?}");
-        let written = fs::metadata(&partial).map_or(0, |partial| partial.len());
-        async move { if written > 10_000 { Ok(()) } else { Err(format!("{written} bytes")) } }
-    })
-    .await;
-    export.kill().unwrap();
-    export.wait().unwrap();
+    // The kernel kills the export in the middle of a line, when the file reaches 64 blocks.
+    let export = starling.command(&["export", "many", &file]);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -c 0 && ulimit -f 64 && exec \"$@\"", "sh"]);
+    limited.arg(export.get_program()).args(export.get_args());
+    limited.env_clear().envs(export.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let killed = limited.output().unwrap();
+    assert!(!killed.status.success() && fs::metadata(&partial).unwrap().len() > 10_000, "{killed:?}");
     assert!(!fs::exists(&file).unwrap(), "an incomplete export has another name");
 
     let other = starling.error(1, &["export", "many", &file, "--prefix", "k0"]);

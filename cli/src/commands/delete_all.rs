@@ -8,10 +8,11 @@ use clap::Args;
 use futures::StreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::units::{millis, plural};
-use starling_client::Delete;
+use starling_client::{Bucket, Delete, Many};
 use starling_core::name::BucketName;
 
 use crate::args::{Global, WriteQuorum, bytes_parser, parse_duration};
+use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
@@ -29,6 +30,8 @@ continues.";
 const MOST_FAILED: usize = 20;
 /// Keys that a dry run lists in JSON.
 const MOST_KEYS: usize = 1000;
+/// About this many deletes are collected before they are sent, so that they fill many bulk calls.
+const ROUND: usize = 32_768;
 
 /// Delete all keys of a bucket, or those with a prefix
 #[derive(Debug, Args)]
@@ -45,9 +48,9 @@ pub struct DeleteAllArgs {
     /// Do not ask for confirmation
     #[arg(short, long, conflicts_with = "dry_run")]
     yes: bool,
-    /// The number of concurrent deletes
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    concurrency: u16,
+    /// The number of concurrent deletes [default: as many as the cluster answers promptly]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    concurrency: Option<u16>,
     #[command(flatten)]
     write: WriteQuorum,
     /// The longest time for each deletion and each page of keys, with retries
@@ -79,7 +82,7 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
     })
 }
 
-/// Lists all keys once, page by page, and deletes them unless it is a dry run.
+/// Reads all keys once, and deletes them unless it is a dry run.
 async fn delete_pages(args: &DeleteAllArgs, session: &Session, dry_run: bool) -> Result<DeleteAllReport, Failure> {
     let began = Instant::now();
     let mut report = DeleteAllReport {
@@ -92,38 +95,46 @@ async fn delete_pages(args: &DeleteAllArgs, session: &Session, dry_run: bool) ->
         failures: Vec::new(),
         elapsed_ms: 0,
     };
-    let (bucket, mut after) = (session.bucket(&args.bucket)?, None::<Bytes>);
-    loop {
-        let mut page = bucket.keys().prefix(args.prefix.clone()).timeout(args.timeout);
-        if let Some(after) = after.take() {
-            page = page.after(after);
-        }
-        let page = page.await.map_err(|error| session.failure(error, Intent::Read))?;
-        report.found += page.keys.len() as u64;
+    let bucket = session.bucket(&args.bucket)?;
+    let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout);
+    let mut walk = walk.scanning(|scan| if dry_run { scan } else { scan.clocks() });
+    let mut round = Vec::new();
+    while report.failures.len() < MOST_FAILED {
+        let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? else {
+            delete(args, session, round, &mut report).await;
+            break;
+        };
         if dry_run {
-            let room = MOST_KEYS.saturating_sub(report.keys.len());
-            report.keys.extend(page.keys.into_iter().take(room).map(Blob));
-        } else {
-            let deletes: Vec<Delete> = page.keys.iter().map(|key| bucket.delete(key.clone())).collect();
-            delete(args, session, deletes, page.keys, &mut report).await;
+            let (keys, room) = (batch.into_keys(), MOST_KEYS.saturating_sub(report.keys.len()));
+            report.found += keys.len() as u64;
+            report.keys.extend(keys.into_iter().take(room).map(Blob));
+            continue;
         }
-        after = page.next;
-        if after.is_none() || report.failures.len() >= MOST_FAILED {
-            report.elapsed_ms = millis(began.elapsed());
-            return Ok(report);
+        round.extend(deletes_of(&bucket, batch));
+        if round.len() >= ROUND {
+            delete(args, session, std::mem::take(&mut round), &mut report).await;
         }
+    }
+    report.elapsed_ms = millis(began.elapsed());
+    Ok(report)
+}
+
+/// A delete with a scanned context needs no read. A delete without a context makes its node read the key first.
+fn deletes_of(bucket: &Bucket, batch: Batch) -> Vec<(Bytes, Delete)> {
+    let delete = |key: Bytes, context| (key.clone(), bucket.delete(key).context(context));
+    match batch {
+        Batch::Scanned(entries) => entries.iter().map(|entry| delete(entry.key().clone(), entry.context())).collect(),
+        Batch::Listed(keys) => keys.into_iter().map(|key| delete(key, None)).collect(),
     }
 }
 
-async fn delete(
-    args: &DeleteAllArgs,
-    session: &Session,
-    deletes: Vec<Delete>,
-    keys: Vec<Bytes>,
-    report: &mut DeleteAllReport,
-) {
-    let deletes = starling_client::Many::from(deletes).at_once(args.concurrency.into());
-    let deletes = deletes.each(|delete| delete.w(args.write.w).pw(args.write.pw).timeout(args.timeout));
+async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Delete)>, report: &mut DeleteAllReport) {
+    report.found += round.len() as u64;
+    let (keys, deletes): (Vec<Bytes>, Vec<Delete>) = round.into_iter().unzip();
+    let mut deletes = Many::from(deletes).each(|delete| delete.w(args.write.w).pw(args.write.pw).timeout(args.timeout));
+    if let Some(concurrency) = args.concurrency {
+        deletes = deletes.at_once(concurrency.into());
+    }
     let mut outcomes = std::pin::pin!(deletes.outcomes());
     for key in keys {
         match outcomes.next().await {

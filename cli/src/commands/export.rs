@@ -1,12 +1,12 @@
 //! `starling export`: writes a bucket to a file, in the format of `starling_import::export`.
 //!
-//! Keys are listed page by page, read concurrently, and written in order. The export goes to `FILE.partial`, which gets
+//! The values come from a scan by ascending key, or from gets if the user has chosen a read quorum. The export goes to `FILE.partial`, which gets
 //! its final name when it is complete and synced. An interrupted export resumes from the partial file, unless that file
 //! is old, because a nightly backup must not contain values from the night before. An old partial file is kept as
 //! `FILE.partial.old` until the new export is complete, because it may be the only copy.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write};
+use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,11 +17,15 @@ use clap::Args;
 use futures::StreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::units::{age, millis, moment};
-use starling_client::Fetched;
+use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
-use starling_import::export::{Entry, ExportError, FORMAT, Header, Line, Lines, PartialExport, Totals, fields_of};
+use starling_core::quorum::Level;
+use starling_core::wall::WallTime;
+use starling_import::export::{ExportError, FORMAT, Header, Line, Lines, PartialExport, Totals, write_entry};
+use tokio::task::JoinSet;
 
 use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration};
+use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out, json_line};
 use crate::report::export::ExportReport;
@@ -39,11 +43,17 @@ Examples:
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
 was read.
 
+With --r or --pr, each key is read by a get, which is slower than the default scan of a majority of the replicas.
+
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
 starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.";
 
 /// An export that was interrupted longer ago than this is not resumed.
 const RESUME_WITHIN: Duration = Duration::from_hours(1);
+/// Lines are written once they have this many bytes. They then still fit into the CPU's cache.
+const BUFFER_BYTES: usize = 128 << 10;
+/// How often the file is synced while it is written.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Write the keys and values of a bucket to a file
 #[derive(Debug, Args)]
@@ -80,8 +90,8 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
         prefix: args.prefix.clone(),
     };
     let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
-        let stdout = Sink::begin(BufWriter::new(io::stdout()), &header).map_err(|error| Failure::output(&error))?;
-        export(&args, &session, stdout, Failure::output).await?;
+        let stdout = Sink::begin(io::stdout(), &header).map_err(|error| Failure::output(&error))?;
+        export(&args, &session, None, stdout, Failure::output).await?;
         return Ok(ExitCode::SUCCESS);
     };
     let partial = PartialFile::open(path, header, args.restart)?;
@@ -96,8 +106,12 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     }
     let resumed_after = partial.after.clone().map(Blob);
     let file = partial.file.try_clone().map_err(|error| writing(&error))?;
-    let sink = Sink { to: BufWriter::new(file), totals: partial.totals, after: partial.after.clone() };
-    let totals = export(&args, &session, sink, writing).await.map_err(|failure| partial.give_up(failure))?;
+    let sink = Sink { to: file, lines: Vec::new(), totals: partial.totals };
+    let mut syncing = JoinSet::new();
+    syncing.spawn(sync_regularly(partial.path.clone()));
+    let totals = export(&args, &session, partial.after.clone(), sink, writing).await;
+    drop(syncing);
+    let totals = totals.map_err(|failure| partial.give_up(failure))?;
     let bytes = partial.finish(path)?;
     let elapsed_ms = millis(began.elapsed());
     let (Totals { keys, values }, file) = (totals, path.display().to_string());
@@ -108,63 +122,96 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Exports the keys that follow the last key already written to the sink.
+/// Exports the keys that follow `after`.
 async fn export<W: Write>(
     args: &ExportArgs,
     session: &Session,
+    after: Option<Bytes>,
     mut sink: Sink<W>,
     writing: impl Fn(&io::Error) -> Failure,
 ) -> Result<Totals, Failure> {
-    let bucket = session.bucket(&args.bucket)?;
+    let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket)?, args.read.clone());
+    let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout);
+    if (r, pr) == (Level::Default, Level::Default) {
+        walk = walk.scanning(|scan| scan.values().at_once(args.concurrency.into()));
+    }
+    while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
+        match batch {
+            Batch::Scanned(entries) => {
+                for entry in entries {
+                    let siblings = entry.siblings().iter();
+                    let values = siblings.map(|sibling| (&sibling.value, sibling.expires, sibling.metadata.clone()));
+                    sink.write(entry.key(), values).map_err(|error| writing(&error))?;
+                }
+            }
+            Batch::Listed(keys) => {
+                let gets = bucket.get_many(keys.clone()).at_once(args.concurrency.into());
+                let mut reads = std::pin::pin!(gets.each(|get| get.r(r).pr(pr).timeout(args.timeout)).outcomes());
+                for key in keys {
+                    let Some(read) = reads.next().await else { break };
+                    let read = read.map_err(|error| session.failure(error, Intent::Read))?;
+                    let values =
+                        read.values().enumerate().map(|(at, value)| (value, read.expires(at), read.metadata(at)));
+                    sink.write(&key, values).map_err(|error| writing(&error))?;
+                }
+            }
+        }
+        sink.write_lines().map_err(|error| writing(&error))?;
+    }
+    sink.end().map_err(|error| writing(&error))
+}
+
+/// Lets the disk work during the export, so that little is left for the final sync. The file is opened again, because a failed
+/// sync is reported once to each open file, and the final sync has to see every failure.
+async fn sync_regularly(path: PathBuf) {
     loop {
-        let mut page = bucket.keys().prefix(args.prefix.clone()).timeout(args.timeout);
-        if let Some(after) = sink.after.clone() {
-            page = page.after(after);
-        }
-        let page = page.await.map_err(|error| session.failure(error, Intent::Read))?;
-        let gets = bucket.get_many(page.keys.clone()).at_once(args.concurrency.into());
-        let mut reads =
-            std::pin::pin!(gets.each(|get| get.r(args.read.r).pr(args.read.pr).timeout(args.timeout)).outcomes());
-        for key in page.keys {
-            let Some(read) = reads.next().await else { break };
-            let fetched = read.map_err(|error| session.failure(error, Intent::Read))?;
-            sink.write(key, &fetched).map_err(|error| writing(&error))?;
-        }
-        match page.next {
-            Some(next) => sink.after = Some(next),
-            None => return sink.end().map_err(|error| writing(&error)),
-        }
+        tokio::time::sleep(SYNC_INTERVAL).await;
+        let path = path.clone();
+        drop(tokio::task::spawn_blocking(move || File::open(path)?.sync_data()).await);
     }
 }
 
 struct Sink<W> {
     to: W,
+    /// The lines that are not written yet.
+    lines: Vec<u8>,
     totals: Totals,
-    /// The last key that is written.
-    after: Option<Bytes>,
 }
 
 impl<W: Write> Sink<W> {
-    fn begin(mut to: W, header: &Header) -> io::Result<Sink<W>> {
-        line(&mut to, &Line::Export(header.clone()))?;
-        Ok(Sink { to, totals: Totals::default(), after: None })
+    /// The header waits for the first keys, so a command that is refused has no output.
+    fn begin(to: W, header: &Header) -> io::Result<Sink<W>> {
+        let mut lines = Vec::new();
+        line(&mut lines, &Line::Export(header.clone()))?;
+        Ok(Sink { to, lines, totals: Totals::default() })
     }
 
-    /// Writes nothing for a key that was deleted since it was listed.
-    fn write(&mut self, key: Bytes, fetched: &Fetched) -> io::Result<()> {
-        for (number, sibling) in fetched.siblings().iter().enumerate() {
-            let (key, value) = (key.clone(), sibling.value.clone());
-            let (expires_at, metadata) = (fetched.expires(number).map(moment), fields_of(&fetched.metadata(number)));
-            line(&mut self.to, &Line::Entry(Entry { key, value, expires_at, metadata }))?;
+    /// Takes the values of a key with their expiry times. A key that was deleted since it was listed has no values.
+    fn write<'a>(
+        &mut self,
+        key: &[u8],
+        values: impl Iterator<Item = (&'a Bytes, Option<WallTime>, Metadata)>,
+    ) -> io::Result<()> {
+        for (number, (value, expires, metadata)) in values.enumerate() {
+            write_entry(&mut self.lines, key, value, expires.map(moment).as_deref(), &metadata);
+            self.totals.keys += u64::from(number == 0);
+            self.totals.values += 1;
+            if self.lines.len() >= BUFFER_BYTES {
+                self.write_lines()?;
+            }
         }
-        self.totals.keys += u64::from(fetched.is_found());
-        self.totals.values += fetched.siblings().len() as u64;
-        self.after = Some(key);
+        Ok(())
+    }
+
+    fn write_lines(&mut self) -> io::Result<()> {
+        self.to.write_all(&self.lines)?;
+        self.lines.clear();
         Ok(())
     }
 
     fn end(mut self) -> io::Result<Totals> {
-        line(&mut self.to, &Line::End(self.totals))?;
+        line(&mut self.lines, &Line::End(self.totals))?;
+        self.write_lines()?;
         self.to.flush()?;
         Ok(self.totals)
     }
@@ -321,6 +368,8 @@ fn with_suffix(named: &Path, suffix: &str) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use starling_import::export::Entry;
+
     use super::*;
 
     fn header() -> Header {

@@ -11,6 +11,7 @@ use starling_core::name::BucketName;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
 use crate::args::{Global, bytes_parser, parse_duration};
+use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
 use crate::report::listing::KeysReport;
@@ -21,6 +22,9 @@ Examples:
   starling keys carts --prefix al --limit 10
   starling keys carts --after alice        only keys after alice
   starling keys carts -o json | jq '.keys | length'";
+
+/// Up to this many keys are read with listings. A scan is faster for each key, but begins with a page of every partition.
+const MAX_LISTED: usize = 10 * MAX_PAGE;
 
 /// List the keys of a bucket in ascending order
 #[derive(Debug, Args)]
@@ -37,7 +41,7 @@ pub struct KeysArgs {
     /// The maximum number of keys [default: all]
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: Option<usize>,
-    /// The longest time for each page of up to 1,000 keys, with retries
+    /// The longest time for each page of keys, with retries
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     timeout: Duration,
 }
@@ -51,13 +55,12 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
         let page = fetch(&session, &args, after, limit - found).await?;
         found += page.keys.len();
         all.next = page.next.map(Blob);
-        all.keys.extend(page.keys.into_iter().map(Blob));
-        // Text is printed page by page, so that `head` need not wait. JSON is printed at the end, as one value.
-        if !out.is_json() {
-            out.print(&all)?;
-            all.keys.clear();
-        }
+        show(page.keys, &mut all, out)?;
         if all.next.is_none() || found >= limit {
+            break;
+        }
+        if limit - found > MAX_LISTED {
+            found += scan_rest(&session, &args, limit - found, &mut all, out).await?;
             break;
         }
     }
@@ -68,6 +71,43 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
         None => {}
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Shows up to `limit` keys after `all.next`, and returns their number.
+async fn scan_rest(
+    session: &Session,
+    args: &KeysArgs,
+    limit: usize,
+    all: &mut KeysReport,
+    out: &Out,
+) -> Result<usize, Failure> {
+    let (prefix, mut last) = (args.prefix.clone().unwrap_or_default(), all.next.take().map(|Blob(key)| key));
+    let mut walk =
+        BucketWalk::new(session.bucket(&args.bucket)?, prefix, last.clone(), args.timeout).scanning(|scan| scan);
+    let mut found = 0;
+    while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
+        let mut keys = batch.into_keys();
+        let has_more = keys.len() > limit - found;
+        keys.truncate(limit - found);
+        found += keys.len();
+        last = keys.last().cloned().or(last);
+        show(keys, all, out)?;
+        if has_more {
+            all.next = last.map(Blob);
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Text is printed page by page, so that `head` need not wait. JSON is printed at the end, as one value.
+fn show(keys: Vec<Bytes>, all: &mut KeysReport, out: &Out) -> Result<(), Failure> {
+    all.keys.extend(keys.into_iter().map(Blob));
+    if !out.is_json() {
+        out.print(all)?;
+        all.keys.clear();
+    }
+    Ok(())
 }
 
 fn no_keys(args: &KeysArgs) -> String {

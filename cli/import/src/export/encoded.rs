@@ -25,7 +25,7 @@ pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S:
 
 /// Writes even UTF-8 as base64 if it has many control characters, or if its escapes would not fit a line.
 pub fn serialize_value<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    if is_written_as_text(value) {
+    if Escapes::of(value).allow_text(value.len()) {
         serialize(value, serializer)
     } else {
         Encoded::Base64(STANDARD.encode(value)).serialize(serializer)
@@ -39,10 +39,34 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, 
     }
 }
 
-fn is_written_as_text(value: &[u8]) -> bool {
-    let is_short_escape = |byte: &&u8| matches!(byte, b'"' | b'\\' | b'\n' | b'\r' | b'\t');
-    let escapes = value.iter().filter(is_short_escape).count();
-    let controls = value.iter().filter(|byte| byte.is_ascii_control() && !is_short_escape(byte)).count();
-    // Escaping adds one character to a quote (`\"`), and five to a control character (`\u0001`).
-    controls <= value.len() / 16 && value.len() + escapes + 5 * controls <= MAX_TEXT_BYTES
+/// The numbers of special characters in a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Escapes {
+    /// Characters whose escape adds one character, such as a quote (`\"`).
+    short: usize,
+    /// Other control characters. Their escape adds five characters (`\u0001`).
+    controls: usize,
+}
+
+impl Escapes {
+    pub fn of(text: &[u8]) -> Escapes {
+        let mut escapes = Escapes::default();
+        // Counters of one byte, and tests without branches, let the compiler use SIMD instructions.
+        for chunk in text.chunks(128) {
+            let (mut short, mut controls) = (0_u8, 0_u8);
+            for &byte in chunk {
+                let is_space = (byte == b'\n') | (byte == b'\r') | (byte == b'\t');
+                short += u8::from(is_space | (byte == b'"') | (byte == b'\\'));
+                controls += u8::from(((byte < 0x20) | (byte == 0x7f)) & !is_space);
+            }
+            escapes.short += usize::from(short);
+            escapes.controls += usize::from(controls);
+        }
+        escapes
+    }
+
+    /// Whether a value of this length is written as text, if it is UTF-8.
+    pub fn allow_text(self, length: usize) -> bool {
+        self.controls <= length / 16 && length + self.short + 5 * self.controls <= MAX_TEXT_BYTES
+    }
 }

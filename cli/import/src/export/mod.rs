@@ -6,6 +6,7 @@
 //! number, unless it only adds an optional field.
 
 mod encoded;
+mod entry_writer;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,6 +15,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::metadata::Metadata;
+
+pub use self::entry_writer::write_entry;
 
 pub const FORMAT: u32 = 1;
 /// Enough for a value of 16 MiB in base64 with its key.
