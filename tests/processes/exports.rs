@@ -186,7 +186,12 @@ async fn a_killed_export_resumes_and_contains_every_key_once() {
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -c 0 && ulimit -f 64 && exec \"$@\"", "sh"]);
     limited.arg(export.get_program()).args(export.get_args());
-    limited.env_clear().envs(export.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    for (name, value) in export.get_envs() {
+        match value {
+            Some(value) => limited.env(name, value),
+            None => limited.env_remove(name),
+        };
+    }
     let killed = limited.output().unwrap();
     assert!(!killed.status.success() && fs::metadata(&partial).unwrap().len() > 10_000, "{killed:?}");
     assert!(!fs::exists(&file).unwrap(), "an incomplete export has another name");

@@ -1,6 +1,7 @@
 //! A scan returns what a majority of the replicas has, whichever node coordinates it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -13,7 +14,7 @@ use starling_proto::network::{Tcp, dial};
 use starling_proto::scan::{ScanContents, ScanRequest};
 use starling_tests::{Cluster, Starling, level, list, previous_release, text};
 
-const WAIT: std::time::Duration = std::time::Duration::from_secs(30);
+const WAIT: Duration = Duration::from_secs(30);
 
 /// Keys with their sorted values.
 type Contents = Vec<(Bytes, Vec<Bytes>)>;

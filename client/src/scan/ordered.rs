@@ -23,7 +23,7 @@ const MAX_PAGE_BYTES: usize = 512 << 10;
 pub(super) fn batches(scan: Scan, after: Option<Bytes>) -> BoxStream<'static, Result<Vec<Entry>, Error>> {
     let batches = |ordered| {
         stream::try_unfold(ordered, |mut ordered: Ordered| async move {
-            Ok(ordered.next_batch().await?.map(|batch| (batch, ordered)))
+            Ok::<_, Error>(ordered.next_batch().await?.map(|batch| (batch, ordered)))
         })
     };
     stream::once(Ordered::open(scan, after)).map_ok(batches).try_flatten().boxed()
