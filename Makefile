@@ -140,10 +140,10 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 	cargo run --quiet --locked --manifest-path tests/mutants/Cargo.toml --target-dir target/mutants/tool -- \
 		--seeds $(SEEDS) $(if $(AGAIN),--again) $(FILES)
 
-bench: setup     ## Starling beside a bare cluster of the same libraries: 30 minutes, writes docs/reference/performance.md
-	cargo build --release --package starling-node --package starling-baseline
-	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open --scenarios growth,faults,large \
-		--write docs/reference/performance.md
+bench: setup     ## Starling beside a bare cluster, one RocksDB, etcd and Valkey: an hour, writes docs/reference/performance.md
+	cargo build --release --package starling-cli --package starling-node --package starling-baseline
+	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open \
+		--scenarios bulk,peers,steady,growth,faults,large --write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

@@ -9,6 +9,7 @@ use starling_load::{Operation, Values};
 use tempfile::TempDir;
 
 use crate::instructions::Step;
+use crate::report::number;
 use crate::scenarios::Scenario;
 
 /// Compare Starling with baselines
@@ -36,6 +37,11 @@ pub enum Command {
         scenario: Scenario,
         #[command(flatten)]
         load: LoadArgs,
+        #[command(flatten)]
+        sizes: ScenarioArgs,
+        /// Replace the tables of this scenario in this page
+        #[arg(long, value_name = "PAGE")]
+        write: Option<PathBuf>,
     },
     /// Measure builds of starling-node and the bare cluster in turn
     Builds {
@@ -61,6 +67,9 @@ pub struct BareArgs {
     /// The data directory, which is created
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
+    /// The RocksDB directory of a Starling node, whose options are used
+    #[arg(long, value_name = "DIR")]
+    pub like: PathBuf,
 }
 
 #[derive(Debug, Args)]
@@ -73,12 +82,27 @@ pub struct CompareArgs {
     /// Further measurements, separated by commas
     #[arg(long, value_name = "SCENARIO", value_delimiter = ',')]
     pub scenarios: Vec<Scenario>,
+    #[command(flatten)]
+    pub sizes: ScenarioArgs,
     /// Write all runs to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// Replace the table in this page
+    /// Replace the tables in this page
     #[arg(long, value_name = "PAGE")]
     pub write: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct ScenarioArgs {
+    /// The number of records of the scenarios bulk and tenfold, each of --value-size
+    #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
+    pub records: u64,
+    /// Operations per second before and during the rebuild under load, in the scenario bulk
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    pub rate: u32,
+    /// The length of the scenario steady, from 2s to 24h
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = steady)]
+    pub steady: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -128,6 +152,13 @@ impl LoadArgs {
         if self.quick { Duration::from_secs(2) } else { self.seconds }
     }
 
+    /// The sizes of runs on this many keys, as a sentence.
+    pub fn describe(&self, keys: u64) -> String {
+        let (keys, bytes) = (number(keys as f64), number(self.value_size.into()));
+        let (rounds, seconds) = (self.rounds(), self.duration().as_secs_f64());
+        format!("{keys} keys with values of {bytes} bytes; medians of {rounds} runs of {seconds} s each.")
+    }
+
     /// Creates a temporary data directory, and makes its parent the place for all temporary files, including the nodes'
     /// data. `/tmp` would not do, because it is often in memory, where a sync costs nothing. Call this only once.
     pub fn data_folder(&self) -> anyhow::Result<TempDir> {
@@ -146,6 +177,11 @@ fn folder_of_this_program() -> anyhow::Result<PathBuf> {
 fn seconds(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().filter(|seconds| (0.1..=3600.0).contains(seconds));
     seconds.map(Duration::from_secs_f64).ok_or_else(|| "expected a number from 0.1 to 3600".to_owned())
+}
+
+fn steady(text: &str) -> Result<Duration, String> {
+    let duration = humantime::parse_duration(text).ok().filter(|duration| (2..=86_400).contains(&duration.as_secs()));
+    duration.ok_or_else(|| "expected a time from 2s to 24h, such as 10m".to_owned())
 }
 
 fn operation(name: &str) -> Result<Operation, String> {

@@ -9,7 +9,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{join, join_all, select_ok};
@@ -35,8 +34,8 @@ struct Peer {
     client: Arc<OnceCell<BareNodeClient>>,
 }
 
-pub async fn serve(BareArgs { listen, peers, data }: BareArgs) -> anyhow::Result<()> {
-    let store = LocalStore::open(&data, CACHE_BYTES).with_context(|| format!("cannot open {}", data.display()))?;
+pub async fn serve(BareArgs { listen, peers, data, like }: BareArgs) -> anyhow::Result<()> {
+    let store = LocalStore::open(&data, &like, CACHE_BYTES)?;
     let peers = peers.into_iter().map(|address| Peer { address, client: Arc::default() }).collect();
     let node = Node { store: Arc::new(store), peers };
     let respond = |stream| {

@@ -3,21 +3,24 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
+
 use crate::args::LoadArgs;
 use crate::measure::{Case, filled};
 use crate::samples::{self, CPU, RATE, SWITCHES, Sample};
 use crate::systems::{BareCluster, Name, Setup, StarlingCluster};
 
-/// Returns a table for each number of clients, with ratios to the bare cluster. The caller creates and removes the
-/// directory `data`.
+/// Returns a table for each number of clients, with ratios to the bare cluster, which has the RocksDB options of the
+/// last build. The caller creates and removes the directory `data`.
 pub async fn compare(programs: &[PathBuf], args: &LoadArgs, data: &Path) -> anyhow::Result<String> {
-    let bare = filled(BareCluster::start(data, args.values()).await?, args.keys).await?;
     let mut builds = Vec::new();
     for (number, program) in (1..).zip(programs) {
         let setup = Setup { program: Some(program), ..Setup::default() };
         let cluster = filled(StarlingCluster::start(setup, args.keys, args.values()).await?, args.keys).await?;
         builds.push((format!("{number}: {}", program.display()), cluster));
     }
+    let like = builds.last().context("no build was named")?.1.store_folder()?;
+    let bare = filled(BareCluster::start(data, &like, args.values()).await?, args.keys).await?;
     let mut tables = Vec::new();
     for clients in args.clients.iter().copied().map(usize::from) {
         let mut samples = Vec::new();

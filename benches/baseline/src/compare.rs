@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use starling_load::Operation;
 
+use crate::aims::Aim;
 use crate::args::{CompareArgs, LoadArgs};
 use crate::instructions;
 use crate::local_store::CACHE_BYTES;
@@ -15,33 +16,30 @@ use crate::measure::{Case, Run, filled, measure};
 use crate::page;
 use crate::report::{self, median};
 use crate::samples::Sample;
-use crate::systems::{BareCluster, EchoServer, GroupCommit, Name, Redis, Setup, StarlingCluster, System};
-
-/// Redis is measured with this number of clients only.
-const REDIS_CLIENTS: usize = 64;
+use crate::systems::{BareCluster, EchoServer, GroupCommit, Name, Setup, StarlingCluster, System};
 
 struct Systems {
     starling: StarlingCluster,
     bare: BareCluster,
     echo: EchoServer,
     commit: GroupCommit,
-    redis: Option<Redis>,
 }
 
 /// The JSON that `--output` writes.
 #[derive(Serialize)]
 struct Results<'a> {
     machine: &'a Machine,
-    starling: &'a str,
     keys: u64,
     value_bytes: u32,
     runs: &'a [Run],
     scenarios: &'a [Sample],
+    aims: &'a [Aim],
 }
 
 pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
     if let Some(page) = &args.write {
-        page::check(page)?;
+        page::check(page, page::COMPARISON)?;
+        args.scenarios.iter().try_for_each(|scenario| page::check(page, &scenario.name()))?;
     }
     let machine = Machine::this()?;
     let (load, data) = (&args.load, args.load.data_folder()?);
@@ -51,49 +49,32 @@ pub async fn compare(args: CompareArgs) -> anyhow::Result<()> {
     if args.open {
         runs.extend(systems.measure_open(&runs, load).await?);
     }
-    let mut text = format!("{}\n\n{}", summary(load, &machine, &systems), report::tables(&runs));
-    println!("{text}");
-    let (starling, mut scenarios) = (&systems.starling.build.clone(), Vec::new());
-    // Stop the systems before the scenarios run, because even idle nodes use CPU.
+    // Stop the systems before anything else runs, because even idle nodes use CPU.
     drop(systems);
-    for scenario in &args.scenarios {
-        let samples = scenario.measure(load, data.path()).await?;
-        let table = scenario.table(&samples);
-        println!("{table}");
-        text = format!("{text}\n{table}");
-        scenarios.extend(samples);
-    }
+    let text = format!("{machine}. {}\n\n{}", load.describe(load.keys), report::tables(&runs));
+    println!("{text}");
     if let Some(page) = &args.write {
-        page::write(page, &format!("{text}\n{}", instructions::table()?.unwrap_or_default()))?;
+        page::write(page, page::COMPARISON, &format!("{text}\n{}", instructions::table()?.unwrap_or_default()))?;
+    }
+    let (mut scenarios, mut aims) = (Vec::new(), Vec::new());
+    for scenario in &args.scenarios {
+        let outcome = scenario.run(load, &args.sizes, data.path(), args.write.as_deref()).await?;
+        scenarios.extend(outcome.samples);
+        aims.extend(outcome.aims);
     }
     if let Some(output) = &args.output {
         let results = Results {
             machine: &machine,
-            starling,
             keys: load.keys,
             value_bytes: load.value_size,
             runs: &runs,
             scenarios: &scenarios,
+            aims: &aims,
         };
         let json = serde_json::to_string_pretty(&results)?;
         fs::write(output, json).with_context(|| format!("cannot write {}", output.display()))?;
     }
     Ok(())
-}
-
-fn summary(args: &LoadArgs, machine: &Machine, systems: &Systems) -> String {
-    let redis = match systems.redis.as_ref().and_then(|_| Redis::version()) {
-        Some(version) => format!("Redis {version}."),
-        None => "Redis was not installed, so it was not measured.".to_owned(),
-    };
-    format!(
-        "{machine}; Starling {}. {} keys with values of {} bytes; medians of {} runs of {} s each. {redis}",
-        systems.starling.build,
-        report::number(args.keys as f64),
-        report::number(args.value_size.into()),
-        args.rounds(),
-        args.duration().as_secs_f64()
-    )
 }
 
 impl Systems {
@@ -103,14 +84,12 @@ impl Systems {
         eprintln!("starting the systems and writing {} keys to each", args.keys);
         let starling =
             filled(StarlingCluster::start(Setup::default(), args.keys, values.clone()).await?, args.keys).await?;
-        let bare = filled(BareCluster::start(data, values.clone()).await?, args.keys).await?;
-        let commit = filled(GroupCommit::open(&data.join("commit"), CACHE_BYTES, values.clone())?, args.keys).await?;
-        let echo = EchoServer::start(values.clone()).await?;
-        let redis = match Redis::version() {
-            Some(_) => Some(filled(Redis::start(&data.join("redis"), values).await?, args.keys).await?),
-            None => None,
-        };
-        Ok(Systems { starling, bare, echo, commit, redis })
+        let like = starling.store_folder()?;
+        let bare = filled(BareCluster::start(data, &like, values.clone()).await?, args.keys).await?;
+        let commit =
+            filled(GroupCommit::open(&data.join("commit"), &like, CACHE_BYTES, values.clone())?, args.keys).await?;
+        let echo = EchoServer::start(values).await?;
+        Ok(Systems { starling, bare, echo, commit })
     }
 
     async fn measure(&self, args: &LoadArgs) -> anyhow::Result<Vec<Run>> {
@@ -152,12 +131,6 @@ impl Systems {
             runs.push(run(&self.echo, case, args).await?);
         } else {
             runs.push(run(&self.commit, case, args).await?);
-        }
-        if let Some(redis) = &self.redis
-            && case.clients == REDIS_CLIENTS
-            && case.rate.is_none()
-        {
-            runs.push(run(redis, case, args).await?);
         }
         Ok(runs)
     }

@@ -6,17 +6,19 @@
 //! - *RocksDB group commit* (`local_store.rs`): synced batches without a network.
 //!
 //! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all
-//! systems alike. `scenarios.rs` measures larger clusters, faulty nodes and more data, and `builds.rs` the effect of a
-//! change. `docs/reference/performance.md` explains the result.
+//! systems alike. `scenarios/` measures bulk operations, etcd and Valkey, larger clusters, faulty nodes and more data.
+//! `builds.rs` measures the effect of a change. `docs/reference/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!
 //! Left out on purpose: the load itself (`starling-load`), and the times of single functions, which `benches` measures.
 
+mod aims;
 mod args;
 mod bare;
 mod builds;
 mod compare;
+mod database;
 mod echo;
 mod instructions;
 mod local_store;
@@ -60,9 +62,11 @@ async fn run_command(command: Command) -> anyhow::Result<()> {
         Command::Bare(args) => bare::serve(args).await,
         Command::Echo { listen } => echo::serve(listen).await,
         Command::Compare(args) => compare::compare(args).await,
-        Command::Scenario { scenario, load } => {
-            println!("{}", scenario.table(&scenario.measure(&load, load.data_folder()?.path()).await?));
-            Ok(())
+        Command::Scenario { scenario, load, sizes, write } => {
+            if let Some(page) = &write {
+                page::check(page, &scenario.name())?;
+            }
+            scenario.run(&load, &sizes, load.data_folder()?.path(), write.as_deref()).await.map(drop)
         }
         Command::Builds { programs, load } => {
             println!("{}", builds::compare(&programs, &load, load.data_folder()?.path()).await?);

@@ -1,11 +1,15 @@
-//! Describes the machine on which the results were measured.
+//! Describes the machine and the build with which the results were measured.
 
 use std::fmt;
 use std::fs;
 use std::thread;
 use std::time::SystemTime;
 
+use anyhow::Context as _;
 use serde::Serialize;
+use starling_local::find_binary;
+
+use crate::process::version_line;
 
 #[derive(Debug, Serialize)]
 pub struct Machine {
@@ -14,12 +18,16 @@ pub struct Machine {
     kernel: String,
     /// The date of the measurement in UTC, such as `2026-01-31`.
     date: String,
+    /// Version and git hash of the nodes.
+    starling: String,
 }
 
 impl Machine {
     pub fn this() -> anyhow::Result<Machine> {
         let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let node = version_line(&find_binary(None)?).context("starling-node does not print its version")?;
         Ok(Machine {
+            starling: node.trim_start_matches("starling-node ").to_owned(),
             cores: thread::available_parallelism()?.get(),
             processor: processor(&fs::read_to_string("/proc/cpuinfo")?),
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease")?.trim_end().to_owned(),
@@ -36,8 +44,8 @@ fn processor(cpuinfo: &str) -> String {
 
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Machine { cores, processor, kernel, date } = self;
-        write!(f, "{date}, {cores} cores ({processor}), Linux {kernel}")
+        let Machine { cores, processor, kernel, date, starling } = self;
+        write!(f, "{date}, {cores} cores ({processor}), Linux {kernel}; Starling {starling}")
     }
 }
 

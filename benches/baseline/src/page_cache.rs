@@ -6,13 +6,13 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
-/// Evicts all SST files below a directory from the kernel's page cache.
+/// Evicts all SST files and blob files below a directory from the kernel's page cache.
 pub fn evict_tables(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
             evict_tables(&path)?;
-        } else if path.extension().is_some_and(|extension| extension == "sst") {
+        } else if path.extension().is_some_and(|extension| extension == "sst" || extension == "blob") {
             // A compaction may have deleted the file meanwhile.
             let Ok(table) = File::open(&path) else { continue };
             fadvise(table, 0, None, Advice::DontNeed)?;

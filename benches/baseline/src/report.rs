@@ -18,7 +18,7 @@ const MEASURES: [Measure; 7] = [
 ];
 
 /// The systems whose columns follow those of Starling, the bare cluster and their ratio.
-const OTHERS: [Name; 3] = [Name::TarpcEcho, Name::GroupCommit, Name::Redis];
+const OTHERS: [Name; 2] = [Name::TarpcEcho, Name::GroupCommit];
 
 pub fn line(run: &Run) -> String {
     let Run { case: Case { operation, clients, .. }, per_second, p50_micros, p99_micros, cpu_micros, errors, .. } = run;

@@ -10,12 +10,12 @@ use crate::report::{self, markdown, median, number};
 use crate::systems::System;
 
 /// One run under some condition.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Sample {
-    condition: String,
-    processes: usize,
+    pub condition: String,
+    pub processes: usize,
     #[serde(flatten)]
-    run: Run,
+    pub run: Run,
 }
 
 /// A column of the table: its title, and a function that gives its value.

@@ -1,13 +1,18 @@
-//! The CPU time, context switches and memory of processes, as the kernel counts them (proc(5)). The measure is the same
-//! for every system.
+//! The CPU time, context switches, memory and disk writes of processes, as the kernel counts them (proc(5)). The
+//! measure is the same for every system.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 /// The unit of CPU time in `/proc`. It is fixed, whatever the kernel's own tick rate is.
 const MICROS_PER_TICK: u64 = 10_000;
+/// Processes that write less than this are idle. It leaves room for their logs.
+const IDLE_BYTES: u64 = 128 << 10;
+/// The longest wait for processes to become idle.
+const IDLE_LIMIT: Duration = Duration::from_secs(3600);
 
 /// What some processes have used since their start.
 #[derive(Debug, Default)]
@@ -17,6 +22,8 @@ pub struct Usage {
     context_switches: BTreeMap<u32, u64>,
     /// The current resident memory.
     pub resident_bytes: u64,
+    /// The highest resident memory that any one of the processes has had.
+    pub peak_bytes: u64,
 }
 
 impl Usage {
@@ -28,7 +35,7 @@ impl Usage {
         Ok(usage)
     }
 
-    /// The CPU time since `before`, including that of threads that have ended.
+    /// The CPU time since `before`, including that of threads and child processes that have ended.
     pub fn cpu_micros_since(&self, before: &Usage) -> u64 {
         self.cpu_micros.saturating_sub(before.cpu_micros)
     }
@@ -44,6 +51,7 @@ impl Usage {
         self.cpu_micros += cpu_ticks(&stat).context("/proc/PID/stat has another format")? * MICROS_PER_TICK;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         self.resident_bytes += field(&status, "VmRSS").unwrap_or(0) * 1024;
+        self.peak_bytes = self.peak_bytes.max(field(&status, "VmHWM").unwrap_or(0) * 1024);
         for task in fs::read_dir(format!("/proc/{pid}/task"))? {
             let task = task?;
             // The thread may end at any moment.
@@ -55,12 +63,36 @@ impl Usage {
     }
 }
 
-/// The user plus system time in a `stat` line. Parsing starts after the last `)`, because the program name before it
-/// may contain anything.
+/// The bytes that the processes have sent to the disk since their start, or have left in the page cache to be sent.
+pub fn written_bytes(pids: &[u32]) -> anyhow::Result<u64> {
+    let of = |pid: &u32| {
+        let io =
+            fs::read_to_string(format!("/proc/{pid}/io")).with_context(|| format!("cannot read /proc/{pid}/io"))?;
+        field(&io, "write_bytes").context("/proc/PID/io has another format")
+    };
+    pids.iter().map(of).sum()
+}
+
+/// Waits until the processes have written next to nothing for the time `quiet`.
+pub async fn wait_until_idle(pids: &[u32], quiet: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + IDLE_LIMIT;
+    loop {
+        let before = written_bytes(pids)?;
+        tokio::time::sleep(quiet).await;
+        if written_bytes(pids)? < before + IDLE_BYTES {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "the processes {pids:?} still write after {IDLE_LIMIT:?}");
+    }
+}
+
+/// The user plus system time in a `stat` line, of the process and of the children that it has waited for. Valkey, for
+/// example, rewrites its log in a child. Parsing starts after the last `)`, because the program name before it may
+/// contain anything.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
-    let mut times = fields.split(' ').skip(11).map(str::parse::<u64>);
-    Some(times.next()?.ok()? + times.next()?.ok()?)
+    let mut times = fields.split(' ').skip(11);
+    (0..4).map(|_| times.next()?.parse::<u64>().ok()).sum()
 }
 
 fn context_switches(status: &str) -> u64 {
@@ -80,8 +112,8 @@ mod tests {
 
     #[test]
     fn the_kernels_tables_are_read() {
-        let stat = "645 (a) b) S 1 645 645 0 -1 4194304 1 0 0 0 120 30 0 0 20 0 9 0 1 2 3";
-        assert_eq!(cpu_ticks(stat), Some(150));
+        let stat = "645 (a) b) S 1 645 645 0 -1 4194304 1 0 0 0 120 30 4 1 20 0 9 0 1 2 3";
+        assert_eq!(cpu_ticks(stat), Some(155));
         let status =
             "Name:\tx\nPid:\t645\nVmRSS:\t    2048 kB\nvoluntary_ctxt_switches:\t7\nnonvoluntary_ctxt_switches:\t2\n";
         assert_eq!(

@@ -26,10 +26,10 @@ pub struct Client {
 }
 
 impl BareCluster {
-    /// Starts the cluster. The caller creates and removes `dir`.
-    pub async fn start(dir: &Path, values: Values) -> anyhow::Result<BareCluster> {
+    /// Starts the cluster with the RocksDB options of the store in `like`. The caller creates and removes `dir`.
+    pub async fn start(dir: &Path, like: &Path, values: Values) -> anyhow::Result<BareCluster> {
         let addresses = free_addresses(NODES)?;
-        let start = |node| Process::start(&mut command(dir, &addresses, node)?);
+        let start = |node| Process::start(&mut command(dir, like, &addresses, node)?);
         let mut processes: Vec<Process> = (0..NODES).map(start).collect::<anyhow::Result<_>>()?;
         let mut nodes = Vec::new();
         for (process, address) in processes.iter_mut().zip(addresses) {
@@ -40,12 +40,12 @@ impl BareCluster {
 }
 
 /// The command for one node. Its first peer, which its reads ask, is the next node, so the read load is spread evenly.
-fn command(dir: &Path, addresses: &[SocketAddr], node: usize) -> anyhow::Result<Command> {
+fn command(dir: &Path, like: &Path, addresses: &[SocketAddr], node: usize) -> anyhow::Result<Command> {
     let peers = (1..NODES).map(|distance| addresses[(node + distance) % NODES].to_string());
     let mut command = Command::new(env::current_exe()?);
     command.args(["bare", "--listen", &addresses[node].to_string()]);
     command.args(["--peers", &peers.collect::<Vec<_>>().join(",")]);
-    command.arg("--data").arg(dir.join(format!("n{}", node + 1)));
+    command.arg("--data").arg(dir.join(format!("n{}", node + 1))).arg("--like").arg(like);
     // The same purge delay as in `node/src/main.rs`.
     command.env("MIMALLOC_PURGE_DELAY", "5000");
     Ok(command)

@@ -19,8 +19,8 @@ pub struct Client {
 }
 
 impl GroupCommit {
-    pub fn open(dir: &Path, cache_bytes: usize, values: Values) -> anyhow::Result<GroupCommit> {
-        Ok(GroupCommit { store: Arc::new(LocalStore::open(dir, cache_bytes)?), values })
+    pub fn open(dir: &Path, like: &Path, cache_bytes: usize, values: Values) -> anyhow::Result<GroupCommit> {
+        Ok(GroupCommit { store: Arc::new(LocalStore::open(dir, like, cache_bytes)?), values })
     }
 }
 

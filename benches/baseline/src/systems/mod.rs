@@ -3,9 +3,11 @@
 mod bare;
 mod commit;
 mod echo;
-mod redis;
+mod etcd;
+mod grpc;
 mod resp;
 mod starling;
+mod valkey;
 
 use std::fmt::Display;
 
@@ -16,11 +18,14 @@ use starling_load::{Store, StoreError};
 pub use bare::BareCluster;
 pub use commit::GroupCommit;
 pub use echo::EchoServer;
-pub use redis::Redis;
-pub use starling::{Fault, Setup, StarlingCluster};
+pub use etcd::Etcd;
+pub use starling::{BUCKET, Fault, Setup, StarlingCluster};
+pub use valkey::Valkey;
+
+use crate::process::version_line;
 
 /// The number of nodes in each cluster. Every node holds all keys.
-const NODES: usize = 3;
+pub const NODES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,7 +34,8 @@ pub enum Name {
     BareCluster,
     TarpcEcho,
     GroupCommit,
-    Redis,
+    Etcd,
+    Valkey,
 }
 
 impl Name {
@@ -39,7 +45,8 @@ impl Name {
             Name::BareCluster => "bare cluster",
             Name::TarpcEcho => "tarpc echo",
             Name::GroupCommit => "group commit",
-            Name::Redis => "Redis",
+            Name::Etcd => "etcd",
+            Name::Valkey => "Valkey",
         }
     }
 }
@@ -54,8 +61,15 @@ pub trait System {
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Self::Client>>;
 }
 
-fn key_name(key: u64) -> Bytes {
+pub fn key_name(key: u64) -> Bytes {
     format!("user{key:012}").into()
+}
+
+/// The version number of a program on the PATH. None if the program is missing.
+fn version_of(program: &str) -> Option<String> {
+    let line = version_line(program.as_ref())?;
+    let number = line.split([' ', '=']).find(|word| word.starts_with(|first: char| first.is_ascii_digit()));
+    Some(number.unwrap_or(&line).to_owned())
 }
 
 fn failed(error: impl Display) -> StoreError<()> {

@@ -1,4 +1,4 @@
-//! The protocol of Redis (RESP2), as far as the commands of `redis.rs` need it.
+//! The protocol of Valkey (RESP2), as far as the commands of `valkey.rs` need it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,34 +11,44 @@ use tokio::time::timeout;
 /// Size limits for the first line of a reply, and for a value.
 const MAX_LINE_BYTES: u64 = 1024;
 const MAX_VALUE_BYTES: usize = 16 << 20;
+/// The longest array in a reply.
+const MAX_ELEMENTS: usize = 16;
 /// The timeout of a command. It equals tarpc's default.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Connection {
     stream: BufReader<TcpStream>,
     request: Vec<u8>,
+    /// A call that has failed may leave answers behind, which a later call would take for its own.
+    has_failed: bool,
 }
 
 impl Connection {
     pub async fn open(address: SocketAddr) -> io::Result<Connection> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Ok(Connection { stream: BufReader::new(stream), request: Vec::new() })
+        Ok(Connection { stream: BufReader::new(stream), request: Vec::new(), has_failed: false })
     }
 
-    /// Sends a command, and returns its answer: a value, or the text of a status or number. None if the value is missing.
-    pub async fn call(&mut self, words: &[&[u8]]) -> io::Result<Option<Vec<u8>>> {
-        encode(words, &mut self.request);
-        let answer = async {
+    /// Sends the commands in one write, and returns their answers: a value, the text of a status or number, or `None`
+    /// for a missing value. An array adds one answer for each of its elements.
+    pub async fn call(&mut self, commands: &[&[&[u8]]]) -> io::Result<Vec<Option<Vec<u8>>>> {
+        if std::mem::replace(&mut self.has_failed, true) {
+            return Err(io::Error::other("an earlier command on this connection has failed"));
+        }
+        self.request.clear();
+        commands.iter().for_each(|words| encode(words, &mut self.request));
+        let answers = async {
             self.stream.write_all(&self.request).await?;
-            read_answer(&mut self.stream).await
+            read_answers(&mut self.stream, commands.len()).await
         };
-        timeout(CALL_LIMIT, answer).await?
+        let answers = timeout(CALL_LIMIT, answers).await??;
+        self.has_failed = false;
+        Ok(answers)
     }
 }
 
 fn encode(words: &[&[u8]], request: &mut Vec<u8>) {
-    request.clear();
     request.extend(format!("*{}\r\n", words.len()).into_bytes());
     for word in words {
         request.extend(format!("${}\r\n", word.len()).into_bytes());
@@ -47,25 +57,29 @@ fn encode(words: &[&[u8]], request: &mut Vec<u8>) {
     }
 }
 
-async fn read_answer(stream: &mut BufReader<TcpStream>) -> io::Result<Option<Vec<u8>>> {
-    let mut line = String::new();
-    stream.take(MAX_LINE_BYTES).read_line(&mut line).await?;
-    let malformed = || io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer {line:?}"));
-    let text = line.strip_suffix("\r\n").ok_or_else(malformed)?;
-    match text.split_at_checked(1).ok_or_else(malformed)? {
-        ("+" | ":", text) => Ok(Some(text.as_bytes().to_vec())),
-        ("-", error) => Err(io::Error::other(error)),
-        ("$", "-1") => Ok(None),
-        ("$", length) => {
-            let length =
-                length.parse::<usize>().ok().filter(|length| *length <= MAX_VALUE_BYTES).ok_or_else(malformed)?;
-            let mut value = vec![0; length + 2];
-            stream.read_exact(&mut value).await?;
-            value.truncate(length);
-            Ok(Some(value))
+async fn read_answers(stream: &mut BufReader<TcpStream>, mut count: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
+    let (mut answers, mut line) = (Vec::new(), String::new());
+    while answers.len() < count {
+        line.clear();
+        stream.take(MAX_LINE_BYTES).read_line(&mut line).await?;
+        let malformed = || io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer {line:?}"));
+        let length =
+            |text: &str, most| text.parse::<usize>().ok().filter(|length| *length <= most).ok_or_else(malformed);
+        match line.strip_suffix("\r\n").and_then(|text| text.split_at_checked(1)).ok_or_else(malformed)? {
+            ("+" | ":", text) => answers.push(Some(text.as_bytes().to_vec())),
+            ("-", error) => return Err(io::Error::other(error)),
+            ("*", elements) => count = count - 1 + length(elements, MAX_ELEMENTS)?,
+            ("$", "-1") => answers.push(None),
+            ("$", bytes) => {
+                let mut value = vec![0; length(bytes, MAX_VALUE_BYTES)? + 2];
+                stream.read_exact(&mut value).await?;
+                value.truncate(value.len() - 2);
+                answers.push(Some(value));
+            }
+            _ => return Err(malformed()),
         }
-        _ => Err(malformed()),
     }
+    Ok(answers)
 }
 
 #[cfg(test)]
@@ -79,13 +93,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut connection = Connection::open(listener.local_addr().unwrap()).await.unwrap();
         let (mut server, _) = listener.accept().await.unwrap();
-        server.write_all(b"+OK\r\n$2\r\nv\n\r\n$-1\r\n:2\r\n-ERR no\r\n").await.unwrap();
-        assert_eq!(connection.call(&[b"SET", b"k", b"v\n"]).await.unwrap(), Some(b"OK".to_vec()));
-        assert_eq!(connection.call(&[b"GET", b"k"]).await.unwrap(), Some(b"v\n".to_vec()));
-        assert_eq!(connection.call(&[b"GET", b"other"]).await.unwrap(), None);
-        assert_eq!(connection.call(&[b"WAIT", b"2", b"0"]).await.unwrap(), Some(b"2".to_vec()));
-        assert_eq!(connection.call(&[b"NO"]).await.unwrap_err().to_string(), "ERR no");
-        let expected = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nv\n\r\n";
+        server.write_all(b"+OK\r\n*2\r\n:1\r\n:2\r\n$2\r\nv\n\r\n$-1\r\n-ERR no\r\n+OK\r\n").await.unwrap();
+        let text = |text: &str| Some(text.as_bytes().to_vec());
+        let answers = connection.call(&[&[b"SET", b"k", b"v\n"], &[b"WAITAOF"]]).await.unwrap();
+        assert_eq!(answers, [text("OK"), text("1"), text("2")]);
+        assert_eq!(connection.call(&[&[b"GET", b"k"]]).await.unwrap(), [text("v\n")]);
+        assert_eq!(connection.call(&[&[b"GET", b"other"]]).await.unwrap(), [None]);
+        assert_eq!(connection.call(&[&[b"NO"]]).await.unwrap_err().to_string(), "ERR no");
+        assert!(connection.call(&[&[b"PING"]]).await.is_err());
+        let expected = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nv\n\r\n*1\r\n$7\r\nWAITAOF\r\n";
         let mut sent = vec![0; expected.len()];
         server.read_exact(&mut sent).await.unwrap();
         assert_eq!(sent, expected);

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use starling_client::{Bucket, Context, ControlClient};
-use starling_core::quorum::ReplicaCount;
-use starling_core::token::PartitionCount;
+use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::token::{Partition, PartitionCount};
 use starling_load::{Store, StoreError, Values};
 use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
 use starling_proto::control::{Init, InjectedFaults, NodeStanding};
@@ -17,8 +17,15 @@ use starling_recorder::retry_until;
 use crate::local_store::CACHE_BYTES;
 use crate::systems::{NODES, Name, System, failed, found, key_name};
 
-const START_LIMIT: Duration = Duration::from_secs(30);
+/// The bucket of all keys.
+pub const BUCKET: &str = "compare";
+
+const START_LIMIT: Duration = Duration::from_secs(60);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// The timeout for checking one page of partitions on the disk.
+const VERIFY_LIMIT: Duration = Duration::from_secs(120);
+/// The number of lines of each node's log that an error shows.
+const LOG_LINES: usize = 10;
 
 /// The sync time of a slow disk: about a hundred times that of an SSD.
 const SLOW_SYNC: Duration = Duration::from_millis(25);
@@ -29,13 +36,15 @@ pub struct Setup<'a> {
     /// The node binary. `None` means the `starling-node` beside this binary.
     pub program: Option<&'a Path>,
     pub nodes: usize,
-    pub cache_bytes: usize,
+    /// `None` keeps the default of a node, here and in the next field.
+    pub cache_bytes: Option<usize>,
+    pub memory_limit: Option<u64>,
     pub takes_faults: bool,
 }
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Setup { program: None, nodes: NODES, cache_bytes: CACHE_BYTES, takes_faults: false }
+        Setup { program: None, nodes: NODES, cache_bytes: Some(CACHE_BYTES), memory_limit: None, takes_faults: false }
     }
 }
 
@@ -50,16 +59,18 @@ pub enum Fault {
 pub struct StarlingCluster {
     /// Kills the nodes and removes their data on drop.
     nodes: Mutex<EphemeralCluster>,
-    addresses: Vec<String>,
-    pids: Vec<u32>,
-    /// Version and git hash of the nodes.
-    pub build: String,
+    pub addresses: Vec<String>,
+    /// A node that has died keeps its entry, so that its measurement fails.
+    pids: Mutex<Vec<u32>>,
+    /// The read quorum of the gets of new clients.
+    pub r: Level,
     bucket: Bucket,
     contexts: Arc<Contexts>,
     values: Values,
 }
 
 pub struct Client {
+    r: Level,
     bucket: Bucket,
     contexts: Arc<Contexts>,
     values: Values,
@@ -74,13 +85,15 @@ enum LastWrite {
     #[default]
     None,
     Known(Context),
-    /// The last write is still running, has failed, or has left siblings.
+    /// The last write is still running, has failed, has left siblings, or was not made by these clients.
     Unknown,
 }
 
 impl StarlingCluster {
     pub async fn start(setup: Setup<'_>, keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
-        let args = vec![format!("--block-cache={}B", setup.cache_bytes), format!("--chaos={}", setup.takes_faults)];
+        let mut args = vec![format!("--chaos={}", setup.takes_faults)];
+        args.extend(setup.cache_bytes.map(|bytes| format!("--block-cache={bytes}B")));
+        args.extend(setup.memory_limit.map(|bytes| format!("--memory-limit={bytes}B")));
         let shape = Shape {
             nodes: setup.nodes,
             zones: setup.nodes,
@@ -91,16 +104,55 @@ impl StarlingCluster {
         nodes.start_all()?;
         let addresses: Vec<String> = nodes.view().addresses().iter().map(ToString::to_string).collect();
         let formed = form_cluster(&addresses).await;
-        let build = formed.with_context(|| format!("the logs of the nodes are kept in {}", nodes.keep().display()))?;
-        let pids = nodes.status()?.into_iter().filter_map(|node| pid_of(node.state)).collect();
-        let bucket = starling_client::Client::connect(addresses.clone()).await?.bucket("compare")?;
+        formed.with_context(|| format!("the logs of the nodes are kept in {}", nodes.keep().display()))?;
+        let pids = Mutex::new(nodes.status()?.into_iter().filter_map(|node| pid_of(node.state)).collect());
+        let bucket = starling_client::Client::connect(addresses.clone()).await?.bucket(BUCKET)?;
         let contexts = Arc::new(Contexts((0..keys).map(|_| Mutex::default()).collect()));
-        Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, build, bucket, contexts, values })
+        Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, r: Level::Default, bucket, contexts, values })
     }
 
     /// The directory that contains the data directories of all nodes.
     pub fn folder(&self) -> PathBuf {
         self.nodes().view().dir().to_owned()
+    }
+
+    /// The RocksDB directory of the first node.
+    pub fn store_folder(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.nodes().view().data_dir(1)?.join("db"))
+    }
+
+    /// Makes the next put of each key read the key first. Call this after another program has written the keys.
+    pub fn forget_contexts(&self) {
+        (0..self.contexts.0.len() as u64).for_each(|key| *self.contexts.of(key) = LastWrite::Unknown);
+    }
+
+    /// Kills a node, and starts it on an empty directory. Returns when it serves. Nodes are numbered from 1.
+    pub async fn wipe(&self, node: usize) -> anyhow::Result<()> {
+        self.nodes().kill(node)?;
+        self.nodes().wipe_node(node)?;
+        let pid = self.nodes().start(node)?;
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner)[node - 1] = pid;
+        // Do not wait for the node's connections, because its rebuild begins as soon as it has the first one.
+        retry_until(Instant::now() + START_LIMIT, || check_serving(&self.addresses[node - 1], 0)).await
+    }
+
+    /// Reads all records on the disk of one node, as `starling node verify` does. Fails if any record has a flaw.
+    pub async fn count_records(&self, node: usize) -> anyhow::Result<u64> {
+        let control = ControlClient::connect(&self.addresses[node - 1]).await?;
+        let (mut records, mut next) = (0, Some(Partition(0)));
+        while let Some(from) = next {
+            let page = control.verify(from, VERIFY_LIMIT).await?;
+            ensure!(page.flaws.is_empty(), "the store of n{node} has a flaw: {:?}", page.flaws[0].kind);
+            (records, next) = (records + page.records, page.next);
+        }
+        Ok(records)
+    }
+
+    /// Adds the end of each node's log to an error, because the logs are removed with the cluster.
+    pub fn with_logs(&self, error: anyhow::Error) -> anyhow::Error {
+        let tail =
+            |node| format!("--- n{node}\n{}", self.nodes().log_tail(node, LOG_LINES).unwrap_or_default().join("\n"));
+        anyhow!("{error:#}\n{}", (1..=self.addresses.len()).map(tail).collect::<Vec<_>>().join("\n"))
     }
 
     pub async fn inject(&self, fault: Fault) -> anyhow::Result<()> {
@@ -117,7 +169,7 @@ impl StarlingCluster {
             Fault::SlowDisk => self.delay_syncs(Duration::ZERO).await?,
         }
         wait_for_gossip(&self.addresses).await?;
-        wait_until_serving(&self.addresses).await.map(drop)
+        wait_until_serving(&self.addresses).await
     }
 
     async fn delay_syncs(&self, slow_disk: Duration) -> anyhow::Result<()> {
@@ -138,8 +190,8 @@ fn pid_of(state: NodeState) -> Option<u32> {
     }
 }
 
-/// Initialises the cluster, and waits until all nodes serve and are connected. Returns their build.
-async fn form_cluster(addresses: &[String]) -> anyhow::Result<String> {
+/// Initialises the cluster, and waits until all nodes serve and are connected.
+async fn form_cluster(addresses: &[String]) -> anyhow::Result<()> {
     wait_for_gossip(addresses).await?;
     let init = Init {
         // An empty list means all nodes that gossip knows.
@@ -161,12 +213,12 @@ async fn wait_for_gossip(addresses: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn wait_until_serving(addresses: &[String]) -> anyhow::Result<String> {
-    let (deadline, mut build) = (Instant::now() + START_LIMIT, String::new());
+async fn wait_until_serving(addresses: &[String]) -> anyhow::Result<()> {
+    let deadline = Instant::now() + START_LIMIT;
     for address in addresses {
-        build = retry_until(deadline, || check_serving(address, addresses.len())).await?;
+        retry_until(deadline, || check_serving(address, addresses.len() - 1)).await?;
     }
-    Ok(build)
+    Ok(())
 }
 
 async fn check_gossip(address: &str, nodes: usize) -> anyhow::Result<()> {
@@ -176,12 +228,12 @@ async fn check_gossip(address: &str, nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn check_serving(address: &str, nodes: usize) -> anyhow::Result<String> {
+async fn check_serving(address: &str, others: usize) -> anyhow::Result<()> {
     let status = ControlClient::connect(address).await?.status(CALL_LIMIT).await?;
     ensure!(status.standing == NodeStanding::Serving, "{address} does not serve: {:?}", status.standing);
-    let (connected, others) = (status.connected.len(), nodes - 1);
+    let connected = status.connected.len();
     ensure!(connected >= others, "{address} is connected to {connected} of {others} nodes");
-    Ok(status.build)
+    Ok(())
 }
 
 impl System for StarlingCluster {
@@ -189,11 +241,12 @@ impl System for StarlingCluster {
     type Client = Client;
 
     fn pids(&self) -> Vec<u32> {
-        self.pids.clone()
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
         let client = || Client {
+            r: self.r,
             bucket: self.bucket.clone(),
             contexts: Arc::clone(&self.contexts),
             values: self.values.clone(),
@@ -212,7 +265,7 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let read = self.bucket.get(key_name(key)).await.map_err(failed)?;
+        let read = self.bucket.get(key_name(key)).r(self.r).await.map_err(failed)?;
         found(key, read.values().next())
     }
 

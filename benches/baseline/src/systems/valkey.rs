@@ -1,5 +1,5 @@
-//! Redis with a leader and two replicas, as a point of reference. It promises less: a write is answered when the leader
-//! has it in memory, and synced once a second.
+//! Valkey with a leader and two replicas. Each of them syncs every write, and a put waits with `WAITAOF 1 1` for the
+//! syncs of the leader and of one replica. A get reads only the leader's copy.
 
 use std::fs;
 use std::io;
@@ -7,20 +7,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::Context as _;
 use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
 use crate::systems::resp::Connection;
-use crate::systems::{NODES, Name, System, failed, found, key_name};
+use crate::systems::{NODES, Name, System, failed, found, key_name, version_of};
 
-const PROGRAM: &str = "redis-server";
-const REPLICAS: &str = "2";
-/// The timeout for the initial replication, in milliseconds. The leader waits 5 s for more replicas before it sends its
-/// data.
-const REPLICATION_LIMIT: &str = "9000";
+const PROGRAM: &str = "valkey-server";
+/// How long `WAITAOF` waits, in milliseconds.
+const SYNC_LIMIT: &[u8] = b"9000";
 
-pub struct Redis {
+pub struct Valkey {
     processes: Vec<Process>,
     leader: SocketAddr,
     values: Values,
@@ -32,16 +30,14 @@ pub struct Client {
     values: Values,
 }
 
-impl Redis {
+impl Valkey {
     /// The version that is installed, if any.
     pub fn version() -> Option<String> {
-        let output = Command::new(PROGRAM).arg("--version").output().ok()?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        text.split_whitespace().find_map(|word| word.strip_prefix("v=")).map(str::to_owned)
+        version_of(PROGRAM)
     }
 
     /// Starts the servers. The caller creates and removes `dir`.
-    pub async fn start(dir: &Path, values: Values) -> anyhow::Result<Redis> {
+    pub async fn start(dir: &Path, values: Values) -> anyhow::Result<Valkey> {
         let addresses = free_addresses(NODES)?;
         let leader = addresses[0];
         let mut processes = Vec::new();
@@ -57,34 +53,38 @@ impl Redis {
         for (process, address) in processes.iter_mut().zip(addresses) {
             process.connect(|| ping(address)).await?;
         }
-        let redis = Redis { processes, leader, values };
-        redis.wait_for_replicas().await?;
-        Ok(redis)
-    }
-
-    async fn wait_for_replicas(&self) -> anyhow::Result<()> {
-        let mut connection = Connection::open(self.leader).await?;
-        // Write a key first, because `WAIT` only counts replicas that have confirmed a write.
-        connection.call(&[b"SET", b"started", b"yes"]).await?;
-        let confirmed = connection.call(&[b"WAIT", REPLICAS.as_bytes(), REPLICATION_LIMIT.as_bytes()]).await?;
-        ensure!(confirmed.as_deref() == Some(REPLICAS.as_bytes()), "the replicas of Redis do not follow its leader");
-        Ok(())
+        let mut connection = Connection::open(leader).await?;
+        set_synced(&mut connection, b"started", b"yes", 2).await.context("the replicas of Valkey do not follow")?;
+        Ok(Valkey { processes, leader, values })
     }
 }
 
 fn command(dir: &Path, address: SocketAddr) -> Command {
     let mut command = Command::new(PROGRAM);
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-    command.args(["--appendonly", "yes", "--appendfsync", "everysec", "--save", "", "--dir"]).arg(dir);
+    command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--dir"]).arg(dir);
+    // By default the leader waits 5 s for more replicas before it sends its data.
+    command.args(["--repl-diskless-sync-delay", "0"]);
     command
 }
 
 async fn ping(address: SocketAddr) -> io::Result<()> {
-    Connection::open(address).await?.call(&[b"PING"]).await.map(drop)
+    Connection::open(address).await?.call(&[&[b"PING"]]).await.map(drop)
 }
 
-impl System for Redis {
-    const NAME: Name = Name::Redis;
+/// Writes a key, and waits until the leader and this many replicas have synced it. Both commands share one round trip.
+async fn set_synced(connection: &mut Connection, key: &[u8], value: &[u8], replicas: u8) -> io::Result<()> {
+    let wanted = [b'0' + replicas];
+    let answers = connection.call(&[&[b"SET", key, value], &[b"WAITAOF", b"1", &wanted, SYNC_LIMIT]]).await?;
+    // After its timeout, `WAITAOF` does not fail, but answers with lower counts. Each count is one digit.
+    match &answers[..] {
+        [_, Some(leader), Some(replicas)] if leader == b"1" && replicas[..] >= wanted[..] => Ok(()),
+        _ => Err(io::Error::other("too few servers have synced the write")),
+    }
+}
+
+impl System for Valkey {
+    const NAME: Name = Name::Valkey;
     type Client = Client;
 
     fn pids(&self) -> Vec<u32> {
@@ -104,11 +104,12 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        found(key, self.connection.call(&[b"GET", &key_name(key)]).await.map_err(failed)?)
+        let mut answers = self.connection.call(&[&[b"GET", &key_name(key)]]).await.map_err(failed)?;
+        found(key, answers.pop().flatten())
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
         let value = self.values.random();
-        self.connection.call(&[b"SET", &key_name(key), &value]).await.map(drop).map_err(failed)
+        set_synced(&mut self.connection, &key_name(key), &value, 1).await.map_err(failed)
     }
 }

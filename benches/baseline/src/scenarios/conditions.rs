@@ -1,19 +1,19 @@
-//! Scenarios beyond the standard case of three healthy nodes with all data in their caches.
+//! Single requests under other conditions: more nodes, a faulty node, or more data than memory.
 
 use std::path::Path;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use clap::ValueEnum;
 use starling_load::Operation;
 use tokio::runtime::Builder;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
+use super::Outcome;
 use crate::args::LoadArgs;
 use crate::measure::{Case, WARM_UP, filled};
 use crate::page_cache::evict_tables;
-use crate::samples::{self, CPU, MEMORY, P50, P99, RATE, SLOWEST, SWITCHES, Sample};
+use crate::samples::{self, CPU, Column, MEMORY, P50, P99, RATE, SLOWEST, SWITCHES, Sample};
 use crate::systems::{Fault, GroupCommit, Setup, StarlingCluster, System};
 
 const CLIENTS: usize = 64;
@@ -31,45 +31,32 @@ const DETECTION: Duration = Duration::from_secs(4);
 const IDLE_RATE: f64 = 100.0;
 const SMALL_CACHE: usize = 64 << 20;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Scenario {
-    /// Clusters of 3, 5, 9 and 15 nodes
-    Growth,
-    /// One of three nodes is paused, or has a slow disk
-    Faults,
-    /// Ten times the keys, read from the disk
-    Large,
-    /// A hundred times the keys, read from the disk
-    Huge,
+pub async fn growth(args: &LoadArgs) -> anyhow::Result<Outcome> {
+    let mut sampler = Sampler::new(args, fewer_keys(args));
+    sampler.growth().await?;
+    Ok(sampler.outcome("More nodes on the same machine", [CPU, SWITCHES, RATE]))
 }
 
-impl Scenario {
-    /// Runs the scenario. The caller creates and removes the directory `data`.
-    pub async fn measure(self, args: &LoadArgs, data: &Path) -> anyhow::Result<Vec<Sample>> {
-        let keys = match self {
-            Scenario::Growth | Scenario::Faults => (args.keys / KEY_FACTOR).max(MORE_CLIENTS as u64),
-            Scenario::Large => args.keys * KEY_FACTOR,
-            Scenario::Huge => args.keys * KEY_FACTOR * KEY_FACTOR,
-        };
-        let rate = (self == Scenario::Faults).then_some(FAULT_RATE);
-        let mut sampler = Sampler { args, keys, clients: CLIENTS, rate, samples: Vec::new() };
-        match self {
-            Scenario::Growth => sampler.growth().await?,
-            Scenario::Faults => sampler.faults().await?,
-            Scenario::Large | Scenario::Huge => sampler.large(data).await?,
-        }
-        Ok(sampler.samples)
-    }
+pub async fn faults(args: &LoadArgs) -> anyhow::Result<Outcome> {
+    let mut sampler = Sampler { rate: Some(FAULT_RATE), ..Sampler::new(args, fewer_keys(args)) };
+    sampler.faults().await?;
+    Ok(sampler.outcome("One faulty node of three", [P99, P50, SLOWEST]))
+}
 
-    pub fn table(self, samples: &[Sample]) -> String {
-        let (title, columns) = match self {
-            Scenario::Growth => ("More nodes on the same machine", [CPU, SWITCHES, RATE]),
-            Scenario::Faults => ("One faulty node of three", [P99, P50, SLOWEST]),
-            Scenario::Large => ("Ten times the keys", [RATE, CPU, MEMORY]),
-            Scenario::Huge => ("A hundred times the keys", [RATE, CPU, MEMORY]),
-        };
-        samples::table(title, columns, samples)
-    }
+pub async fn large(args: &LoadArgs, data: &Path) -> anyhow::Result<Outcome> {
+    let mut sampler = Sampler::new(args, args.keys * KEY_FACTOR);
+    sampler.large(data).await?;
+    Ok(sampler.outcome("Ten times the keys", [RATE, CPU, MEMORY]))
+}
+
+pub async fn huge(args: &LoadArgs, data: &Path) -> anyhow::Result<Outcome> {
+    let mut sampler = Sampler::new(args, args.keys * KEY_FACTOR * KEY_FACTOR);
+    sampler.large(data).await?;
+    Ok(sampler.outcome("A hundred times the keys", [RATE, CPU, MEMORY]))
+}
+
+fn fewer_keys(args: &LoadArgs) -> u64 {
+    (args.keys / KEY_FACTOR).max(MORE_CLIENTS as u64)
 }
 
 struct Sampler<'a> {
@@ -81,6 +68,15 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
+    fn new(args: &LoadArgs, keys: u64) -> Sampler<'_> {
+        Sampler { args, keys, clients: CLIENTS, rate: None, samples: Vec::new() }
+    }
+
+    fn outcome(self, title: &str, columns: [Column; 3]) -> Outcome {
+        let details = samples::table(title, columns, &self.samples);
+        Outcome { sizes: self.args.describe(self.keys), aims: Vec::new(), details, samples: self.samples }
+    }
+
     /// Measures one cluster size after another. Unlike other systems they do not run in turns, because the idle
     /// clusters would use CPU for gossip.
     async fn growth(&mut self) -> anyhow::Result<()> {
@@ -128,9 +124,10 @@ impl Sampler<'_> {
     }
 
     async fn large(&mut self, data: &Path) -> anyhow::Result<()> {
-        let cluster = self.start(Setup { cache_bytes: SMALL_CACHE, ..Setup::default() }).await?;
+        let cluster = self.start(Setup { cache_bytes: Some(SMALL_CACHE), ..Setup::default() }).await?;
         let folder = data.join(self.keys.to_string());
-        let rocksdb = filled(GroupCommit::open(&folder, SMALL_CACHE, self.args.values())?, self.keys).await?;
+        let rocksdb = GroupCommit::open(&folder, &cluster.store_folder()?, SMALL_CACHE, self.args.values())?;
+        let rocksdb = filled(rocksdb, self.keys).await?;
         for operation in (0..self.args.rounds()).flat_map(|_| self.args.only.iter().copied()) {
             evict_tables(&folder)?;
             self.run_rocksdb(&rocksdb, operation)?;
