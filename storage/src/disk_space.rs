@@ -6,6 +6,9 @@
 //! | down to the engine's working space | deletes, and changes that rewrite stored values |
 //! | below the engine's own minimum | everything else, such as rounds of tombstone GC |
 
+use std::iter;
+use std::path::Path;
+
 use starling_core::replica::DiskRoom;
 
 /// The space that is kept for deletes is at least the configured reserve divided by this number.
@@ -27,6 +30,13 @@ pub struct DiskSpace {
 impl DiskSpace {
     pub(crate) fn of(engine: &dyn crate::Engine, configured_reserve: u64) -> DiskSpace {
         DiskSpace { working: engine.working_space(), free: engine.free_bytes().unwrap_or(u64::MAX), configured_reserve }
+    }
+
+    /// The size of the file system that holds the directory, or will hold it once it is created.
+    pub fn size_of_disk(directory: &Path) -> Option<u64> {
+        let mut existing = directory.ancestors().chain(iter::once(Path::new(".")));
+        let stat = existing.find_map(|path| rustix::fs::statvfs(path).ok())?;
+        Some(stat.f_blocks * stat.f_frsize)
     }
 
     /// New values are refused when fewer bytes than this are free. It exceeds the configured reserve if compactions
@@ -76,6 +86,13 @@ mod tests {
         let rooms = [100, 99, 31, 30].map(|free| space(free, 30).room());
         assert_eq!(rooms, [DiskRoom::Enough, DiskRoom::ForDeletes, DiskRoom::ForDeletes, DiskRoom::None]);
         assert_eq!([70, 31, 30].map(|free| space(free, 30).rewrite_budget()), [10, 1, 0]);
+    }
+
+    #[test]
+    fn the_disk_of_a_directory_that_does_not_exist_yet_is_found() {
+        let here = DiskSpace::size_of_disk(Path::new("."));
+        assert!(here.is_some_and(|size| size > 0));
+        assert_eq!(DiskSpace::size_of_disk(Path::new("not/there/yet")), here);
     }
 
     #[test]

@@ -164,6 +164,8 @@ pub trait Engine: Send + Sync + 'static {
 
     /// The first `limit` entries with `from <= key < until`, ascending. Without `until` the range has no end. If
     /// records are large, a scan may return fewer entries. So in [`Space::Objects`] only an empty result marks the end.
+    ///
+    /// Neighbouring entries may share a buffer, so copy what is kept for long.
     fn scan(&self, space: Space, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, EngineError>;
 
     /// Returns when the batch is synced.

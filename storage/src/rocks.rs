@@ -1,7 +1,8 @@
 //! RocksDB as an engine.
 //!
 //! Every commit is written with a sync, and RocksDB shows it to reads only after that. `record_cache.rs` makes reads
-//! cheaper, and `log_padding.rs` makes syncs cheaper.
+//! cheaper, and `log_padding.rs` makes syncs cheaper. `shape.rs` and `blobs.rs` keep compactions cheap, and `brake.rs`
+//! slows commits down when compactions are behind.
 //!
 //! After a crash, a store opens only if nothing but a torn tail of the WAL is missing (R3). Three checks ensure this:
 //!
@@ -32,17 +33,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
-use rocksdb::properties::{ESTIMATE_PENDING_COMPACTION_BYTES, PropName};
+use rocksdb::properties::ESTIMATE_PENDING_COMPACTION_BYTES;
 use rocksdb::{
-    ColumnFamily, DBPinnableSlice, DBWithThreadMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions,
-    ReadTier, SingleThreaded, WriteBatch, WriteOptions,
+    CStrLike, ColumnFamily, DBPinnableSlice, DBWithThreadMode, ErrorKind, Options, ReadOptions, ReadTier,
+    SingleThreaded, WriteBatch, WriteOptions,
 };
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
+use self::brake::{Backlog, Brake};
 use self::garbage::Garbage;
 use self::log_padding::LogPadding;
 use self::miss_streak::MissStreak;
@@ -51,15 +54,19 @@ use self::options::{database, families};
 use self::parallel_reads::ParallelReads;
 pub(crate) use self::reclaimer::Reclaimer;
 use self::record_cache::RecordCache;
-use self::scan_limit::ScanLimit;
+use self::scan::Scans;
+use self::shape::Shape;
 use self::synced_mark::SyncedMark;
 use self::working_space::Measurement;
 use self::write_stall::WriteStall;
+use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Change, Engine, EngineError, EngineStats, Entry, InMemory, Space};
 use crate::shared::lock;
 use crate::trees;
 use crate::wal_check::{self, WalDamage};
 
+mod blobs;
+mod brake;
 mod garbage;
 mod log_padding;
 mod miss_streak;
@@ -67,7 +74,8 @@ mod options;
 mod parallel_reads;
 mod reclaimer;
 mod record_cache;
-mod scan_limit;
+mod scan;
+mod shape;
 mod synced_mark;
 mod working_space;
 mod write_stall;
@@ -103,15 +111,15 @@ pub struct RocksEngine {
     in_memory: ReadOptions,
     misses: MissStreak,
     parallel_reads: ParallelReads,
-    scans: ScanLimit,
-    max_new_tables: u64,
+    scans: Scans,
+    shape: Shape,
     mark: SyncedMark,
+    brake: Mutex<Brake>,
     stall: WriteStall,
     cache: RecordCache,
     padding: Mutex<LogPadding>,
     lost: Option<String>,
     min_free: u64,
-    write_buffer: u64,
     /// Bytes of all commits since the engine was opened.
     committed: AtomicU64,
     measurement: Mutex<Option<Measurement>>,
@@ -127,13 +135,26 @@ impl RocksEngine {
     /// - [`EngineError::Open`] if another process uses the store, or if the store's presence or absence contradicts
     ///   `expect`
     pub fn open(path: &Path, expect: OpenMode, options: RocksOptions) -> Result<RocksEngine, EngineError> {
-        RocksEngine::open_with(path, expect, options, &database(expect, options))
+        RocksEngine::open_with_files(path, expect, options, RocksOptions::MIN_OPEN_FILES)
+    }
+
+    /// Like [`RocksEngine::open`], but RocksDB keeps up to `open_files` SST files and blob files open.
+    pub(crate) fn open_with_files(
+        path: &Path,
+        expect: OpenMode,
+        options: RocksOptions,
+        open_files: usize,
+    ) -> Result<RocksEngine, EngineError> {
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let shape = Shape::of(options, DiskSpace::size_of_disk(path).unwrap_or(0), cpus);
+        RocksEngine::open_with(path, expect, options, shape, &database(expect, &shape, open_files))
     }
 
     fn open_with(
         path: &Path,
         expect: OpenMode,
         options: RocksOptions,
+        shape: Shape,
         database: &Options,
     ) -> Result<RocksEngine, EngineError> {
         if expect == OpenMode::Existing {
@@ -144,7 +165,7 @@ impl RocksEngine {
         }
         let min_free = if expect == OpenMode::Existing { options.min_free } else { 0 };
         let has_room = File::open(path).ok().as_ref().and_then(free_bytes).is_none_or(|free| free >= min_free);
-        let (db, is_read_only) = open_database(path, expect, options, database, has_room)?;
+        let (db, is_read_only) = open_database(path, expect, options, &shape, database, has_room)?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
         synced.set_no_slowdown(true);
@@ -167,15 +188,15 @@ impl RocksEngine {
             in_memory,
             misses: MissStreak::default(),
             parallel_reads: ParallelReads::default(),
-            scans: ScanLimit::new(options),
-            max_new_tables: options.max_new_tables().unsigned_abs().into(),
+            scans: Scans::new(options),
+            shape,
             mark,
+            brake: Mutex::new(Brake::new(shape, Instant::now())),
             stall: WriteStall::new(),
             cache: RecordCache::new(options.record_cache()),
             padding,
             lost,
             min_free,
-            write_buffer: options.write_buffer as u64,
             committed: AtomicU64::new(0),
             measurement: Mutex::default(),
             garbage,
@@ -188,7 +209,7 @@ impl RocksEngine {
         let began = Instant::now();
         while !self.try_commit(batch)? {
             let lacks_room = || self.free_bytes().is_some_and(|free| free < self.compaction_room());
-            if self.new_tables() >= self.max_new_tables && lacks_room() {
+            if self.new_tables() >= self.shape.level_0_limit && lacks_room() {
                 return Err(EngineError::DiskFull);
             }
             self.stall.pause(began)?;
@@ -198,7 +219,7 @@ impl RocksEngine {
         self.mark.write(self.db.latest_sequence_number());
         let mut garbage = lock(&self.garbage);
         garbage.add(batch);
-        garbage.save(&self.path, self.write_buffer / UNSAVED_GARBAGE_DIVISOR);
+        garbage.save(&self.path, self.shape.buffer / UNSAVED_GARBAGE_DIVISOR);
         Ok(())
     }
 
@@ -207,19 +228,20 @@ impl RocksEngine {
         self.check_writable()?;
         let size = |change: &Change| CHANGE_HEADER + change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
         let mut writes = WriteBatch::with_capacity_bytes(batch.changes().iter().map(size).sum());
+        let families = Space::ALL.map(|space| self.family(space));
         for Change { space, key, value } in batch.changes() {
             match value {
-                Some(value) => writes.put_cf(self.family(*space), key, value),
-                None => writes.delete_cf(self.family(*space), key),
+                Some(value) => writes.put_cf(families[*space as usize], key, value),
+                None => writes.delete_cf(families[*space as usize], key),
             }
         }
         let bytes = writes.size_in_bytes();
         match self.db.write_opt(writes, &self.synced) {
             Ok(()) => {
                 self.committed.fetch_add(bytes as u64, Ordering::Relaxed);
-                if let Some(delay) = self.stall.slowdown(bytes, || self.new_tables()) {
-                    std::thread::sleep(delay);
-                }
+                let backlog = || Backlog { level_0: self.new_tables(), debt: self.compaction_debt() };
+                let delay = lock(&self.brake).delay(bytes, Instant::now(), backlog);
+                thread::sleep(delay);
                 lock(&self.padding).note_commit(bytes);
                 Ok(true)
             }
@@ -238,6 +260,10 @@ impl RocksEngine {
         Space::ALL.into_iter().filter_map(tables).max().unwrap_or(0)
     }
 
+    fn compaction_debt(&self) -> u64 {
+        Space::ALL.into_iter().map(|space| self.property(space, ESTIMATE_PENDING_COMPACTION_BYTES)).sum()
+    }
+
     fn check_writable(&self) -> Result<(), EngineError> {
         if self.failed.load(Ordering::Acquire) {
             return Err(EngineError::NotDurable("an earlier commit has failed".to_owned()));
@@ -252,7 +278,7 @@ impl RocksEngine {
         Ok(())
     }
 
-    fn property(&self, space: Space, name: &PropName) -> u64 {
+    fn property(&self, space: Space, name: impl CStrLike) -> u64 {
         self.db.property_int_value_cf(self.family(space), name).ok().flatten().unwrap_or(0)
     }
 
@@ -274,6 +300,7 @@ fn open_database(
     path: &Path,
     expect: OpenMode,
     options: RocksOptions,
+    shape: &Shape,
     database: &Options,
     has_room: bool,
 ) -> Result<(Db, bool), EngineError> {
@@ -282,7 +309,7 @@ fn open_database(
         if is_damage { EngineError::Damaged(error.to_string()) } else { refused(path, &error) }
     };
     if has_room {
-        match Db::open_cf_descriptors(database, path, families(options)) {
+        match Db::open_cf_descriptors(database, path, families(options, shape)) {
             Err(error) if expect == OpenMode::Existing && is_no_space(&error) => {}
             opened => return opened.map(|db| (db, false)).map_err(open_error),
         }
@@ -291,7 +318,7 @@ fn open_database(
     // The last commit stays in the WAL. It is synced now, because it must not be lost after it has been served to
     // readers (R3).
     wal_check::sync(path).and_then(|()| wal_check::check(path)).map_err(|error| log_refused(path, &error))?;
-    let db = Db::open_cf_descriptors_read_only(database, path, families(options), false).map_err(open_error)?;
+    let db = Db::open_cf_descriptors_read_only(database, path, families(options, shape), false).map_err(open_error)?;
     Ok((db, true))
 }
 
@@ -392,8 +419,9 @@ impl Engine for RocksEngine {
     fn get_many(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let mut values: Vec<Option<Bytes>> = keys.iter().map(|key| self.cache.get(space, key)).collect();
         let missed: Vec<usize> = (0..keys.len()).filter(|at| values[*at].is_none()).collect();
+        let is_sorted = keys.is_sorted();
         let read = |part: &[usize]| {
-            let found = self.db.batched_multi_get_cf(self.family(space), part.iter().map(|at| keys[*at]), false);
+            let found = self.db.batched_multi_get_cf(self.family(space), part.iter().map(|at| keys[*at]), is_sorted);
             found.into_iter().map(|value| value.map(copied)).collect()
         };
         for (at, value) in missed.iter().zip(self.parallel_reads.read(&missed, read)) {
@@ -410,12 +438,8 @@ impl Engine for RocksEngine {
         if let Some(until) = until {
             options.set_iterate_upper_bound(until);
         }
-        let open = || {
-            let start = IteratorMode::From(from, Direction::Forward);
-            let entries = self.db.iterator_cf_opt(self.family(space), options, start).take(limit);
-            entries.map(|entry| entry.map(|(key, value)| (key.into(), value.into())).map_err(failed))
-        };
-        if space == Space::Objects { self.scans.page(open) } else { open().collect() }
+        let open = || self.db.raw_iterator_cf_opt(self.family(space), options);
+        self.scans.page(space, open, from, limit).map_err(failed)
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
@@ -441,13 +465,12 @@ impl Engine for RocksEngine {
 
     /// Includes half of `min_free`, which is left for tombstone GC and the node's own state after deletes have stopped.
     fn working_space(&self) -> u64 {
-        self.compaction_room() + self.min_free + self.min_free / 2
+        self.compaction_and_blob_room() + self.min_free + self.min_free / 2
     }
 
     fn stats(&self) -> EngineStats {
-        let debt = |space| self.property(space, ESTIMATE_PENDING_COMPACTION_BYTES);
         let (cache_hits, cache_misses) = self.cache.hits_and_misses();
-        EngineStats { compaction_debt: Space::ALL.into_iter().map(debt).sum(), cache_hits, cache_misses }
+        EngineStats { compaction_debt: self.compaction_debt(), cache_hits, cache_misses }
     }
 }
 
@@ -473,10 +496,11 @@ mod tests {
     #[test]
     fn every_commit_syncs_the_log() {
         let directory = tempfile::tempdir().unwrap();
-        let mut counting = database(OpenMode::New, RocksOptions::default());
+        let shape = Shape::of(RocksOptions::default(), 0, 1);
+        let mut counting = database(OpenMode::New, &shape, RocksOptions::MIN_OPEN_FILES);
         counting.enable_statistics();
         let path = directory.path().join("db");
-        let engine = RocksEngine::open_with(&path, OpenMode::New, RocksOptions::default(), &counting).unwrap();
+        let engine = RocksEngine::open_with(&path, OpenMode::New, RocksOptions::default(), shape, &counting).unwrap();
         let before = counting.get_ticker_count(Ticker::WalFileSynced);
         for number in 1..=5_u64 {
             let mut batch = Batch::default();
@@ -490,10 +514,11 @@ mod tests {
     fn a_commit_does_not_wait_for_flushes_without_a_limit() {
         let directory = tempfile::tempdir().unwrap();
         let small = RocksOptions { write_buffer: 64 << 10, ..RocksOptions::default() };
-        let mut slow_flushes = database(OpenMode::New, small);
+        let shape = Shape::of(small, 0, 1);
+        let mut slow_flushes = database(OpenMode::New, &shape, RocksOptions::MIN_OPEN_FILES);
         slow_flushes.set_ratelimiter(64 << 10, 100_000, 10);
         let mut engine =
-            RocksEngine::open_with(&directory.path().join("db"), OpenMode::New, small, &slow_flushes).unwrap();
+            RocksEngine::open_with(&directory.path().join("db"), OpenMode::New, small, shape, &slow_flushes).unwrap();
         let batch = |key: u8| {
             let mut batch = Batch::default();
             batch.put(Space::Objects, [key], rand::random_iter().take(64 << 10).collect::<Vec<u8>>());

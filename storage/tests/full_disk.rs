@@ -27,7 +27,11 @@ fn open(disk: &Path) -> Store {
 }
 
 fn open_with_reserve(disk: &Path, disk_reserve: u64) -> Store {
-    let options = RocksOptions { min_free: disk_reserve / 4, ..SMALL };
+    open_with(disk, disk_reserve, SMALL)
+}
+
+fn open_with(disk: &Path, disk_reserve: u64, options: RocksOptions) -> Store {
+    let options = RocksOptions { min_free: disk_reserve / 4, ..options };
     let limits = StoreLimits { disk_reserve, ..StoreLimits::default() };
     let store = Store::open_directory(&disk.join("data"), &"n1".parse().unwrap(), options, limits).unwrap();
     adopt_alone(&store);
@@ -100,6 +104,53 @@ fn the_space_of_deleted_values_returns_without_further_writes_also_after_a_resta
     let store = open(directory.path());
     wait_until("the space is back", || store.used_bytes() < 3 * MIB);
     assert!((0..10).all(|n| store.get(&key("b", format!("k{n}"))).unwrap().unwrap().value_bytes() == 64 << 10));
+}
+
+/// Beside these memtables the disk is large. Each blob file keeps live values, so none can simply be deleted.
+#[test]
+fn a_disk_that_is_full_of_blob_files_frees_the_space_of_scattered_deletes() {
+    let Some(disk) = SmallDisk::mount(136 * MIB) else { return };
+    std::fs::write(disk.path().join("other"), vec![1; 96 << 20]).unwrap();
+    let store = open_with(disk.path(), 8 * MIB, RocksOptions { write_buffer: 256 << 10, ..SMALL });
+    let (value, mut written) = (incompressible(), 0);
+    let mut fill_beyond = |count| {
+        wait_until("the disk is full of values", || {
+            while write(&store, &format!("k{written}"), Mutation { value: value.clone(), ..put(written, "") }).is_ok() {
+                written += 1;
+            }
+            written > count
+        });
+        written
+    };
+    let full = fill_beyond(350);
+    assert!(blob_bytes(disk.path()) > 16 * MIB);
+    (0..full).step_by(3).for_each(|n| wait_until("a delete is taken", || delete(&store, n) != FULL));
+    let all = fill_beyond(full + full / 5);
+    assert_eq!(*store.health().borrow(), Health::Serving);
+    for n in (0..all).filter(|n| *n >= full || n % 3 != 0) {
+        assert_eq!(store.get(&key("b", format!("k{n}"))).unwrap().unwrap().value_bytes(), 64 << 10);
+    }
+}
+
+#[test]
+fn the_space_of_overwritten_values_in_blob_files_returns() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open_with(directory.path(), RESERVE, RocksOptions { write_buffer: 256 << 10, ..SMALL });
+    let value = incompressible();
+    // Each blob file gets values that stay, and values that are overwritten.
+    for n in 0..300 {
+        let name = if n % 3 == 0 { format!("k{n}") } else { format!("hot{}", n % 30) };
+        let seen = store.get(&key("b", &name)).unwrap().map(|object| object.seen()).unwrap_or_default();
+        write(&store, &name, Mutation { value: value.clone(), seen, ..put(n, "") }).unwrap();
+    }
+    // Of 19 MiB, 7.5 MiB are live. The upper levels can hide 3 MiB of garbage, and a fifth of the rest stays.
+    wait_until("the space is back", || (6 * MIB..14 * MIB).contains(&blob_bytes(directory.path())));
+}
+
+fn blob_bytes(disk: &Path) -> u64 {
+    let files = std::fs::read_dir(disk.join("data/db")).unwrap().flatten();
+    let blobs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "blob"));
+    blobs.flat_map(|file| file.metadata()).map(|file| file.len()).sum()
 }
 
 fn incompressible() -> Value {

@@ -46,12 +46,19 @@ async fn a_rolling_downgrade_to_the_previous_release_fails_no_request() {
 async fn the_previous_release_opens_the_directory_of_a_killed_node() {
     let Some(previous_release) = previous_release() else { return };
     let mut cluster = Cluster::start(1).await;
-    cluster.client().await.bucket("carts").unwrap().put("alice", "apples").await.unwrap();
+    let large = "beans ".repeat(20_000);
+    cluster.client().await.bucket("carts").unwrap().put("bob", large.clone()).await.unwrap();
+    // On a large disk, this start moves the large value to a blob file.
+    cluster.kill(1);
+    cluster.restart(1).await;
+    cluster.patient_client().await.bucket("carts").unwrap().put("alice", "apples").await.unwrap();
     cluster.kill(1);
     cluster.set_build(Some(previous_release));
     cluster.restart(1).await;
     assert!(cluster.verify(1).await > 0);
-    assert_eq!(texts(&cluster.client().await.bucket("carts").unwrap().get("alice").await.unwrap()), ["apples"]);
+    let carts = cluster.client().await.bucket("carts").unwrap();
+    assert_eq!(texts(&carts.get("alice").await.unwrap()), ["apples"]);
+    assert_eq!(texts(&carts.get("bob").await.unwrap()), [large.as_str()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

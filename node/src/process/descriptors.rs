@@ -3,12 +3,13 @@
 
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use starling_storage::RocksOptions;
 
 use crate::config::Config;
 use crate::server::{MAX_CONTROL_CONNECTIONS, MAX_HANDSHAKES};
 
-/// File descriptors for the store: up to 512 SST files, plus WALs, locks and directories.
-const OF_STORE: usize = 640;
+/// The file descriptors that the store gets before clients: SST files, plus WALs, locks and directories.
+const OF_STORE: usize = RocksOptions::MIN_OPEN_FILES + 128;
 /// File descriptors for the peers of a medium-sized cluster, the runtime, and a minimum of HTTP clients.
 const OF_PEERS: usize = 256;
 /// The minimum number of client connections. A node that cannot accept this many refuses to start.
@@ -28,28 +29,40 @@ pub struct TooFew {
 }
 
 /// Raises the limit as far as necessary and allowed. If the limit is still too low, the node accepts fewer clients.
+/// Returns how many SST files the store may keep open.
 ///
 /// # Errors
 /// [`TooFew`] if not even the minimum is possible.
-pub fn provide(config: &mut Config) -> Result<(), TooFew> {
+pub fn provide(config: &mut Config) -> Result<usize, TooFew> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let for_http = config.http.as_ref().map_or(0, |http| http.max_connections);
-    let wanted = besides_clients() + config.max_connections + for_http;
+    let needed = besides_clients() + config.max_connections + for_http;
+    let wanted = needed + config.memory.open_files.saturating_sub(RocksOptions::MIN_OPEN_FILES);
     let soft = current.map_or(usize::MAX, |current| usize::try_from(current).unwrap_or(usize::MAX));
     let hard = maximum.map_or(usize::MAX, |maximum| usize::try_from(maximum).unwrap_or(usize::MAX));
     let raised = Rlimit { current: Some(wanted.min(hard) as u64), maximum };
     let limit = if soft < wanted && setrlimit(Resource::Nofile, raised).is_ok() { wanted.min(hard) } else { soft };
     let connections = connections_within(limit, config.max_connections)?;
     if connections < config.max_connections {
-        tracing::warn!(limit, wanted, connections, "the limit of open files is low: fewer clients are accepted");
+        tracing::warn!(
+            limit,
+            wanted = needed,
+            connections,
+            "the limit of open files is low: fewer clients are accepted"
+        );
         config.accepted_connections = connections;
     }
     let connections = (limit - besides_clients() - connections).max(MIN_CONNECTIONS);
     if let Some(http) = config.http.as_mut().filter(|http| connections < http.max_connections) {
-        tracing::warn!(limit, wanted, connections, "the limit of open files is low: fewer HTTP clients are accepted");
+        tracing::warn!(
+            limit,
+            wanted = needed,
+            connections,
+            "the limit of open files is low: fewer HTTP clients are accepted"
+        );
         http.max_connections = connections;
     }
-    Ok(())
+    Ok(open_files(limit.saturating_sub(needed), config.memory.open_files))
 }
 
 /// Describes the shortage if nearly all descriptors are in use. Reads the limit again, because it may have been lowered
@@ -67,6 +80,11 @@ pub fn shortage() -> Option<String> {
 
 fn besides_clients() -> usize {
     OF_STORE + OF_PEERS + MAX_HANDSHAKES + MAX_CONTROL_CONNECTIONS
+}
+
+/// The store gets the descriptors that clients leave, as far as its memory allows.
+fn open_files(spare: usize, wanted: usize) -> usize {
+    RocksOptions::MIN_OPEN_FILES.saturating_add(spare).min(wanted)
 }
 
 fn connections_within(limit: usize, wanted: usize) -> Result<usize, TooFew> {
@@ -90,5 +108,10 @@ mod tests {
         let too_few = TooFew { limit: 1_024, needed: spare + MIN_CONNECTIONS };
         assert_eq!(connections_within(1_024, 1_024), Err(too_few));
         assert!(too_few.to_string().contains("may have 1024 files and connections open at once, and needs 1232"));
+    }
+
+    #[test]
+    fn the_store_keeps_more_files_open_with_the_descriptors_that_are_left() {
+        assert_eq!([0, 1_000, usize::MAX].map(|spare| open_files(spare, 2_048)), [512, 1_512, 2_048]);
     }
 }

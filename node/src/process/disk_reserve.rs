@@ -1,30 +1,38 @@
-//! The free space that a node leaves on its disk, unless `disk_reserve` sets it.
+//! The free space that a node leaves on its disk, unless `disk_reserve` sets it, and the memtables that suit the disk.
 //!
 //! Deletes, compactions, memtables and the WAL need room after new values are refused. That room does not depend on the
 //! size of the disk, so the reserve has an upper limit. The store raises the reserve while its next compaction needs
 //! more ([`starling_storage::DiskSpace`]); that need grows with `write_buffer`.
 
-use std::iter;
-use std::path::Path;
+use starling_storage::{DiskSpace, RocksOptions};
 
-use crate::config::{Config, MIN_RESERVE, room_for_tables};
+use crate::config::{Config, MIN_RESERVE, Settings, room_for_tables};
 
 /// The default reserve is the size of the disk divided by this.
 const DIVISOR: u64 = 20;
 const MAX_RESERVE: u64 = 1 << 30;
+/// An automatic memtable is at most the reserve divided by this, so that the reserve holds the flushes and the WAL.
+const RESERVE_BUFFERS: u64 = 8;
+/// No disk lowers an automatic memtable below this size.
+const SMALL_DISK_BUFFER: u64 = MIN_RESERVE / RESERVE_BUFFERS;
 
-/// Chooses the reserve by the size of the disk, if the configuration leaves that to the node.
-pub fn provide(config: &mut Config) {
-    if config.has_automatic_reserve
-        && let Some(disk) = disk_size(&config.data_dir)
-    {
-        choose(config, disk);
-        tracing::info!(disk, disk_reserve = config.store.disk_reserve, "chose the reserve by the size of the disk");
-    }
+/// Chooses the reserve and the memtable size by the size of the disk, as far as the settings leave them to the node.
+pub fn provide(config: &mut Config, settings: &Settings) {
+    let has_automatic_buffer = settings.get("write_buffer").is_some_and(|(value, _)| value == "auto");
+    let disk = DiskSpace::size_of_disk(&config.data_dir).unwrap_or(0);
+    choose(config, disk, has_automatic_buffer);
+    let (disk_reserve, write_buffer) = (config.store.disk_reserve, config.rocks.write_buffer);
+    tracing::info!(disk, disk_reserve, write_buffer, "chose the reserve by the size of the disk");
 }
 
-fn choose(config: &mut Config, disk: u64) {
-    config.store.disk_reserve = reserve_for(disk);
+fn choose(config: &mut Config, disk: u64, has_automatic_buffer: bool) {
+    if config.has_automatic_reserve {
+        config.store.disk_reserve = reserve_for(disk);
+    }
+    if has_automatic_buffer {
+        let fitting = (disk / RocksOptions::LARGE_DISK_BUFFERS).min(config.store.disk_reserve / RESERVE_BUFFERS);
+        config.rocks.write_buffer = (config.rocks.write_buffer as u64).min(fitting.max(SMALL_DISK_BUFFER)) as usize;
+    }
     config.rocks.min_free = room_for_tables(config.store.disk_reserve, config.rocks.write_buffer as u64);
 }
 
@@ -32,17 +40,14 @@ fn reserve_for(disk: u64) -> u64 {
     (disk / DIVISOR).clamp(MIN_RESERVE, MAX_RESERVE)
 }
 
-/// The size of the file system that holds the directory, or will hold it once it is created.
-fn disk_size(directory: &Path) -> Option<u64> {
-    let mut existing = directory.ancestors().chain(iter::once(Path::new(".")));
-    let stat = existing.find_map(|path| rustix::fs::statvfs(path).ok())?;
-    Some(stat.f_blocks * stat.f_frsize)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
+
+    fn config(key: &str, value: &str) -> Config {
+        let flags = [("name", "n1"), (key, value)].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        Config::from_settings(&Settings::collect(None, std::iter::empty(), flags.into_iter())).unwrap()
+    }
 
     #[test]
     fn the_reserve_is_a_share_of_the_disk_within_limits() {
@@ -53,17 +58,19 @@ mod tests {
 
     #[test]
     fn a_larger_reserve_has_room_for_larger_write_buffers() {
-        let flags = [("name", "n1"), ("write_buffer", "256MiB")].map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let settings = Settings::collect(None, std::iter::empty(), flags.into_iter());
-        let mut config = Config::from_settings(&settings).unwrap();
-        choose(&mut config, 4 << 40);
+        let mut config = config("write_buffer", "256MiB");
+        choose(&mut config, 4 << 40, false);
         assert_eq!((config.store.disk_reserve, config.rocks.min_free), (1 << 30, 256 << 20));
     }
 
     #[test]
-    fn the_disk_of_a_directory_that_does_not_exist_yet_is_found() {
-        let here = disk_size(Path::new("."));
-        assert!(here.is_some_and(|size| size > 0));
-        assert_eq!(disk_size(Path::new("not/there/yet")), here);
+    fn automatic_memtables_are_large_only_with_much_memory_and_a_large_disk() {
+        let mebibytes = |(memory, disk): (&str, u64)| {
+            let mut config = config("memory_limit", memory);
+            choose(&mut config, disk << 30, true);
+            config.rocks.write_buffer >> 20
+        };
+        let machines = [("256MiB", 1000), ("1GiB", 1000), ("8GiB", 1), ("8GiB", 32), ("8GiB", 1000)];
+        assert_eq!(machines.map(mebibytes), [8, 32, 32, 64, 128]);
     }
 }

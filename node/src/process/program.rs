@@ -17,6 +17,7 @@ use starling_proto::names::MAX_LOOKUPS;
 
 use crate::config::{Config, KEYS, Key, Settings};
 use crate::lifecycle::Ended;
+use crate::process::disk_reserve;
 use crate::process::inspection::NextStart;
 use crate::process::probe;
 use crate::process::run::run;
@@ -165,7 +166,7 @@ fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
     // All files that this process creates may hold user data, so only their owner gets access.
     umask(Mode::RWXG | Mode::RWXO);
     let settings = settings(matches)?;
-    let config = config(&settings)?;
+    let mut config = config(&settings)?;
     if config.memory.is_tight {
         save_memory();
     }
@@ -173,6 +174,7 @@ fn serve(matches: &ArgMatches, save_memory: fn()) -> anyhow::Result<()> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
+    disk_reserve::provide(&mut config, &settings);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .worker_threads(config.threads.unwrap_or_else(|| Threads::of_this_machine(&config.memory).requests))

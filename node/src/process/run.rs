@@ -20,7 +20,6 @@ use crate::http::HttpListener;
 use crate::lifecycle::{Ended, Parts, Running, gossip_parts};
 use crate::node::Node;
 use crate::process::descriptors;
-use crate::process::disk_reserve;
 use crate::process::inspection::{NextStart, inspect};
 use crate::process::threads::Threads;
 use crate::runtime::chaos::Chaos;
@@ -38,8 +37,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// Why the node could not start, or failed.
 pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Result<Ended> {
-    descriptors::provide(&mut config)?;
-    disk_reserve::provide(&mut config);
+    let open_files = descriptors::provide(&mut config)?;
     tracing::info!(limit = %bytesize::ByteSize(config.memory.limit), "chose the budgets by the memory limit");
     config.store.writers = Threads::of_this_machine(&config.memory).writers;
     let mut stop = pin!(Stop::listen()?.asked());
@@ -50,7 +48,7 @@ pub(crate) async fn run(mut config: Config, next_start: NextStart) -> anyhow::Re
     let listener = Tcp::listen(config.listen).with_context(|| format!("cannot listen on {} (TCP)", config.listen))?;
     let mut http = HttpListener::bind(config.http.as_ref(), tls.clone(), config.security.mode)?;
     let (parts, secured) = tokio::select! {
-        started = start(config, listener, tls) => started?,
+        started = start(config, open_files, listener, tls) => started?,
         never = http.answer_probes() => match never {},
         // Allow a stop during the start, because a hung disk or name server can delay the start indefinitely.
         () = &mut stop => return Ok(Ended::Stopped),
@@ -106,11 +104,12 @@ pub(crate) fn refuse_to_drop_tls(config: &Config) -> anyhow::Result<()> {
 
 async fn start(
     config: Config,
+    open_files: usize,
     listener: TcpListener,
     tls: Option<Arc<NodeTls>>,
 ) -> anyhow::Result<(Parts, Option<SecurityParts>)> {
     let environment = environment(&config);
-    let store = open_store(&config, &environment).await?;
+    let store = open_store(&config, open_files, &environment).await?;
     let load = {
         let (config, environment) = (config.clone(), environment.clone());
         move || tls.map(|tls| SecurityParts::load(&config, environment, tls)).transpose()
@@ -166,14 +165,14 @@ fn environment(config: &Config) -> Environment {
     environment
 }
 
-async fn open_store(config: &Config, environment: &Environment) -> anyhow::Result<Arc<Store>> {
+async fn open_store(config: &Config, open_files: usize, environment: &Environment) -> anyhow::Result<Arc<Store>> {
     let (path, name) = (config.data_dir.clone(), config.name.clone());
     let (rocks, limits, chaos) = (config.rocks, config.store, environment.chaos.clone());
     let through = move |engine| match chaos {
         Some(chaos) => chaos.engine(engine),
         None => engine,
     };
-    let open = move || Store::open_directory_through(&path, &name, rocks, limits, through);
+    let open = move || Store::open_directory_through(&path, &name, rocks, open_files, limits, through);
     let store = environment.block(open).await??;
     Ok(Arc::new(store))
 }

@@ -1,9 +1,11 @@
 //! A thread that gives the space of deleted data back to the disk.
 //!
 //! RocksDB flushes and compacts only when new writes push it to. An idle or full node gets no writes, so deleted values
-//! would stay in its WAL and SST files for good. `garbage.rs` decides what is compacted.
+//! would stay in its WAL and SST files for good. `garbage.rs` decides what is compacted, and `blobs.rs` decides when
+//! blob files are collected.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
@@ -15,8 +17,8 @@ use rocksdb::{CompactOptions, Range};
 use starling_core::replica::DiskRoom;
 
 use super::RocksEngine;
+use super::blobs::{BlobOptions, RecordFiles};
 use super::garbage::{Extent, Garbage, Span, spans, worth_compacting};
-use super::options::MAX_COMPACTION_BUFFERS;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
@@ -31,6 +33,8 @@ const RECOVERY: Duration = Duration::from_secs(6);
 /// On a full disk, memtables are flushed whenever the commits add up to the memtable size divided by this number. The
 /// flush frees their WAL files.
 const FLUSH_DIVISOR: u64 = 4;
+/// The WAL has escaped its limit when it is larger by the limit divided by this number.
+const WAL_EXCESS_DIVISOR: u64 = 2;
 /// Most data is in the last of RocksDB's seven levels.
 const COMPRESSION_RATIO: &str = "rocksdb.compression-ratio-at-level6";
 
@@ -48,8 +52,16 @@ impl Reclaimer {
         }
         let (stop, stopped) = mpsc::channel();
         let now = Instant::now();
-        let worker =
-            Worker { engine: Arc::clone(&engine), disk_reserve, stopped, flushed: 0, last_pass: now, not_before: now };
+        let worker = Worker {
+            engine: Arc::clone(&engine),
+            disk_reserve,
+            stopped,
+            flushed: 0,
+            wal_checked: 0,
+            blob_options: Some(RecordFiles::default().options(&engine.shape)),
+            last_pass: now,
+            not_before: now,
+        };
         let thread = thread::Builder::new().name("reclaimer".to_owned()).spawn(move || worker.run())?;
         Ok(Some(Reclaimer { engine, running: Some((stop, thread)) }))
     }
@@ -72,6 +84,9 @@ struct Worker {
     stopped: mpsc::Receiver<()>,
     /// The engine's committed bytes at the last flush.
     flushed: u64,
+    /// The engine's committed bytes when the WAL was last measured.
+    wal_checked: u64,
+    blob_options: Option<BlobOptions>,
     last_pass: Instant,
     /// No compaction begins before this time.
     not_before: Instant,
@@ -81,20 +96,49 @@ impl Worker {
     fn run(mut self) {
         while self.stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
             self.save();
-            let is_full = DiskSpace::of(&*self.engine, self.disk_reserve).room() != DiskRoom::Enough;
-            if is_full || self.last_pass.elapsed() >= INTERVAL {
-                if let Err(error) = self.pass(is_full) {
-                    tracing::debug!(%error, "cannot give space back to the disk yet");
-                }
-                self.last_pass = Instant::now();
+            if let Err(error) = self.tick() {
+                tracing::debug!(%error, "cannot give space back to the disk yet");
             }
         }
         self.save();
     }
 
+    fn tick(&mut self) -> Result<(), rocksdb::Error> {
+        let is_full = DiskSpace::of(&*self.engine, self.disk_reserve).room() != DiskRoom::Enough;
+        self.steer_blobs(is_full);
+        self.limit_wal()?;
+        if !is_full && self.last_pass.elapsed() < INTERVAL {
+            return Ok(());
+        }
+        let outcome = self.pass(is_full);
+        self.last_pass = Instant::now();
+        outcome
+    }
+
+    fn steer_blobs(&mut self, is_full: bool) {
+        if let Err(error) = self.engine.steer_blobs(&mut self.blob_options, is_full) {
+            tracing::debug!(%error, "cannot change the options for blob files");
+        }
+    }
+
+    /// A race can turn off RocksDB's own limit. If a flush ends just as RocksDB finds the WAL too large, RocksDB marks
+    /// the current file as being flushed, and then waits for that flush for good (`DBImpl::SwitchWAL`).
+    fn limit_wal(&mut self) -> Result<(), rocksdb::Error> {
+        let (committed, limit) = (self.engine.committed.load(Ordering::Relaxed), self.engine.shape.max_wal());
+        if committed - self.wal_checked < self.engine.shape.buffer {
+            return Ok(());
+        }
+        self.wal_checked = committed;
+        let is_wal = |name: &Path| name.extension().is_some_and(|extension| extension == "log");
+        if self.engine.files(is_wal).map(|file| file.len()).sum::<u64>() > limit + limit / WAL_EXCESS_DIVISOR {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
     fn pass(&mut self, is_full: bool) -> Result<(), rocksdb::Error> {
         let unflushed = self.engine.committed.load(Ordering::Relaxed) - self.flushed;
-        if is_full && unflushed >= self.engine.write_buffer / FLUSH_DIVISOR {
+        if is_full && unflushed >= self.engine.shape.buffer / FLUSH_DIVISOR {
             self.flush()?;
         }
         if !self.may_compact() {
@@ -102,7 +146,7 @@ impl Worker {
         }
         let garbage = lock(&self.engine.garbage).clone();
         let spans = Space::ALL.into_iter().flat_map(|space| self.spans_of(space, &garbage)).collect();
-        let spans = worth_compacting(spans, self.engine.write_buffer, is_full);
+        let spans = worth_compacting(spans, self.engine.shape.buffer, is_full);
         if spans.is_empty() || !self.flush()? {
             return Ok(());
         }
@@ -114,6 +158,9 @@ impl Worker {
             }
             lock(&self.engine.garbage).remove(&span, &garbage);
             self.save();
+            // A pass can take hours.
+            self.steer_blobs(is_full);
+            self.limit_wal()?;
         }
         Ok(())
     }
@@ -155,7 +202,7 @@ impl Worker {
             Extent { prefix, garbage, start, end: start + sizes[0] }
         };
         let extents: Vec<Extent> = garbage.of(space).zip(sizes.chunks(2)).map(extent).collect();
-        let unit = engine.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS as u64);
+        let unit = engine.shape.max_compaction();
         let spans = spans(space, &extents, unit.min(engine.property(space, LIVE_SST_FILES_SIZE)));
         // Garbage is counted before compression.
         let ratio = engine.db.property_value_cf(family, COMPRESSION_RATIO).ok().flatten();
@@ -181,4 +228,37 @@ impl Worker {
 /// record key continues with text, and a hint key continues with the rest of a random id.
 fn key_after(prefix: u16) -> Vec<u8> {
     prefix.checked_add(1).map_or_else(|| vec![u8::MAX; 9], |next| next.to_be_bytes().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Batch;
+    use crate::rocks::shape::Shape;
+    use crate::rocks::{OpenMode, RocksOptions, database};
+    use crate::wal_check::log_files;
+
+    #[test]
+    fn the_wal_shrinks_although_the_limit_of_rocksdb_is_off() {
+        let directory = tempfile::tempdir().unwrap();
+        let small = RocksOptions { write_buffer: 256 << 10, ..RocksOptions::default() };
+        let (path, shape) = (directory.path().join("db"), Shape::of(small, 0, 1));
+        let mut unlimited = database(OpenMode::New, &shape, RocksOptions::MIN_OPEN_FILES);
+        unlimited.set_max_total_wal_size(u64::MAX);
+        let engine = Arc::new(RocksEngine::open_with(&path, OpenMode::New, small, shape, &unlimited).unwrap());
+        for key in 0..16 {
+            let mut batch = Batch::default();
+            // This space never fills its memtable, so it needs every WAL file.
+            batch.put(Space::Meta, [key], vec![1]);
+            batch.put(Space::Objects, [key], vec![1; 256 << 10]);
+            engine.commit(batch).unwrap();
+        }
+        let wal = || log_files(&path).unwrap().iter().flat_map(std::fs::metadata).map(|file| file.len()).sum::<u64>();
+        assert!(wal() > 2 * shape.max_wal());
+        let (_reclaimer, began) = (Reclaimer::start(engine, 0).unwrap(), Instant::now());
+        while wal() > shape.max_wal() {
+            assert!(began.elapsed() < Duration::from_secs(60), "the WAL still has {} bytes", wal());
+            thread::sleep(TICK / 10);
+        }
+    }
 }

@@ -24,6 +24,8 @@ use crate::shared::lock;
 const STRIPES: usize = 32;
 /// Longer values are not cached, because copying them costs far more than the search.
 const MAX_VALUE_BYTES: usize = 64 << 10;
+/// A batch with more records is a bulk load. It adds nothing to the cache, and only updates the entries that are there.
+const MAX_ADDED_RECORDS: usize = 256;
 /// What an entry takes beside its key and its value, in bytes.
 const OVERHEAD: usize = 160;
 
@@ -90,9 +92,12 @@ impl RecordCache {
         let committed = commit();
         // If a batch changed a key twice, a read could see the first value. Ascending keys rule this out.
         let is_cached = committed.is_ok() && has_ascending_keys(batch);
+        let is_bulk = records(batch).count() > MAX_ADDED_RECORDS;
         self.each_change(batch, |stripe, change| {
             stripe.changes_ended += 1;
-            stripe.set(&change.key, change.value.as_ref().filter(|_| is_cached));
+            if !is_bulk || stripe.entries.peek(change.key.as_slice()).is_some() {
+                stripe.set(&change.key, change.value.as_ref().filter(|_| is_cached));
+            }
         });
         committed
     }
@@ -119,8 +124,11 @@ impl RecordCache {
 
 /// Whether the records of a batch are in ascending order, as the writer makes them.
 fn has_ascending_keys(batch: &Batch) -> bool {
-    let records = batch.changes().iter().filter(|change| change.space == Space::Objects);
-    records.is_sorted_by(|one, next| one.key < next.key)
+    records(batch).is_sorted_by(|one, next| one.key < next.key)
+}
+
+fn records(batch: &Batch) -> impl Iterator<Item = &Change> {
+    batch.changes().iter().filter(|change| change.space == Space::Objects)
 }
 
 impl Stripe {
@@ -217,13 +225,25 @@ mod tests {
     }
 
     #[test]
+    fn a_bulk_load_updates_cached_records_and_adds_no_others() {
+        let cache = RecordCache::new(1 << 20);
+        commit(&cache, &[Some("old")]);
+        let mut bulk = batch(&[Some("new")]);
+        (0..MAX_ADDED_RECORDS).for_each(|n| bulk.put(Space::Objects, format!("l{n:03}"), "loaded"));
+        cache.write_through(&bulk, || Ok::<_, ()>(())).unwrap();
+        assert_eq!((cached(&cache), cache.get(Space::Objects, b"l000")), (Some("new".into()), None));
+    }
+
+    #[test]
     fn the_cache_stays_within_its_size_when_values_grow() {
         let cache = RecordCache::new(1 << 20);
         let keys = || (0..4000_u32).map(u32::to_be_bytes);
         for length in [1, 1 << 10] {
-            let mut batch = Batch::default();
-            keys().for_each(|key| batch.put(Space::Objects, key, vec![0; length]));
-            cache.write_through(&batch, || Ok::<_, ()>(())).unwrap();
+            for key in keys() {
+                let mut batch = Batch::default();
+                batch.put(Space::Objects, key, vec![0; length]);
+                cache.write_through(&batch, || Ok::<_, ()>(())).unwrap();
+            }
         }
         let held: usize = keys().filter_map(|key| cache.get(Space::Objects, &key)).map(|value| value.len()).sum();
         assert!((1 << 19..1 << 20).contains(&held), "{held}");

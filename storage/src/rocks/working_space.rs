@@ -16,7 +16,6 @@ use rocksdb::properties::{
 };
 
 use super::RocksEngine;
-use super::options::MAX_COMPACTION_BUFFERS;
 use crate::engine::{Engine as _, Space};
 use crate::shared::lock;
 
@@ -24,9 +23,9 @@ use crate::shared::lock;
 /// by the memtable size divided by `FRESH_BYTES_DIVISOR`.
 const MAX_AGE: Duration = Duration::from_millis(100);
 const FRESH_BYTES_DIVISOR: u64 = 4;
-/// Extra room, in memtables. A compaction exceeds RocksDB's limit by up to one SST file, and allocates its last output
+/// Extra room, in SST files. A compaction exceeds RocksDB's limit by up to one SST file, and allocates its last output
 /// file in advance.
-const EXTRA_BUFFERS: u64 = 2;
+const EXTRA_FILES: u64 = 2;
 /// A finished file takes at most this many bytes more than its length.
 const MAX_ROUNDING: u64 = 128 << 10;
 
@@ -34,32 +33,50 @@ const MAX_ROUNDING: u64 = 128 << 10;
 #[derive(Clone, Copy)]
 pub(super) struct Measurement {
     room: u64,
+    blob_window: u64,
     at: Instant,
     committed: u64,
     free: u64,
 }
 
 impl RocksEngine {
-    /// Bytes that the largest compaction may still write.
+    /// Bytes that the largest compactions may still write to SST files.
     pub(super) fn compaction_room(&self) -> u64 {
+        self.measurement().room
+    }
+
+    /// Like [`RocksEngine::compaction_room`], but with what the garbage collection of blob files may write.
+    pub(super) fn compaction_and_blob_room(&self) -> u64 {
+        let Measurement { room, blob_window, .. } = self.measurement();
+        room + blob_window
+    }
+
+    fn measurement(&self) -> Measurement {
         let mut last = lock(&self.measurement);
         let (committed, free) = (self.committed.load(Ordering::Relaxed), self.free_bytes().unwrap_or(u64::MAX));
         let is_fresh = |last: &Measurement| {
             let change = (committed - last.committed).max(free.abs_diff(last.free));
-            last.at.elapsed() < MAX_AGE && change < self.write_buffer / FRESH_BYTES_DIVISOR
+            last.at.elapsed() < MAX_AGE && change < self.shape.buffer / FRESH_BYTES_DIVISOR
         };
-        let measure = || Measurement { room: self.measure_room(free), at: Instant::now(), committed, free };
+        let measure = || Measurement {
+            room: self.measure_room(free),
+            blob_window: self.record_files().window(&self.shape),
+            at: Instant::now(),
+            committed,
+            free,
+        };
         let fresh = last.filter(is_fresh).unwrap_or_else(measure);
-        last.insert(fresh).room
+        *last.insert(fresh)
     }
 
     pub(super) fn memtable_bytes(&self) -> u64 {
         Space::ALL.into_iter().map(|space| self.property(space, CUR_SIZE_ALL_MEM_TABLES)).sum()
     }
 
-    /// Only one compaction runs at a time, so the room is that of the largest compaction in any space.
     fn measure_room(&self, free: u64) -> u64 {
-        let largest = Space::ALL.into_iter().map(|space| self.largest_compaction(space)).max().unwrap_or(0);
+        let mut of_spaces = Space::ALL.map(|space| self.largest_compactions(space));
+        of_spaces.sort_unstable();
+        let largest: u64 = of_spaces.iter().rev().take(self.shape.compactions as usize).sum();
         // Reading the directory is slow for a large store, and matters only when space is short.
         let is_short = free / 4 < largest + self.min_free;
         let is_running = |jobs| self.property(Space::Objects, jobs) > 0;
@@ -67,16 +84,17 @@ impl RocksEngine {
         if is_short && is_writing() { largest.saturating_sub(self.unfinished_output()) } else { largest }
     }
 
-    fn largest_compaction(&self, space: Space) -> u64 {
+    /// What the compactions of one space may write at once. Only one of them can start at level 0.
+    fn largest_compactions(&self, space: Space) -> u64 {
         let levels = self.db.property_value_cf(self.family(space), LEVELSTATS).ok().flatten().unwrap_or_default();
         let base_level = self.property(space, BASE_LEVEL);
         let from_level_0 = level_bytes(&levels, 0) + level_bytes(&levels, base_level);
-        let from_others = self.write_buffer.saturating_mul(MAX_COMPACTION_BUFFERS as u64 + EXTRA_BUFFERS);
-        let input = from_level_0.max(from_others).min(self.property(space, LIVE_SST_FILES_SIZE));
-        input + self.property(space, CUR_SIZE_ALL_MEM_TABLES)
+        let from_other = self.shape.max_compaction() + EXTRA_FILES * self.shape.largest_file;
+        let input = from_level_0.max(from_other) + (self.shape.compactions - 1) * from_other;
+        input.min(self.property(space, LIVE_SST_FILES_SIZE)) + self.property(space, CUR_SIZE_ALL_MEM_TABLES)
     }
 
-    /// The bytes that the running compaction and flush have written so far. The free space already reflects these
+    /// The bytes that the running compactions and flushes have written so far. The free space already reflects these
     /// bytes.
     fn unfinished_output(&self) -> u64 {
         // The last output file has more space allocated than its length. Rounding to whole blocks is ignored, as it is
@@ -103,13 +121,16 @@ fn level_bytes(levels: &str, level: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::engine::Batch;
-    use crate::rocks::{OpenMode, RocksOptions};
+    use crate::rocks::shape::Shape;
+    use crate::rocks::{OpenMode, RocksOptions, database};
 
     #[test]
     fn the_room_for_a_compaction_covers_all_of_level_0_beyond_the_limit_of_rocksdb() {
         let directory = tempfile::tempdir().unwrap();
         let small = RocksOptions { write_buffer: 64 << 10, ..RocksOptions::default() };
-        let engine = RocksEngine::open(&directory.path().join("db"), OpenMode::New, small).unwrap();
+        let (path, shape) = (directory.path().join("db"), Shape::of(small, 0, 1));
+        let database = database(OpenMode::New, &shape, RocksOptions::MIN_OPEN_FILES);
+        let engine = RocksEngine::open_with(&path, OpenMode::New, small, shape, &database).unwrap();
         for key in 0..3 {
             let mut batch = Batch::default();
             batch.put(Space::Objects, [key], rand::random_iter().take(1 << 20).collect::<Vec<u8>>());

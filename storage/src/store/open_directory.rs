@@ -27,10 +27,11 @@ impl Store {
         options: RocksOptions,
         limits: StoreLimits,
     ) -> Result<Store, OpenError> {
-        Store::open_directory_through(path, name, options, limits, |engine| engine)
+        Store::open_directory_through(path, name, options, RocksOptions::MIN_OPEN_FILES, limits, |engine| engine)
     }
 
-    /// Like [`Store::open_directory`], but `through` wraps the RocksDB engine before the store uses it.
+    /// Like [`Store::open_directory`], but RocksDB keeps up to `open_files` files open, and `through` wraps the engine
+    /// before the store uses it.
     ///
     /// # Errors
     /// As for [`Store::open_directory`].
@@ -38,12 +39,13 @@ impl Store {
         path: &Path,
         name: &NodeName,
         options: RocksOptions,
+        open_files: usize,
         limits: StoreLimits,
         through: impl FnOnce(Arc<dyn Engine>) -> Arc<dyn Engine>,
     ) -> Result<Store, OpenError> {
         let new_ids = (NodeId(rand::random()), DirectoryId(rand::random()));
         let mut directory = DataDirectory::open(path, name, new_ids, |new| build(&new, options))?;
-        let engine = RocksEngine::open(&directory.store(), OpenMode::Existing, options)?;
+        let engine = RocksEngine::open_with_files(&directory.store(), OpenMode::Existing, options, open_files)?;
         if let Some((node, _)) = meta::read_identity(&engine)?.filter(|(_, of)| *of == directory.identity().directory) {
             directory.set_node(node)?;
         }

@@ -1,5 +1,6 @@
 //! Damaged stores: the damage is noticed, and everything readable can be copied to a new directory.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use starling_core::ids::{ClusterId, DirectoryId};
@@ -77,10 +78,20 @@ fn a_salvage_continues_after_several_damaged_partitions() {
 
 #[test]
 fn a_flipped_byte_in_a_table_is_detected_and_damages_only_nearby_records() {
+    flip_a_byte_and_salvage("sst", 2_000, 30, 1..200);
+}
+
+#[test]
+fn a_flipped_byte_in_a_blob_file_is_detected_and_damages_only_one_record() {
+    flip_a_byte_and_salvage("blob", 40, 4_200, 1..2);
+}
+
+/// Stores `count` values of so many `words`, and damages the largest file with this extension.
+fn flip_a_byte_and_salvage(extension: &str, count: usize, words: u64, expected_losses: Range<usize>) {
     let dir = tempfile::tempdir().unwrap();
     let name = identity().name;
     let open = || Store::open_directory(dir.path(), &name, SMALL, StoreLimits::default()).unwrap();
-    let keys: Vec<ObjectKey> = (0..2_000).map(|n| key("b", format!("key number {n}"))).collect();
+    let keys: Vec<ObjectKey> = (0..count).map(|n| key("b", format!("key number {n}"))).collect();
     let store = open();
     let member = |store: &Store| {
         let Identity { node, directory, name } = store.identity().clone();
@@ -97,16 +108,19 @@ fn a_flipped_byte_in_a_table_is_detected_and_damages_only_nearby_records() {
     };
     store.adopt(starling_core::layout::Layout::first(first).unwrap()).unwrap();
     for (n, key) in (1..).zip(&keys) {
-        block_on(store.coordinate(EPOCH, key.clone(), put(n, &incompressible(n)), None)).unwrap();
+        block_on(store.coordinate(EPOCH, key.clone(), put(n, &incompressible(n, words)), None)).unwrap();
     }
     drop(store);
-    // This start moves the data from the WAL to an SST file.
+    // This start moves the data from the WAL to other files.
     drop(open());
-    flip_a_byte_in_the_largest("sst", &dir.path().join("db"));
+    flip_a_byte_in_the_largest(extension, &dir.path().join("db"));
 
     let store = open();
-    let unreadable = keys.iter().filter(|key| store.get(key).is_err()).count();
-    assert!((1..200).contains(&unreadable), "{unreadable} of {} cannot be read", keys.len());
+    let is_damaged = |key: &&ObjectKey| store.verify(layout().partition_of(key)).is_err();
+    let unreadable: Vec<&ObjectKey> = keys.iter().filter(|key| store.get(key).is_err()).collect();
+    assert!(unreadable.first().is_some_and(is_damaged), "verify finds the damage");
+    let unreadable = unreadable.len();
+    assert!(expected_losses.contains(&unreadable), "{unreadable} of {} cannot be read", keys.len());
     assert!(store.damage().borrow().is_some());
     let new_identity = Identity { directory: DirectoryId(201), ..store.identity().clone() };
     drop(store);
@@ -174,9 +188,9 @@ fn a_salvage_ends_at_an_error_that_can_pass() {
 }
 
 /// A value that cannot be compressed, so that the SST file with the objects is the largest file.
-fn incompressible(seed: u64) -> String {
-    let word = |n: u64| format!("{:016x}", (seed * 100 + n).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    (0..30).map(word).collect()
+fn incompressible(seed: u64, words: u64) -> String {
+    let word = |n: u64| format!("{:016x}", (seed * 10_000 + n).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    (0..words).map(word).collect()
 }
 
 /// Damages the largest file with this extension.

@@ -29,8 +29,10 @@ pub struct MemoryBudgets {
     pub limit: u64,
     /// The default of `block_cache`.
     pub block_cache: usize,
-    /// The default of `write_buffer`. All memtables together have up to 3.5 times this size.
+    /// The default of `write_buffer` on a large disk. All memtables together have up to 3.5 times this size.
     pub write_buffer: usize,
+    /// How many of its files the store may keep open. An open file holds the top of its index in memory.
+    pub open_files: usize,
     /// The default of `max_request_bytes`.
     pub requests: usize,
     /// The default of `max_connections`.
@@ -67,7 +69,8 @@ impl MemoryBudgets {
         MemoryBudgets {
             limit,
             block_cache: share(16, u64::MAX),
-            write_buffer: share(32, 32 * MIB),
+            write_buffer: share(32, 128 * MIB),
+            open_files: share(512 * KIB, 16_384),
             requests: share(16, 256 * MIB),
             connections: share(2 * MIB, 1024),
             http_connections: share(512 * KIB, 16_384),
@@ -118,7 +121,7 @@ mod tests {
     fn with_ample_memory_only_the_cache_and_the_threads_grow() {
         let (ample, more) = (MemoryBudgets::of(AMPLE_LIMIT), MemoryBudgets::of(4 * AMPLE_LIMIT));
         assert_eq!(more, MemoryBudgets { limit: more.limit, block_cache: 4 << 30, threads: 512, ..ample });
-        assert_eq!((ample.requests, ample.write_buffer, ample.peer_messages), (256 << 20, 32 << 20, 1 << 30));
+        assert_eq!((ample.requests, ample.write_buffer, ample.peer_messages), (256 << 20, 128 << 20, 1 << 30));
         assert_eq!((ample.connections, ample.http_connections, ample.is_tight), (1024, 16_384, false));
     }
 
