@@ -82,6 +82,7 @@ impl Expectation {
     /// Describes how the operation violates the expectation. `None` if it does not.
     pub fn violation(self, scenario: &Scenario, operation: &ClientOperation) -> Option<String> {
         let kind = match operation.kind {
+            OperationKind::Read { .. } if operation.mode == RequestMode::Scan => "a scan",
             OperationKind::Read { .. } => "a read",
             OperationKind::Write { .. } => "a write",
         };
@@ -171,7 +172,8 @@ fn common_node(scenario: &Scenario, links: &BTreeSet<Link>) -> Option<HostId> {
 
 /// Whether the other nodes can answer the request, for a key with this number of replicas.
 fn is_possible_without(node: HostId, replicas: usize, operation: &ClientOperation) -> bool {
-    if operation.mode == RequestMode::Direct(node) {
+    // A scan also needs the nodes that may hold hints for the other primaries, and the faulty node may be one of them.
+    if operation.mode == RequestMode::Direct(node) || operation.mode == RequestMode::Scan {
         return false;
     }
     let levels = operation.levels;

@@ -41,6 +41,7 @@ pub struct Scenario {
     pub active_clients: usize,
     /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
+    /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one.
     pub keys: Vec<ObjectKey>,
     /// The maximum number of siblings that clients may create for one key.
     pub max_siblings: usize,
@@ -249,6 +250,11 @@ impl Scenario {
 
     pub fn host_count(&self) -> usize {
         self.nodes + self.clients + 1
+    }
+
+    /// The keys of single reads and writes. Bulk operations and scans use all keys.
+    pub fn single_keys(&self) -> &[ObjectKey] {
+        &self.keys[..self.keys.len() - workload::NEIGHBOURS]
     }
 
     /// The addresses that clients know at the start.

@@ -25,12 +25,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use starling_core::clock::Clock;
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
 use starling_core::object::SiblingMode;
 use starling_core::ring::{Epoch, Membership, Ring};
+use starling_core::wall::WallTime;
 use starling_proto::control::NodeStanding;
 use starling_storage::inspect::HeldRecord;
 use starling_storage::{Batch, Identity, Space, inspect};
@@ -176,12 +178,13 @@ impl Witness {
         primaries.collect::<Vec<_>>().join(" ")
     }
 
-    /// Whether a read must find a value. Looks only at the first primary that is not `away`, so call this only after
-    /// the primaries have converged.
-    pub fn has_live_value(&self, key: &ObjectKey, away: &BTreeSet<usize>) -> bool {
+    /// The values that a read must find at this time. Looks only at the first primary that is not `away`, so call this
+    /// only after the primaries have converged.
+    pub fn live_values(&self, key: &ObjectKey, away: &BTreeSet<usize>, at: WallTime) -> BTreeSet<Bytes> {
         let mut present = self.primaries(key).into_iter().filter(|primary| !away.contains(primary));
         let held = present.find_map(|primary| self.disks[primary].record(key));
-        held.is_some_and(|held| !held.object.present(self.mode(key), time::wall()).is_empty())
+        let live = held.into_iter().flat_map(|held| held.object.present(self.mode(key), at));
+        live.filter_map(|sibling| sibling.value.bytes().cloned()).collect()
     }
 
     pub fn set_identity(&mut self, host: HostId, identity: &Identity) {

@@ -2,7 +2,10 @@
 //!
 //! Each operation of each client has its own random stream. So the operations that remain in a reduced run stay the same.
 
+mod bulk;
+mod direct;
 mod operation;
+mod scan;
 mod write;
 
 use std::collections::BTreeMap;
@@ -12,10 +15,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
-use starling_client::{Client, ClientOptions, Fetched};
+use starling_client::{Bucket, Client, ClientOptions, Fetched, Get};
 use starling_core::condition::Condition;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
+use starling_core::token::{Partition, PartitionCount, Token};
 
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
@@ -25,6 +29,7 @@ use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
+pub use scan::ScanOrder;
 
 /// A bucket that keeps siblings.
 pub const CARTS: &str = "carts";
@@ -33,6 +38,24 @@ pub const SESSIONS: &str = "sessions";
 /// A bucket with two replicas of each key.
 pub const PAIRS: &str = "pairs";
 pub const BUCKETS: [&str; 3] = [CARTS, SESSIONS, PAIRS];
+
+/// How many [`neighbours`] a run has.
+pub const NEIGHBOURS: usize = 3;
+
+pub fn partitions() -> PartitionCount {
+    PartitionCount::try_from(16).expect("a power of two")
+}
+
+pub fn partition_of(key: &ObjectKey) -> Partition {
+    partitions().partition_of(Token::of(key))
+}
+
+/// More keys in the bucket and the partition of `key`. With these keys, bulk messages between nodes carry several keys,
+/// and pages of a scan end within a partition.
+pub fn neighbours(key: &ObjectKey) -> Vec<ObjectKey> {
+    let numbered = |number| ObjectKey::new(key.bucket().clone(), format!("m{number:03}")).expect("a valid key");
+    (0_u32..).map(numbered).filter(|other| partition_of(other) == partition_of(key)).take(NEIGHBOURS).collect()
+}
 
 /// Draws the bucket of the key with this number.
 pub fn key(number: usize, rng: &mut SimRng) -> ObjectKey {
@@ -95,12 +118,17 @@ impl WorkloadClient {
             if time::now() >= self.scenario.load_end() {
                 return;
             }
-            self.run_operation(number, &mut rng).await;
+            let mut of_bulk = rng_for(self.scenario.seed, &format!("client {} bulk {number}", self.number));
+            match of_bulk.random_range(0..100) {
+                0..8 => self.run_bulk_operation(number, &mut of_bulk).await,
+                8..11 => self.scan(&mut of_bulk).await,
+                _ => self.run_operation(number, &mut rng).await,
+            }
         }
     }
 
     async fn run_operation(&mut self, number: usize, rng: &mut SimRng) {
-        let parameters = self.draw_parameters(number, rng);
+        let parameters = self.draw_parameters(&number.to_string(), rng);
         let key = &parameters.key;
         let value = Some(Bytes::from(parameters.label.clone()));
         match rng.random_range(0..100) {
@@ -121,8 +149,9 @@ impl WorkloadClient {
         }
     }
 
-    fn draw_parameters(&self, number: usize, rng: &mut SimRng) -> Parameters {
-        let key = self.scenario.keys.choose(rng).expect("not empty").clone();
+    /// `number` identifies the operation among those of this client.
+    fn draw_parameters(&self, number: &str, rng: &mut SimRng) -> Parameters {
+        let key = self.scenario.single_keys().choose(rng).expect("not empty").clone();
         let timeout = Duration::from_secs(rng.random_range(1..=3));
         // Do not rename this stream: its name seeds the random numbers, so a new name would change the run of every
         // seed.
@@ -143,25 +172,38 @@ impl WorkloadClient {
 
     /// Returns whether the read succeeded.
     async fn read(&mut self, parameters: &Parameters, waits_for_repair: bool) -> bool {
-        let Parameters { key, levels, timeout, .. } = parameters;
         let invoked = time::now().0;
-        let bucket = self.client.bucket(key.bucket().as_str()).expect("a valid name");
-        let get = bucket.get(key.key().clone()).r(levels.replicas).pr(levels.primaries);
-        let fetched = get.wait_for_repair(waits_for_repair).timeout(*timeout).await;
-        let answer = match &fetched {
-            Ok(fetched) => describe_values(fetched),
-            Err(error) => error.to_string(),
-        };
-        let waits = if waits_for_repair { ", waiting for its repair" } else { "" };
-        self.note(format!("read {}{waits} → {answer}", parameters.describe("r")));
-        let found = fetched.as_ref().ok().map(found);
-        if let Some(context) = found.as_ref().and_then(|found| found.context.clone()) {
-            self.contexts.insert(key.clone(), context);
-        }
-        let succeeded = found.is_some();
+        let fetched = self.get(parameters, waits_for_repair).await;
+        let result = fetched.as_ref().map(found).map_err(ToString::to_string);
+        let found = self.note_read("read", parameters, waits_for_repair, result);
         let kind = OperationKind::Read { waits_for_repair, found };
-        self.log_operation(parameters, invoked, *timeout, RequestMode::Routed, kind);
-        succeeded
+        self.log_operation(parameters, invoked, parameters.timeout, RequestMode::Routed, kind);
+        fetched.is_ok()
+    }
+
+    fn get(&self, Parameters { key, levels, timeout, .. }: &Parameters, waits_for_repair: bool) -> Get {
+        let get = self.bucket_of(key).get(key.key().clone()).r(levels.replicas).pr(levels.primaries);
+        get.wait_for_repair(waits_for_repair).timeout(*timeout)
+    }
+
+    fn bucket_of(&self, key: &ObjectKey) -> Bucket {
+        self.client.bucket(key.bucket().as_str()).expect("a valid name")
+    }
+
+    /// Prints the result of a read, and remembers its context.
+    fn note_read(
+        &mut self,
+        verb: &str,
+        parameters: &Parameters,
+        waits_for_repair: bool,
+        result: Result<Found, String>,
+    ) -> Option<Found> {
+        let answer = result.as_ref().map_or_else(String::clone, describe_values);
+        let waits = if waits_for_repair { ", waiting for its repair" } else { "" };
+        self.note(format!("{verb} {}{waits} → {answer}", parameters.describe("r")));
+        let found = result.ok()?;
+        self.contexts.extend(found.context.clone().map(|context| (parameters.key.clone(), context)));
+        Some(found)
     }
 
     fn note(&self, text: String) {
@@ -242,7 +284,7 @@ fn found(fetched: &Fetched) -> Found {
     }
 }
 
-fn describe_values(fetched: &Fetched) -> String {
-    let values: Vec<_> = fetched.values().map(|value| String::from_utf8_lossy(value)).collect();
+fn describe_values(found: &Found) -> String {
+    let values: Vec<_> = found.values.iter().map(|value| String::from_utf8_lossy(value)).collect();
     format!("[{}]", values.join(", "))
 }

@@ -9,7 +9,6 @@ use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::ReplicaCount;
-use starling_core::token::PartitionCount;
 use starling_proto::control::Init;
 
 use super::{Simulation, lock};
@@ -71,7 +70,7 @@ async fn init(network: &NetworkHandle, members: usize) -> Result<Layout, starlin
     let init = Init {
         members: (1..=members).map(|number| format!("n{number}").parse().expect("a valid name")).collect(),
         weights: BTreeMap::new(),
-        partitions: PartitionCount::try_from(16).expect("a power of two"),
+        partitions: workload::partitions(),
         replicas: ReplicaCount::DEFAULT,
         buckets: buckets(),
     };

@@ -1,21 +1,24 @@
-//! The final checks on the converged cluster: listings, requests that must be rejected, and the sums of all hash trees.
+//! The final checks on the converged cluster: listings, scans, requests that must be rejected, and the sums of all hash trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use starling_client::{Bucket, Client, ClientError, ClientOptions};
+use starling_client::{Bucket, Client, ClientError, ClientOptions, ErrorKind};
 use starling_core::ids::RequestId;
+use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_storage::Flaw;
 
 use super::{LAST_OPERATIONS, Simulation, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
+use crate::kernel::time;
+use crate::names;
 use crate::scenario::Scenario;
 use crate::server::MAX_OBJECT_BYTES;
-use crate::workload;
+use crate::workload::{self, ScanOrder};
 
 /// A bucket that the clients do not use.
 const BUCKET: &str = "exam";
@@ -29,15 +32,22 @@ struct ExpectedListings {
     no_node_away: bool,
 }
 
+/// The values of a key when the final checks begin, and those of them that cannot expire during the checks.
+struct ExpectedValues {
+    at_most: BTreeSet<Bytes>,
+    at_least: BTreeSet<Bytes>,
+}
+
 impl Simulation {
     pub(super) fn run_final_checks(&mut self) -> Option<String> {
-        let expected = self.expected_listings();
-        self.transcript.note("op", "lists all buckets and sends invalid requests");
+        let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
+        let (expected, values) = (self.expected_listings(&away), self.expected_values(&away));
+        self.transcript.note("op", "lists and scans all buckets, and sends invalid requests");
         let network = self.restart_operator();
         let (shared, scenario) = (Arc::clone(&self.shared), Arc::clone(&self.scenario));
         let process = Process::start("op");
         process.spawn(async move {
-            let result = check(network, &scenario, &expected).await;
+            let result = check(network, &scenario, &expected, &values).await;
             lock(&shared).final_checks = Some(result);
         });
         self.operator = Some(process);
@@ -65,13 +75,21 @@ impl Simulation {
         })
     }
 
-    fn expected_listings(&self) -> ExpectedListings {
-        let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
+    fn expected_values(&self, away: &BTreeSet<usize>) -> BTreeMap<ObjectKey, ExpectedValues> {
+        let witness = lock(&self.witness);
+        let values = |key| ExpectedValues {
+            at_most: witness.live_values(key, away, time::wall()),
+            at_least: witness.live_values(key, away, time::wall().after(LAST_OPERATIONS)),
+        };
+        self.scenario.keys.iter().map(|key| (key.clone(), values(key))).collect()
+    }
+
+    fn expected_listings(&self, away: &BTreeSet<usize>) -> ExpectedListings {
         let witness = lock(&self.witness);
         let mut keys: BTreeMap<&'static str, Vec<Bytes>> = BTreeMap::new();
         for key in &self.scenario.keys {
             let listed = keys.entry(workload::bucket(key)).or_default();
-            if witness.has_live_value(key, &away) {
+            if !witness.live_values(key, away, time::wall()).is_empty() {
                 listed.push(key.key().clone());
             }
         }
@@ -80,11 +98,22 @@ impl Simulation {
     }
 }
 
-async fn check(network: NetworkHandle, scenario: &Scenario, expected: &ExpectedListings) -> Result<(), String> {
+async fn check(
+    network: NetworkHandle,
+    scenario: &Scenario,
+    expected: &ExpectedListings,
+    values: &BTreeMap<ObjectKey, ExpectedValues>,
+) -> Result<(), String> {
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
     let client = Client::connect_over(Arc::new(network), scenario.seed_addresses(), options).await;
     let client = client.map_err(|error| error.to_string())?;
     check_listings(&client, expected).await?;
+    for name in expected.keys.keys() {
+        let bucket = client.bucket(name).expect("a valid name");
+        for with_values in [false, true] {
+            check_scan(&bucket, with_values, values, expected.no_node_away).await?;
+        }
+    }
     let bucket = client.bucket(BUCKET).expect("a valid name");
     check_reused_request_id(&bucket).await?;
     check_invalid_writes(&bucket).await?;
@@ -103,6 +132,35 @@ async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<
         }
     }
     Ok(())
+}
+
+async fn check_scan(
+    bucket: &Bucket,
+    with_values: bool,
+    expected: &BTreeMap<ObjectKey, ExpectedValues>,
+    no_node_away: bool,
+) -> Result<(), String> {
+    let (name, scan) = (bucket.name(), bucket.scan().limit(2));
+    let (mut shown, end) = ScanOrder::Storage.read(name, if with_values { scan.values() } else { scan }).await;
+    match end {
+        Ok(()) => {}
+        Err(error) if error.kind() == ErrorKind::Unavailable && !no_node_away => return Ok(()),
+        Err(error) => return Err(format!("{name} cannot be scanned: {error}")),
+    }
+    for (key, ExpectedValues { at_most, at_least }) in expected.iter().filter(|(key, _)| key.bucket() == name) {
+        let values = shown.remove(key).map(|entry| entry.values().cloned().collect::<BTreeSet<Bytes>>());
+        let is_correct = match &values {
+            None => at_least.is_empty(),
+            Some(values) if with_values => {
+                !values.is_empty() && values.is_superset(at_least) && values.is_subset(at_most)
+            }
+            Some(values) => values.is_empty() && !at_most.is_empty(),
+        };
+        if !is_correct {
+            return Err(format!("a scan shows {values:?} for {}, which has the values {at_most:?}", names::key(key)));
+        }
+    }
+    shown.keys().next().map_or(Ok(()), |key| Err(format!("a scan shows {}, which nobody wrote", names::key(key))))
 }
 
 /// Checks that a request id can be reused with the same value, but not with a different value (R7).

@@ -54,6 +54,7 @@ impl Scenario {
             setup: if has_early_faults || early_outage.is_some() { SETUP_WITH_FAULTS } else { SETUP },
             faults: Vec::new(),
         };
+        scenario.keys.extend(workload::neighbours(&scenario.keys[0]));
         if has_early_faults {
             scenario.faults = (0..rng.random_range(1..=2)).map(|_| scenario.early_fault(&mut rng)).collect();
         }

@@ -1,5 +1,6 @@
 //! What a client has asked for, and what it was told.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ pub enum RequestMode {
     Direct(HostId),
     /// A write with the context of another key. It must be rejected (R5).
     ForeignContext,
+    /// A read that stands for what a scan has shown of the key.
+    Scan,
 }
 
 /// The quorum that the client asked for.
@@ -66,7 +69,7 @@ pub enum OperationKind {
     },
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Found {
     pub values: Vec<Bytes>,
     pub context: Option<Bytes>,
@@ -85,6 +88,17 @@ pub enum WriteResult {
     Unknown,
     ConditionNotMet,
     NotApplied,
+}
+
+impl fmt::Display for WriteResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WriteResult::Acknowledged { siblings, .. } => write!(f, "acknowledged, {siblings} live"),
+            WriteResult::Unknown => f.write_str("unknown"),
+            WriteResult::ConditionNotMet => f.write_str("condition not met"),
+            WriteResult::NotApplied => f.write_str("not applied"),
+        }
+    }
 }
 
 impl ClientOperation {

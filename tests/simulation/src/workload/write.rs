@@ -4,30 +4,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt as _;
-use starling_client::{ClientError, Context};
+use starling_client::{ClientError, Context, Delete, Put, Stored};
 use starling_core::condition::Condition;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::metadata::{CONTENT_TYPE, Metadata};
 use starling_core::object::Value;
 use starling_core::report::{Outcome, ReplicaReport};
-use starling_proto::call_within;
-use starling_proto::connection::{client_limits, client_transport};
-use starling_proto::data::{DataServiceClient, PutRequest, RequestError, Ttl};
-use starling_proto::hello::{Class, Hello};
-use starling_proto::network::dial;
+use starling_proto::data::{DataServiceClient, PutReply, PutRequest, RequestError, Ttl};
 
+use super::direct::{DIRECT_TIMEOUT, NoReply};
 use super::{Levels, OperationKind, Parameters, RequestMode, WorkloadClient, WriteResult};
 use crate::kernel::network::HostId;
 use crate::kernel::rng::SimRng;
 use crate::kernel::time;
 
-/// Time limit for a write that is sent directly to one node, including the connection. The node may have to try several
-/// silent coordinators.
-const DIRECT_TIMEOUT: Duration = Duration::from_secs(4);
-const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
-
 #[derive(Clone)]
-struct WriteRequest {
+pub(super) struct WriteRequest {
     request: RequestId,
     /// `None` for a delete.
     value: Option<Bytes>,
@@ -37,12 +29,39 @@ struct WriteRequest {
 }
 
 impl WriteRequest {
+    pub(super) fn new(
+        request: RequestId,
+        parameters: &Parameters,
+        value: Option<Bytes>,
+        context: Option<Bytes>,
+    ) -> WriteRequest {
+        let condition = parameters.condition(value.as_ref(), context.as_ref());
+        WriteRequest { request, value, ttl: parameters.ttl, context, condition }
+    }
+
+    pub(super) fn is_delete(&self) -> bool {
+        self.value.is_none()
+    }
+
+    pub(super) fn into_request(self, parameters: &Parameters) -> PutRequest {
+        let ttl = self.ttl.filter(|_| self.value.is_some()).map_or(Ttl::BucketDefault, Ttl::For);
+        let value = self.value.map_or(Value::Tombstone, |bytes| Value::new(bytes, None, metadata_of(self.request)));
+        PutRequest {
+            context: self.context,
+            w: parameters.levels.replicas,
+            pw: parameters.levels.primaries,
+            ttl,
+            condition: self.condition,
+            ..PutRequest::new(parameters.key.clone(), value, self.request)
+        }
+    }
+
     fn with_result(self, result: WriteResult) -> OperationKind {
         let WriteRequest { request, value, context, condition, .. } = self;
         OperationKind::Write { request, value, context, condition, result }
     }
 
-    fn describe(&self, parameters: &Parameters) -> String {
+    pub(super) fn describe(&self, parameters: &Parameters) -> String {
         let target = parameters.describe("w");
         let ttl = self.ttl.map(|ttl| format!(" for {ttl:?}")).unwrap_or_default();
         let what = match self.value {
@@ -74,8 +93,7 @@ impl WorkloadClient {
         let most = if direct.is_some() { 2 } else { 3 };
         let max_attempts = rng.random_range(1..=most);
         let repeats_acknowledged = rng.random_bool(0.05);
-        let condition = parameters.condition(value.as_ref(), context.as_ref());
-        let write = WriteRequest { request, value, ttl: parameters.ttl, context, condition };
+        let write = WriteRequest::new(request, parameters, value, context);
         let mut result = WriteResult::NotApplied;
         let (mut attempts, mut paused) = (0, Duration::ZERO);
         while attempts < max_attempts {
@@ -90,7 +108,7 @@ impl WorkloadClient {
                 Some(node) => self.send_directly(node, parameters, write.clone()).await,
                 None => self.send(parameters, write.clone()).await,
             };
-            self.note(format!("{} → {}", write.describe(parameters), describe_result(&latest)));
+            self.note(format!("{} → {latest}", write.describe(parameters)));
             result = combine(result, latest);
             match &result {
                 WriteResult::Acknowledged { .. } if !(repeats_acknowledged && attempts == 1) => break,
@@ -98,12 +116,8 @@ impl WorkloadClient {
                 WriteResult::Acknowledged { .. } | WriteResult::Unknown | WriteResult::NotApplied => {}
             }
         }
-        if let WriteResult::Acknowledged { context: Some(context), .. } = &result {
-            self.contexts.insert(parameters.key.clone(), context.clone());
-        }
         let time_limit = parameters.timeout.max(DIRECT_TIMEOUT) * attempts + paused;
-        let mode = direct.map_or(RequestMode::Routed, RequestMode::Direct);
-        self.log_operation(parameters, invoked, time_limit, mode, write.with_result(result));
+        self.log_write(parameters, invoked, time_limit, direct, write, result);
     }
 
     /// Does nothing if the client has no context of another key yet.
@@ -115,77 +129,86 @@ impl WorkloadClient {
         let write = WriteRequest { request, value, ttl: None, context: Some(context), condition: None };
         let result = self.send(parameters, write.clone()).await;
         let (target, label) = (parameters.describe("w"), &parameters.label);
-        let described = describe_result(&result);
-        self.note(format!("put {target} = {label} with the context of another key → {described}"));
+        self.note(format!("put {target} = {label} with the context of another key → {result}"));
         // Without an acknowledgement, the write must never become visible, whatever the error was.
         let result = if matches!(result, WriteResult::Acknowledged { .. }) { result } else { WriteResult::NotApplied };
         let kind = WriteRequest { context: None, ..write }.with_result(result);
         self.log_operation(parameters, invoked, parameters.timeout, RequestMode::ForeignContext, kind);
     }
 
-    /// Sends a write through the client library.
-    async fn send(&self, parameters: &Parameters, write: WriteRequest) -> WriteResult {
-        let Parameters { key, levels: Levels { replicas, primaries }, timeout, .. } = parameters;
-        let bucket = self.client.bucket(key.bucket().as_str()).expect("a valid name");
-        let context = write.context.map(Context::from_bytes);
-        let stored = match write.value {
-            Some(value) => {
-                let put = bucket.put(key.key().clone(), value).metadata(metadata_of(write.request));
-                let put = put.request(write.request).w(*replicas).pw(*primaries);
-                let put = match write.condition {
-                    None => put.context(context),
-                    Some(Condition::Absent) => put.if_absent(),
-                    Some(Condition::Unchanged) => put.if_unchanged(context),
-                };
-                let put = if let Some(ttl) = write.ttl { put.ttl(ttl) } else { put };
-                put.timeout(*timeout).await
-            }
-            None => {
-                let delete = bucket.delete(key.key().clone()).context(context).request(write.request);
-                delete.w(*replicas).pw(*primaries).timeout(*timeout).await
-            }
-        };
-        match stored {
-            Ok(stored) => WriteResult::Acknowledged {
-                context: stored.context().map(|context| context.as_bytes().clone()),
-                siblings: stored.siblings(),
-                stored_by: stored_by(stored.replicas()),
-            },
-            Err(error) => result_of_error(&error),
+    pub(super) fn log_write(
+        &mut self,
+        parameters: &Parameters,
+        invoked: u64,
+        time_limit: Duration,
+        direct: Option<HostId>,
+        write: WriteRequest,
+        result: WriteResult,
+    ) {
+        if let WriteResult::Acknowledged { context: Some(context), .. } = &result {
+            self.contexts.insert(parameters.key.clone(), context.clone());
         }
+        let mode = direct.map_or(RequestMode::Routed, RequestMode::Direct);
+        self.log_operation(parameters, invoked, time_limit, mode, write.with_result(result));
     }
 
-    /// Sends a write to one node, without the routing and retries of the client library.
+    /// Sends a write through the client library.
+    async fn send(&self, parameters: &Parameters, write: WriteRequest) -> WriteResult {
+        result_of(if write.is_delete() {
+            self.delete(parameters, write).await
+        } else {
+            self.put(parameters, write).await
+        })
+    }
+
+    pub(super) fn put(&self, parameters: &Parameters, write: WriteRequest) -> Put {
+        let Parameters { key, levels: Levels { replicas, primaries }, timeout, .. } = parameters;
+        let (value, context) = (write.value.expect("a put has a value"), write.context.map(Context::from_bytes));
+        let put = self.bucket_of(key).put(key.key().clone(), value).metadata(metadata_of(write.request));
+        let put = put.request(write.request).w(*replicas).pw(*primaries).timeout(*timeout);
+        let put = match write.condition {
+            None => put.context(context),
+            Some(Condition::Absent) => put.if_absent(),
+            Some(Condition::Unchanged) => put.if_unchanged(context),
+        };
+        if let Some(ttl) = write.ttl { put.ttl(ttl) } else { put }
+    }
+
+    pub(super) fn delete(&self, parameters: &Parameters, write: WriteRequest) -> Delete {
+        let Parameters { key, levels: Levels { replicas, primaries }, timeout, .. } = parameters;
+        let delete = self.bucket_of(key).delete(key.key().clone()).context(write.context.map(Context::from_bytes));
+        delete.request(write.request).w(*replicas).pw(*primaries).timeout(*timeout)
+    }
+
     async fn send_directly(&self, node: HostId, parameters: &Parameters, write: WriteRequest) -> WriteResult {
-        let hello = Hello::of_client(Class::Data, None);
-        let Ok((stream, _)) = dial(&self.network, &node.address().to_string(), &hello, DIAL_TIMEOUT).await else {
-            return WriteResult::NotApplied;
-        };
-        let service = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
-        let ttl = write.ttl.filter(|_| write.value.is_some()).map_or(Ttl::BucketDefault, Ttl::For);
-        let value = write.value.map_or(Value::Tombstone, |bytes| Value::new(bytes, None, metadata_of(write.request)));
-        let put = PutRequest {
-            context: write.context,
-            w: parameters.levels.replicas,
-            pw: parameters.levels.primaries,
-            ttl,
-            condition: write.condition,
-            ..PutRequest::new(parameters.key.clone(), value, write.request)
-        };
-        let timeout = DIRECT_TIMEOUT - DIAL_TIMEOUT;
-        let call = service.put(call_within(timeout), put);
-        match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(Ok(written))) => WriteResult::Acknowledged {
-                context: written.context,
-                siblings: written.siblings,
-                stored_by: stored_by(&written.replicas),
-            },
-            Ok(Ok(Err(RequestError::ConditionNotMet(_)))) => WriteResult::ConditionNotMet,
-            Ok(Ok(Err(RequestError::Invalid(_) | RequestError::Refused(_) | RequestError::NotServing(_)))) => {
-                WriteResult::NotApplied
-            }
-            Ok(Ok(Err(_)) | Err(_)) | Err(_) => WriteResult::Unknown,
-        }
+        let put = write.into_request(parameters);
+        let call = |service: DataServiceClient, context| async move { service.put(context, put).await };
+        result_of_reply(self.call_directly(node, call).await)
+    }
+}
+
+pub fn result_of(stored: Result<Stored, ClientError>) -> WriteResult {
+    match stored {
+        Ok(stored) => WriteResult::Acknowledged {
+            context: stored.context().map(|context| context.as_bytes().clone()),
+            siblings: stored.siblings(),
+            stored_by: stored_by(stored.replicas()),
+        },
+        Err(error) => result_of_error(&error),
+    }
+}
+
+pub fn result_of_reply(reply: Result<Result<PutReply, RequestError>, NoReply>) -> WriteResult {
+    match reply {
+        Ok(Ok(written)) => WriteResult::Acknowledged {
+            context: written.context,
+            siblings: written.siblings,
+            stored_by: stored_by(&written.replicas),
+        },
+        Ok(Err(RequestError::ConditionNotMet(_))) => WriteResult::ConditionNotMet,
+        Ok(Err(RequestError::Invalid(_) | RequestError::Refused(_) | RequestError::NotServing(_)))
+        | Err(NoReply::NotSent) => WriteResult::NotApplied,
+        Ok(Err(_)) | Err(NoReply::Sent) => WriteResult::Unknown,
     }
 }
 
@@ -207,7 +230,7 @@ fn result_of_error(error: &ClientError) -> WriteResult {
 
 /// The result of several attempts of one write. One acknowledgement is enough. Otherwise, one unknown result makes the whole
 /// result unknown.
-fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
+pub fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
     match (earlier, latest) {
         (WriteResult::Acknowledged { .. }, latest @ WriteResult::Acknowledged { .. }) => latest,
         (acknowledged @ WriteResult::Acknowledged { .. }, _) | (_, acknowledged @ WriteResult::Acknowledged { .. }) => {
@@ -221,15 +244,6 @@ fn combine(earlier: WriteResult, latest: WriteResult) -> WriteResult {
 
 fn stored_by(replicas: &[ReplicaReport]) -> Vec<NodeId> {
     replicas.iter().filter(|report| report.outcome == Outcome::Stored).map(|report| report.node).collect()
-}
-
-fn describe_result(result: &WriteResult) -> String {
-    match result {
-        WriteResult::Acknowledged { siblings, .. } => format!("acknowledged, {siblings} live"),
-        WriteResult::Unknown => "unknown".to_owned(),
-        WriteResult::ConditionNotMet => "condition not met".to_owned(),
-        WriteResult::NotApplied => "not applied".to_owned(),
-    }
 }
 
 /// The metadata of a write. One write in four has some. It is derived from the request id, so all attempts send the
