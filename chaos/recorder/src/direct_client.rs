@@ -7,6 +7,7 @@ use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
+use starling_proto::bulk::Results;
 use starling_proto::data::{
     BucketsRequest, DataClient, GetReply, GetRequest, KeysRequest, PutReply, PutRequest, RequestError, spawn_client,
 };
@@ -65,6 +66,24 @@ impl DirectClient {
     /// The outer error if the node does not answer, the inner one if it returns an error.
     pub async fn try_get(&self, get: GetRequest) -> Result<Result<GetReply, RequestError>, RpcError> {
         self.service.get(call_within(REQUEST_TIMEOUT), get).await
+    }
+
+    /// # Errors
+    /// The outer error if the node does not answer, the inner one if it refuses the whole request.
+    pub async fn try_put_many(
+        &self,
+        puts: Vec<PutRequest>,
+    ) -> Result<Result<Results<PutReply>, RequestError>, RpcError> {
+        Ok(self.service.put_many(call_within(REQUEST_TIMEOUT), puts.into()).await?.map(|reply| reply.body))
+    }
+
+    /// # Errors
+    /// As for [`DirectClient::try_put_many`].
+    pub async fn try_get_many(
+        &self,
+        gets: Vec<GetRequest>,
+    ) -> Result<Result<Results<GetReply>, RequestError>, RpcError> {
+        Ok(self.service.get_many(call_within(REQUEST_TIMEOUT), gets.into()).await?.map(|reply| reply.body))
     }
 
     /// # Panics

@@ -14,6 +14,7 @@ use starling_core::layout::Layout;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Level, Quorum};
 use starling_core::report::{Outcome, ReplicaReport, Role};
+use starling_proto::bulk::Results;
 use starling_proto::data::{PutReply, PutRequest, RequestError};
 
 use crate::bucket::Bucket;
@@ -85,6 +86,21 @@ impl Session {
         };
         pending.end_direct(address, &outcome);
         outcome
+    }
+
+    /// Sends a bulk write to the node at this address only. Returns none if the node cannot be reached, does not answer,
+    /// or refuses the whole request.
+    pub async fn put_many_at(&self, address: &str, puts: Vec<PutRequest>) -> Option<Results<PutReply>> {
+        let direct = DirectClient::dial_over(self.client.network(), address).await.ok()?;
+        let begin = |put: &PutRequest| {
+            let levels = Levels { all: put.w, primaries: put.pw };
+            self.begin_write(put.key.clone(), put.request_id, put.value.bytes(), put.context.as_ref(), levels)
+                .with_condition(put.condition.is_some())
+        };
+        let pending: Vec<PendingWrite> = puts.iter().map(begin).collect();
+        let results = direct.try_put_many(puts).await.ok()?.ok()?;
+        pending.into_iter().zip(&results).for_each(|(pending, outcome)| pending.end_direct(address, outcome));
+        Some(results)
     }
 
     pub(crate) fn begin_write(

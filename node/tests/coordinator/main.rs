@@ -10,6 +10,8 @@ mod mock_peer;
 mod paused_clock;
 mod test_node;
 
+mod bulk_reads;
+mod bulk_writes;
 mod conditions;
 mod diagnostics;
 mod disk_reads;

@@ -37,6 +37,10 @@ pub enum Call {
     Digest,
     Store,
     Forward,
+    /// A bulk call. Each of its keys counts as a single call too.
+    ReadMany,
+    StoreMany,
+    ForwardMany,
     List,
     /// The coordinator suspects that it is behind this peer.
     CatchUp,
@@ -55,6 +59,8 @@ pub struct Script {
     pub delay: Duration,
     /// If set, every request for data is refused with this reason.
     pub refusal: Option<Refusal>,
+    /// Copies of these keys are refused, as on a full disk.
+    pub refused_keys: BTreeSet<ObjectKey>,
     /// If set, a forwarded write fails with this error.
     pub write_error: Option<RequestError>,
     /// Requests of earlier epochs are refused.
@@ -117,6 +123,18 @@ impl Script {
             Request::Read { request } => Response::Read(self.read(&request.body).into()),
             Request::Store { request } => Response::Store(self.store(request.body).into()),
             Request::Forward { request } => Response::Forward(self.coordinate(&request.body).into()),
+            Request::ReadMany { request } => {
+                self.calls.push(Call::ReadMany);
+                Response::ReadMany(Ok(request.body.iter().map(|read| self.read(read)).collect()).into())
+            }
+            Request::StoreMany { request } => {
+                self.calls.push(Call::StoreMany);
+                Response::StoreMany(Ok(request.body.into_iter().map(|store| self.store(store)).collect()).into())
+            }
+            Request::ForwardMany { request } => {
+                self.calls.push(Call::ForwardMany);
+                Response::ForwardMany(Ok(request.body.iter().map(|put| self.coordinate(put)).collect()).into())
+            }
             Request::List { request } => Response::List(self.list(request.body).into()),
             Request::Buckets { request } => Response::Buckets(self.buckets(request.body).into()),
             Request::Clock { .. } => Response::Clock(self.clock.into()),
@@ -146,6 +164,9 @@ impl Script {
         self.accept(Call::Store, store.epoch)?;
         if store.gc_fence.0 < self.gc_round {
             return Err(PeerError::Refused(Refusal::Reaped));
+        }
+        if self.refused_keys.contains(&store.key) {
+            return Err(PeerError::Refused(Refusal::DiskFull));
         }
         self.objects.entry(store.key).or_default().merge(&store.object);
         Ok(())

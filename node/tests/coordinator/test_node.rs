@@ -30,6 +30,7 @@ use starling_node::lifecycle::gossip_parts;
 use starling_node::node::Node;
 use starling_node::runtime::environment::{Blocking, Environment, Unfinished, WallClock, Work};
 use starling_node::services::coordinator::{Coordinator, Request};
+use starling_proto::bulk::Results;
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::data::{GetReply, GetRequest, PutReply, PutRequest, RequestError};
 use starling_proto::deadline_in;
@@ -144,6 +145,16 @@ impl TestNode {
 
     pub async fn write(&self, put: PutRequest) -> Result<PutReply, RequestError> {
         self.coordinator().put(self.request(), put, None).await
+    }
+
+    pub async fn write_many(&self, puts: Vec<PutRequest>) -> Result<Results<PutReply>, RequestError> {
+        self.coordinator().put_many(self.request(), puts).await
+    }
+
+    /// Keys of which this node is a primary, or of which it is none.
+    pub fn keys(&self, count: usize, is_primary: bool) -> Vec<ObjectKey> {
+        let (ring, keys) = (self.ring(), (0..).map(|number| key("carts", &format!("k{number}"))));
+        keys.filter(|key| ring.read().is_primary_of(key, OWN) == is_primary).take(count).collect()
     }
 
     /// A key whose first primary is this node.
