@@ -6,11 +6,13 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use serde::Serialize;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::login::{Denied, DeniedKind};
 
+use crate::http::headers::IDEMPOTENCY_KEY;
 use crate::http::text;
 use crate::http::transport::Channel;
 use crate::node::Node;
@@ -34,6 +36,19 @@ struct Parts {
     message: String,
     headers: Vec<(HeaderName, HeaderValue)>,
     replicas: Vec<ReplicaReport>,
+}
+
+/// The error of one key in a bulk answer: the status, the headers and the text that a single request would get.
+#[derive(Serialize)]
+pub struct ErrorFields {
+    status: u16,
+    kind: &'static str,
+    message: String,
+    /// In seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency_key: Option<String>,
 }
 
 impl HttpError {
@@ -177,6 +192,18 @@ impl HttpError {
 
     pub fn replicas(&self) -> &[ReplicaReport] {
         &self.0.replicas
+    }
+
+    pub fn into_fields(self) -> ErrorFields {
+        let Parts { status, outcome, message, headers, .. } = *self.0;
+        let header = |name: HeaderName| headers.iter().find(|header| header.0 == name)?.1.to_str().ok();
+        ErrorFields {
+            status: status.as_u16(),
+            kind: kind_of(status, outcome),
+            message,
+            retry_after: header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok()),
+            idempotency_key: header(IDEMPOTENCY_KEY).map(str::to_owned),
+        }
     }
 
     /// The error as a raw HTTP/1.1 response, for a connection on which no request was parsed.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::{DecodeError, Engine as _};
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, LINK};
 use hyper::{HeaderMap, StatusCode};
@@ -54,14 +54,17 @@ pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     })
 }
 
-/// Decodes a context. Accepts standard and URL-safe base64, so that contexts printed by the CLI work too. An empty
-/// header means no context.
+/// The context in a header.
 pub fn context(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Bytes>, HttpError> {
-    let Some(text) = single(headers, name)?.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let decoded = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
     let invalid =
         |_| HttpError::invalid(format!("the header {name} is not base64: copy it from the X-Riak-Vclock of a read"));
-    decoded.map(|bytes| Some(bytes.into())).map_err(invalid)
+    decode_context(single(headers, name)?.unwrap_or_default()).map_err(invalid)
+}
+
+/// Accepts standard and URL-safe base64, so that contexts printed by the CLI work too. An empty text means no context.
+pub fn decode_context(text: &str) -> Result<Option<Bytes>, DecodeError> {
+    let bytes = STANDARD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text))?;
+    Ok((!bytes.is_empty()).then(|| bytes.into()))
 }
 
 pub fn context_value(context: &[u8]) -> HeaderValue {
@@ -73,10 +76,14 @@ pub fn value_of(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("it has no control characters")
 }
 
-/// The id of a write: random, or from its `Idempotency-Key`. A key of 32 hexadecimal digits is the id itself, so a
-/// client can retry a write with the id from an error message.
+/// The id of a write: random, or from its `Idempotency-Key`.
 pub fn request_id(headers: &HeaderMap) -> Result<RequestId, HttpError> {
-    let Some(key) = single(headers, &IDEMPOTENCY_KEY)? else { return Ok(RequestId(rand::random())) };
+    single(headers, &IDEMPOTENCY_KEY)?.map_or_else(|| Ok(RequestId(rand::random())), request_id_of)
+}
+
+/// An idempotency key of 32 hexadecimal digits is the id itself, so a client can retry a write with the id from an
+/// error message.
+pub fn request_id_of(key: &str) -> Result<RequestId, HttpError> {
     let key = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key);
     if !(1..=MAX_IDEMPOTENCY_KEY_BYTES).contains(&key.len()) {
         return Err(HttpError::invalid(format!(
@@ -155,7 +162,7 @@ fn without_link_to_bucket(links: &str) -> String {
     others.join(",").trim().to_owned()
 }
 
-fn check_field(name: &str, value: &str) -> Result<(), String> {
+pub fn check_field(name: &str, value: &str) -> Result<(), String> {
     let is_word =
         |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic() && !b"/,\"".contains(&byte));
     let is_media_type = || {

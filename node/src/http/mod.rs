@@ -4,13 +4,15 @@
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
-//! it to the same coordinator as the native protocol. A get begins in `read.rs`.
+//! it to the same coordinator as the native protocol. A get begins in `read.rs`, and requests for many
+//! keys in `bulk/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
 mod accounts;
 mod body;
 mod browsers;
+mod bulk;
 mod call;
 mod conditions;
 mod connection;
@@ -88,5 +90,6 @@ const JSON: &str = "application/json";
 fn json_line(value: &impl Serialize) -> Bytes {
     let mut line = serde_json::to_vec(value).expect("our answers are made of strings, numbers, lists and maps");
     line.push(b'\n');
-    line.into()
+    // Free the spare capacity, which the budget for responses does not count.
+    line.into_boxed_slice().into()
 }

@@ -12,6 +12,8 @@ use crate::http::target::Query;
 
 const KNOWN: &str =
     "r, pr, w, pw, dw, rw, node_confirms, notfound_ok, basic_quorum, timeout, vtag, returnbody, asis and ttl";
+pub const TTL_SYNTAX: &str =
+    "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years";
 
 /// The query parameters of an object request. Every method accepts all of them, because Riak's clients send some that
 /// do not apply.
@@ -48,11 +50,7 @@ impl Parameters {
         };
         let (r, pr, w, pw) = (level("r")?, level("pr")?, level("w")?, level("pw")?);
         let (dw, rw, node_confirms) = (level("dw")?, level("rw")?, level("node_confirms")?);
-        let ttl = query.parsed(
-            "ttl",
-            "never, keep, default, a number of seconds, or a duration such as 30m, from 1ms to 100years",
-            parse_ttl,
-        )?;
+        let ttl = query.parsed("ttl", TTL_SYNTAX, parse_ttl)?;
         let parameters = Parameters {
             r,
             pr,
@@ -145,7 +143,7 @@ pub fn timeout(query: &mut Query<'_>) -> Result<Option<Duration>, HttpError> {
     Ok(millis.map(|millis| Duration::from_millis(millis.into())))
 }
 
-fn parse_ttl(text: &str) -> Option<Ttl> {
+pub fn parse_ttl(text: &str) -> Option<Ttl> {
     match text {
         "never" => Some(Ttl::Never),
         "keep" => Some(Ttl::Keep),

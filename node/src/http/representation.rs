@@ -116,10 +116,7 @@ impl Snapshot {
                 body
             }
         };
-        // A stored page or script must not run with the privileges of this origin, and no other site may embed a value.
-        response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
-        response.headers_mut().insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
-        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        add_sandbox(response.headers_mut());
         *response.body_mut() = budget.send(body)?.into();
         Ok(response)
     }
@@ -176,6 +173,13 @@ impl Snapshot {
         body.extend(format!("\r\n--{boundary}--\r\n").as_bytes());
         (value_of(format!("multipart/mixed; boundary={boundary}")), body.into())
     }
+}
+
+/// A stored page or script must not run with the privileges of this origin, and no other site may embed a value.
+pub fn add_sandbox(headers: &mut HeaderMap) {
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
 /// The entity tag and the modification time of the values. `None` if there are no values.

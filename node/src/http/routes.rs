@@ -25,7 +25,7 @@ use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
 use crate::http::target::check_bucket_type;
 use crate::http::{
-    Api, JSON, accounts, health, json, lists, metrics, page, placement, props, read, reports, response, write,
+    Api, JSON, accounts, bulk, health, json, lists, metrics, page, placement, props, read, reports, response, write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -44,6 +44,9 @@ fn routes() -> Routes {
         .route("/v1/openapi.json", get(Login, async || response(JSON, DOCUMENT.as_str())))
         .route("/v1/object", object())
         .route("/v1/keys", get(List, lists::page))
+        .route("/v1/scan", get(List, bulk::scan))
+        .route("/v1/get-many", post(Read, bulk::get_many))
+        .route("/v1/put-many", post(Write, bulk::put_many))
         .report::<LocateReport, _>(placement::locate)
         .report::<BucketsReport, _>(reports::buckets)
         .report::<BucketReport, _>(reports::bucket)

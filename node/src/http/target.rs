@@ -126,6 +126,11 @@ impl<'a> Query<'a> {
             .ok_or_else(|| HttpError::invalid(format!("the parameter {name} is missing: add it to the URL")))
     }
 
+    /// Refuses all other parameters, before any is taken.
+    pub fn allow_only(&self, known: &[&str]) -> Result<(), HttpError> {
+        Query(self.0.iter().copied().filter(|(name, _)| !known.contains(name)).collect()).finish(&known.join(", "))
+    }
+
     /// Refuses any parameter that is left. If a misspelt parameter were ignored, the request would not do what the
     /// client meant.
     pub fn finish(self, known: &str) -> Result<(), HttpError> {

@@ -179,14 +179,7 @@ impl<'a> HttpWrite<'a> {
         let call = Call { verb, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
         let written = api.call(call, |request| self.call_coordinator(api, who, request, value)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
-        written.inspect_err(audit).map_err(|error| match error.outcome() {
-            Outcome::Unknown => {
-                let advice =
-                    format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {}", self.id);
-                error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(self.id.to_string()))
-            }
-            _ => error,
-        })
+        written.inspect_err(audit).map_err(|error| with_retry_advice(error, self.id))
     }
 
     async fn call_coordinator(
@@ -286,6 +279,15 @@ impl<'a> HttpWrite<'a> {
         let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
         snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
     }
+}
+
+/// If the outcome of a write is unknown, names the id with which the write can be repeated.
+pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
+    if error.outcome() != Outcome::Unknown {
+        return error;
+    }
+    let advice = format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {id}");
+    error.with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(id.to_string()))
 }
 
 fn no_content(written: &PutReply) -> Response {

@@ -60,7 +60,7 @@ fn url_of(path: &str) -> String {
         [("{bucket}", "carts"), ("{key}", "k"), ("{user}", "nobody"), ("{role}", "none"), ("{id}", "0000000000000001")];
     let query = match path {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
-        "/v1/keys" => "?bucket=carts",
+        "/v1/keys" | "/v1/scan" | "/v1/get-many" | "/v1/put-many" => "?bucket=carts",
         _ => "",
     };
     names.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value)) + query

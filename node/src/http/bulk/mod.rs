@@ -1,0 +1,21 @@
+//! Many keys of one bucket in one request, as JSON: `/v1/scan`, `/v1/get-many` and `/v1/put-many`.
+//!
+//! The bucket is a parameter, as in `/v1/object`, because proxies normalise paths. Whatever concerns only one key is
+//! reported in that key's result. An error status means that the whole request has failed.
+
+mod input;
+mod output;
+mod read;
+mod scan;
+mod write;
+
+use starling_core::name::{BucketName, ObjectKey};
+
+pub use self::read::get_many;
+pub use self::scan::scan;
+pub use self::write::put_many;
+
+/// Stands for all keys of a bucket where settings are looked up by key.
+fn any_key_of(bucket: &BucketName) -> ObjectKey {
+    ObjectKey::new(bucket.clone(), "any").expect("the key has a valid length")
+}

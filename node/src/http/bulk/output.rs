@@ -1,0 +1,87 @@
+//! The JSON of bulk answers. Siblings have the fields that `starling get -o json` prints.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::{Serialize, Serializer};
+use starling_admin::blob::Blob;
+use starling_admin::units::moment;
+use starling_proto::data::SiblingView;
+
+use crate::http::error::ErrorFields;
+use crate::http::representation::add_sandbox;
+use crate::http::{Answer, Api, JSON, json_line, response};
+
+#[derive(Serialize)]
+pub struct Results<T> {
+    pub results: Vec<KeyResult<T>>,
+}
+
+#[derive(Serialize)]
+pub struct KeyResult<T> {
+    key: Blob,
+    #[serde(flatten)]
+    success: Option<T>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<ErrorFields>,
+}
+
+#[derive(Serialize)]
+pub struct Sibling {
+    value: Value,
+    dot: String,
+    written_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    metadata: BTreeMap<String, String>,
+}
+
+/// Like a [`Blob`], but text with unusual control characters is base64 too. JSON needs six bytes for each of them.
+struct Value(Bytes);
+
+impl<T> KeyResult<T> {
+    pub fn new(key: Bytes, result: Result<T, ErrorFields>) -> KeyResult<T> {
+        match result {
+            Ok(success) => KeyResult { key: Blob(key), success: Some(success), error: None },
+            Err(error) => KeyResult { key: Blob(key), success: None, error: Some(error) },
+        }
+    }
+}
+
+impl From<SiblingView> for Sibling {
+    fn from(sibling: SiblingView) -> Sibling {
+        Sibling {
+            value: Value(sibling.value),
+            dot: sibling.dot.to_string(),
+            written_at: moment(sibling.stamp.wall()),
+            expires_at: sibling.expires.map(moment),
+            metadata: sibling.metadata.fields().map(|(name, text)| (name.to_owned(), text.to_owned())).collect(),
+        }
+    }
+}
+
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0.iter().any(|byte| *byte < b' ' && !matches!(byte, b'\n' | b'\r' | b'\t')) {
+            return serializer.collect_map([("base64", STANDARD.encode(&self.0))]);
+        }
+        Blob(self.0.clone()).serialize(serializer)
+    }
+}
+
+pub fn context_text(context: Bytes) -> String {
+    STANDARD.encode(context)
+}
+
+/// The answer to a bulk request.
+///
+/// # Errors
+/// 503 if slow readers have used up the budget for responses.
+pub fn respond(api: &Api, answer: &impl Serialize) -> Answer {
+    let mut response = response(JSON, api.outgoing.send(json_line(answer))?);
+    add_sandbox(response.headers_mut());
+    Ok(response)
+}

@@ -1,0 +1,129 @@
+//! `GET /v1/scan`: one page of a scan.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{self, State};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Serialize;
+use starling_admin::blob::Blob;
+use starling_core::access::Need;
+use starling_core::clock::{Clock, Dot};
+use starling_core::layout::Layout;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::quorum::Level;
+use starling_core::token::Partition;
+use starling_proto::scan::{MAX_SCAN_KEYS, ScanContents, ScanEntry, ScanPosition, ScanRequest};
+
+use crate::http::bulk::output::{Sibling, context_text, respond};
+use crate::http::call::Call;
+use crate::http::error::HttpError;
+use crate::http::guard::Authorized;
+use crate::http::parameters::timeout;
+use crate::http::target::Query;
+use crate::http::{Answer, Api};
+use crate::services::coordinator::Request;
+use crate::support::telemetry::labels::Verb;
+
+const KNOWN: &str =
+    "bucket, prefix, first_partition, last_partition, cursor, limit, values, clocks, tombstones and timeout";
+const DEFAULT_LIMIT: usize = 1000;
+/// Less than the native protocol allows, because the page is in memory twice, and its JSON is larger than its data.
+const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Serialize)]
+struct Page {
+    entries: Vec<Entry>,
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Entry {
+    key: Blob,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    siblings: Option<Vec<Sibling>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+    /// The latest dot of each history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock: Option<Vec<String>>,
+    deleted: bool,
+    /// Resumes the scan after this entry.
+    cursor: String,
+}
+
+pub async fn scan(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, _body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let (scan, timeout) = (request_of(&mut query)?, timeout(&mut query)?);
+    query.finish(KNOWN)?;
+    if scan.contents != ScanContents::default() {
+        api.authorize(&who, &Need::Read(scan.bucket.clone()))?;
+    }
+    let call = Call { verb: Verb::Scan, level: Level::Default, key: None, trace: api.trace(&head.headers), timeout };
+    api.call(call, async |request| Ok((page(&api, request, scan).await?, Vec::new()))).await
+}
+
+fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
+    let mut partition = |name| query.parsed(name, "the number of a partition", |text| text.parse().ok().map(Partition));
+    let (first, last) = (partition("first_partition")?, partition("last_partition")?);
+    let cursor = query.parsed("cursor", "the `next` of a page, or the `cursor` of an entry", position_of)?;
+    let is_possible = |limit: &usize| (1..=MAX_SCAN_KEYS).contains(limit);
+    let expected = format!("a number from 1 to {MAX_SCAN_KEYS}");
+    let limit = query.parsed("limit", &expected, |text| text.parse().ok().filter(is_possible))?;
+    let mut switch =
+        |name| query.parsed(name, "true or false", |text| text.parse().ok()).map(Option::unwrap_or_default);
+    let contents =
+        ScanContents { values: switch("values")?, clocks: switch("clocks")?, tombstones: switch("tombstones")? };
+    Ok(ScanRequest {
+        prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
+        from: cursor.unwrap_or(ScanPosition::start_of(first.unwrap_or(Partition(0)))),
+        last,
+        limit: limit.unwrap_or(DEFAULT_LIMIT),
+        bytes: PAGE_BYTES,
+        contents,
+        ..ScanRequest::new(query.bucket()?)
+    })
+}
+
+async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {
+    let (ring, bucket, has_values) = (Arc::clone(&request.ring), scan.bucket.clone(), scan.contents.values);
+    let page = Arc::clone(&api.node.coordinator).scan(request, scan).await.map_err(|error| api.error(error))?;
+    let entry = |entry: ScanEntry| {
+        Ok(Entry {
+            cursor: cursor_after(ring.read(), &bucket, &entry)?,
+            key: Blob(entry.key),
+            siblings: has_values.then(|| entry.siblings.into_iter().map(Sibling::from).collect()),
+            context: entry.context.map(context_text),
+            clock: entry.clock.as_ref().map(dots_of),
+            deleted: entry.deleted,
+        })
+    };
+    let entries = page.entries.into_iter().map(entry).collect::<Result<_, HttpError>>()?;
+    respond(api, &Page { entries, next: page.next.map(|next| cursor_of(next.partition, &next.key)) })
+}
+
+fn cursor_after(layout: &Layout, bucket: &BucketName, entry: &ScanEntry) -> Result<String, HttpError> {
+    let key = ObjectKey::new(bucket.clone(), entry.key.clone()).map_err(|_| HttpError::internal())?;
+    // No key lies between a key and the same key with a zero byte at its end.
+    Ok(cursor_of(layout.partition_of(&key), &[&entry.key[..], &[0]].concat()))
+}
+
+/// The Rust client has the same format, so a scan can be resumed with either.
+fn cursor_of(partition: Partition, key: &[u8]) -> String {
+    format!("{}.{}", partition.0, URL_SAFE_NO_PAD.encode(key))
+}
+
+fn position_of(cursor: &str) -> Option<ScanPosition> {
+    let (partition, key) = cursor.split_once('.')?;
+    Some(ScanPosition { partition: Partition(partition.parse().ok()?), key: URL_SAFE_NO_PAD.decode(key).ok()?.into() })
+}
+
+fn dots_of(clock: &Clock) -> Vec<String> {
+    clock.entries().map(|(history, counter)| Dot { history: *history, counter }.to_string()).collect()
+}
