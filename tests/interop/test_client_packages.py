@@ -29,6 +29,8 @@ import starling
 def use(bucket: starling.Bucket) -> str | None:
     bucket.put("k", "v", context=bucket.get("k").context, w="all")
     bucket.put("k", "v", w="most")  # type: ignore[arg-type]
+    bucket.put_many([("k", "v"), *(starling.Delete(found.key, found.context) for found in bucket.scan(clocks=True))])
+    bucket.get_many(["k"])[0].text  # type: ignore[union-attr]
     return bucket.get("k").text
 
 async def use_async(bucket: starling.AsyncBucket) -> bool:

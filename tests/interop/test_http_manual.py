@@ -7,8 +7,9 @@ from cluster import Cluster, transcript
 
 FIRST_PORT = 7480
 END = "\x1e"
-# Contexts, tags and times differ from run to run.
+# Contexts, dots, tags and times differ from run to run.
 VARYING = r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=Vclock: )\S+|(?<![\w-])[\w-]{22}(?=\"|$)"
+VARYING += r'|(?<="context":")[^"]+|(?<="dot":")[^"]+'
 
 
 def outputs_of(commands):

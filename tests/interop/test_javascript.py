@@ -39,6 +39,12 @@ def test_the_client_works_with_a_cluster_in_which_nodes_fail():
         run("node", "--test", "--test-reporter=spec", "test/operations.test.js", env=env)
 
 
+def test_the_client_scans_and_sends_bulk_requests():
+    with Cluster(3) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}
+        run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
+
+
 @pytest.mark.skipif(not shutil.which("tsc"), reason="tsc is not installed (Debian: node-typescript)")
 def test_the_declarations_compile_with_an_application():
     strict = ["--strict", "--exactOptionalPropertyTypes"]

@@ -25,13 +25,17 @@ DOCUMENT = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text()
 BEYOND_SCHEMAS = [
     # Quorums depend on the bucket, and on each other.
     r"cannot be met",
-    # Contexts are opaque.
-    r"is not base64|context",
+    # Contexts and cursors are opaque.
+    r"is not base64|context|the parameter cursor is",
+    # The number of partitions depends on the cluster.
+    r"cannot scan the partitions",
+    # A bulk request may contain invalid base64, or name a key twice.
+    r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
     r"If-Unmodified-Since is a date|cannot be combined|is not UTF-8|Content-Type is one media type",
     r"the parameter ttl is",
     # A schema counts characters, and these limits are in bytes.
-    r"has 1 to \d+ bytes",
+    r"has 1 to \d+ bytes|is longer than a key",
     # The stricter limit on bucket names applies only to writes.
     r"over the limit of 128",
     # These depend on earlier writes.
@@ -126,6 +130,12 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
     ask(node, "GET /", 200, headers={"Accept": "application/json"})
     assert ask(node, "GET /v1/keys", 200, query={"bucket": "filled", "limit": 1}).json()["next"]
     assert "base64" in ask(node, "GET /v1/keys", 200, query={"bucket": "filled"}).json()["keys"][-1]
+    everything = {"bucket": "filled", "values": "true", "clocks": "true", "tombstones": "true"}
+    start = ask(node, f"GET {key}/preflist", 200, key="one").json()["preflist"][0]["partition"]
+    assert ask(node, "GET /v1/scan", 200, query=everything | {"first_partition": start}).json()["entries"]
+    bulk = {"query": {"bucket": "filled"}, "media_type": "application/json"}
+    ask(node, "POST /v1/get-many", 200, body={"keys": ["one", "siblings", "deleted", "absent", ""]}, **bulk)
+    ask(node, "POST /v1/put-many", 200, body={"writes": [{"key": "new", "value": "v", "ttl": "1h"}, {"key": ""}]}, **bulk)
     assert ask(node, "GET /v1/buckets/{bucket}", 200).json()["settings"]
     assert ask(node, "GET /v1/busiest-keys", 200).json()["keys"]
     ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": "siblings"})

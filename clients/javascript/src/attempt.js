@@ -30,6 +30,15 @@ const KINDS_OF_STATUSES = new Map([
  * @property {string | undefined} encoding The stored encoding, if the body still has it.
  */
 
+/** `interpret` throws this if a successful answer reports a failure, as for some keys of a bulk request. */
+export class FailedAttempt extends Error {
+  /** @param {Failure} failure */
+  constructor(failure) {
+    super(failure.reason);
+    this.failure = failure;
+  }
+}
+
 /**
  * @template T
  * @param {import("./transport.js").Transport} transport
@@ -54,6 +63,7 @@ export async function attempt(transport, url, { interpret, ...request }, watchdo
     if (kind === "condition_not_met") verifyHeaders(check, answer.headers);
     return { failure: await failureOfAnswer(answer) };
   } catch (error) {
+    if (error instanceof FailedAttempt) return { failure: error.failure };
     if (error instanceof Misunderstood) return { failure: failureOfError(error, method) };
     if (error instanceof InvalidRequest) return { failure: { kind: "invalid", reason: error.message } };
     throw error;

@@ -71,6 +71,57 @@ export interface Bucket {
   delete(key: Key, options?: WriteOptions): Promise<boolean>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
   keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): AsyncGenerator<Key, void>;
+  /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
+  scan(options?: ScanOptions): AsyncGenerator<Scanned, void>;
+  /** Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch. */
+  getMany(keys: Iterable<Key>, options?: GetOptions): Promise<(Fetched | StarlingError)[]>;
+  /**
+   * Puts and deletes any number of keys. Returns the result or the error of each write, in order.
+   *
+   * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
+   */
+  putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+}
+
+export interface ScanOptions {
+  prefix?: Key;
+  /** Default: true. */
+  values?: boolean;
+  /** Adds the context and the clock of each key. */
+  clocks?: boolean;
+  /** Adds deleted and expired keys. */
+  tombstones?: boolean;
+  /** The first and the last partition to scan. */
+  partitions?: readonly [number, number];
+  /** Continues an earlier scan after one of its entries. */
+  cursor?: string | undefined;
+  pageSize?: number;
+}
+
+/** A key that a scan has found. It has `siblings` only with `values`, and a `context` only with `clocks`. */
+export interface Scanned extends Fetched {
+  /** A string if the key is UTF-8. */
+  readonly key: Key;
+  readonly deleted: boolean;
+  /** The latest dot of each history, with `clocks`. */
+  readonly clock: readonly string[] | undefined;
+  /** A scan with this cursor and the same options continues after this key. */
+  readonly cursor: string;
+}
+
+export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "timeout">;
+
+export interface Put extends Omit<PutOptions, keyof BulkWriteOptions> {
+  key: Key;
+  value: Value;
+}
+
+/** A delete needs a context, so that a delayed attempt cannot delete later writes. */
+export interface Delete extends Omit<WriteOptions, keyof BulkWriteOptions> {
+  key: Key;
+  delete: true;
+  /** From a read, or from a scan with `clocks`. Undefined is refused. */
+  context: string | undefined;
 }
 
 export interface GetOptions {

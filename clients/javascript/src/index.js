@@ -6,8 +6,10 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { nameBytes, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { getMany, putMany, scan } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest } from "./errors.js";
-import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
+import { CONTEXT, bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
 import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
 import { Security } from "./security.js";
@@ -124,6 +126,22 @@ class Bucket {
     } while (after);
   }
 
+  scan(options = {}) {
+    return scan(this.#target(), options);
+  }
+
+  async getMany(keys, options = {}) {
+    return getMany(this.#target(), keys, options);
+  }
+
+  async putMany(writes, options = {}) {
+    return putMany(this.#target(), writes, options);
+  }
+
+  #target() {
+    return { router: this.#router, name: this.#name, resolve: this.#resolve, bucket: this };
+  }
+
   async #read(key, query, deadline) {
     const request = this.#request("GET", key, query, { accept: "multipart/mixed, */*" });
     return this.#router.send(request, deadline, (response) => fetchedOf(response, this.#resolve));
@@ -135,34 +153,10 @@ class Bucket {
   }
 }
 
-/** A misspelt option must not be ignored: a write would lose its condition or its context. */
-function refuse(unknown) {
-  const [name] = Object.keys(unknown);
-  if (name !== undefined) throw new TypeError(`there is no option ${name}: index.d.ts lists the options`);
-}
-
 function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
   return {
     [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
     "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
     [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
   };
-}
-
-function valueHeaders(value, contentType, metadata) {
-  const fields = Object.entries(metadata ?? {}).map(([name, text]) => [METADATA_PREFIX + name.toLowerCase(), text]);
-  const usual = typeof value === "string" ? "text/plain; charset=utf-8" : "application/octet-stream";
-  return { "content-type": contentType ?? usual, ...Object.fromEntries(fields) };
-}
-
-function secondsOf(ttl) {
-  return typeof ttl === "number" ? ttl / 1000 : ttl;
-}
-
-function nameBytes(name) {
-  // All lone surrogates have the same UTF-8, so different keys would become one.
-  if (typeof name === "string" && !name.isWellFormed()) {
-    throw new InvalidRequest("a key or a bucket name has a lone surrogate: pass binary keys as a Uint8Array");
-  }
-  return bytesOf(name);
 }

@@ -81,6 +81,26 @@ export async function fetchedOf(response, resolve) {
   return new Fetched(siblings, context, resolve);
 }
 
+/** The result of one key in the answer to a bulk request. */
+export async function fetchedOfJson(entries, context, resolve) {
+  if (!Array.isArray(entries)) throw new Misunderstood("the answer has no list of siblings");
+  const siblings = [];
+  for (const entry of entries) {
+    const stored = bytesOf(keyOf(entry?.value));
+    const { "content-type": type, "content-encoding": contentEncoding, ...fields } = entry.metadata ?? {};
+    const headers = {
+      ...Object.fromEntries(Object.entries(fields).map(([name, text]) => [`x-riak-${name}`, text])),
+      "content-type": type ?? "application/octet-stream",
+      // A single read shows no milliseconds.
+      "last-modified": new Date(entry.written_at).setUTCMilliseconds(0),
+      "x-starling-expires-at": entry.expires_at,
+    };
+    const value = await decompress(Buffer.from(stored.buffer), contentEncoding);
+    siblings.push(new Sibling(headers, value ? { value } : { value: stored, contentEncoding }));
+  }
+  return new Fetched(siblings, context ?? undefined, resolve);
+}
+
 /** The context of a read. Only a key without a value may have none. */
 export function contextOf(response, statuses) {
   expectStatus(response, statuses);
@@ -147,7 +167,7 @@ function* partsOf({ headers, body }) {
 }
 
 /** Undefined if it is not JSON. The error of the parser would quote the body. */
-function jsonOf(response) {
+export function jsonOf(response) {
   expectStatus(response, [200]);
   try {
     return JSON.parse(UTF8.decode(response.body));
@@ -156,7 +176,7 @@ function jsonOf(response) {
   }
 }
 
-function keyOf(blob) {
+export function keyOf(blob) {
   if (typeof blob?.utf8 === "string") return blob.utf8;
   if (typeof blob?.base64 === "string") return bytesOf(Buffer.from(blob.base64, "base64"));
   throw new Misunderstood("the answer is not a list of keys");

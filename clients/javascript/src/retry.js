@@ -34,12 +34,12 @@ const REFUSALS = [
   ["condition_not_met", ConditionNotMet],
   ["denied", Denied],
 ];
-const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
+export const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, "unavailable", "overloaded", "quorum_not_met"];
 const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
 
-const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
+export const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
 const isMissedQuorum = ({ kind }) => kind === "quorum_not_met" || kind === "outcome_unknown";
 
 /** The nodes of a client, and which of them have failed recently. */
@@ -69,8 +69,11 @@ export class Router {
     return { left: () => at - performance.now(), patience: Math.min(this.#options.patience, timeout / 3) };
   }
 
-  /** Returns what `interpret` makes of a success or of the 404 of a key, and throws for anything else. */
-  async send({ method, path, query, headers, body }, deadline, interpret) {
+  /**
+   * Returns what `interpret` makes of a success or of the 404 of a key, and throws for anything else. `onFailure` is
+   * told the node and the failure of each attempt. `body` may be a function, which is called for each attempt.
+   */
+  async send({ method, path, query, headers, body }, deadline, interpret, onFailure) {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
     const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret };
     const [failures, pauses] = [[], backOff()];
@@ -86,6 +89,7 @@ export class Router {
         [authorization, mayRenew] = [await this.#security.authorization(deadline).catch(() => refused), false];
         if (authorization !== refused) continue;
       }
+      onFailure?.(slot.node, failure);
       failures.push({ node: slot.node, ...failure });
       if (failure.kind === "silent") patience *= 2;
       const pause = pauseAfter(failures, this.#nodes.length, pauses);
@@ -104,7 +108,8 @@ export class Router {
       // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
       const url = `${node}${path}?${query}&timeout=${Math.ceil(left * 0.9)}`;
       const headers = authorization ? [...request.headers, ["authorization", authorization]] : request.headers;
-      outcome = await attempt(this.#security.transport, url, { ...request, headers, noteConnected }, watchdog);
+      const body = typeof request.body === "function" ? request.body() : request.body;
+      outcome = await attempt(this.#security.transport, url, { ...request, headers, body, noteConnected }, watchdog);
       if (NODE_FAILURES.includes(outcome.failure?.kind)) {
         this.#avoidedUntil.set(node, performance.now() + (outcome.failure.retryAfter || PENALTY));
       }
@@ -182,7 +187,7 @@ function pauseAfter(failures, nodes, pauses) {
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
 }
 
-function errorOf(failures, idempotencyKey) {
+export function errorOf(failures, idempotencyKey) {
   const lines = [...new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`))].join("");
   if (idempotencyKey !== undefined && failures.some(mayBeApplied)) {
     const advice = `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;

@@ -25,5 +25,13 @@ export async function use(): Promise<Key[]> {
   read.value.length;
   const keys: Key[] = await client.buckets();
   for await (const key of bucket.keys({ prefix: "k" })) keys.push(key);
+  for await (const { key, context } of bucket.scan({ clocks: true, partitions: [0, 7] })) {
+    await bucket.putMany([{ key, context, delete: true }, { key: "new", value: "v", ttl: "never" }], { w: "all" });
+  }
+  for (const result of await bucket.getMany(keys)) {
+    // @ts-expect-error The result may be an error.
+    result.text;
+    if (!(result instanceof Error)) keys.push(result.text ?? "");
+  }
   return keys;
 }

@@ -73,7 +73,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         proxy.write(self.wfile, answer.body)
 
-    do_GET = do_PUT = do_DELETE = forward
+    do_GET = do_POST = do_PUT = do_DELETE = forward
 
 
 def without_length(headers):

@@ -5,6 +5,7 @@ which `Client` and `AsyncClient` carry out. The client does not know the ring, b
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
 """
 
+from starling._bulk import Delete, Put
 from starling._client import AsyncBucket, AsyncClient, Bucket, Client
 from starling._errors import (
     ConditionNotMet,
@@ -18,6 +19,7 @@ from starling._errors import (
     UnresolvedSiblings,
 )
 from starling._objects import Fetched, Resolve, Sibling, Written
+from starling._scan import Scanned
 
 __all__ = [
     "AsyncBucket",
@@ -25,12 +27,15 @@ __all__ = [
     "Bucket",
     "Client",
     "ConditionNotMet",
+    "Delete",
     "Denied",
     "Fetched",
     "InvalidRequest",
     "OutcomeUnknown",
+    "Put",
     "QuorumNotMet",
     "Resolve",
+    "Scanned",
     "Sibling",
     "StarlingError",
     "Unavailable",

@@ -9,13 +9,15 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 import httpx
 
+from starling._bulk import get_many, put_many
 from starling._connections import Pool
-from starling._errors import InvalidRequest, Unavailable
+from starling._errors import InvalidRequest
 from starling._files import File
 from starling._objects import Resolve
 from starling._operations import Key, Operations, list_buckets
 from starling._own_http import AsyncHttp, BlockingHttp
 from starling._retry import Router
+from starling._scan import Scan, Scanned
 from starling._security import Security
 from starling._steps import AwaitToken, Failure, Response, Send, Sleep, Steps
 from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
@@ -186,8 +188,6 @@ class AsyncClient:
                 await asyncio.sleep(step.seconds)
             elif isinstance(step, AwaitToken):
                 answer = await within(step.seconds, step.token, otherwise=step)
-                if answer is step:
-                    raise Unavailable("the `token` function did not return before the deadline. Nothing was done.")
             else:
                 answer = await self._send(step)
 
@@ -232,6 +232,8 @@ class Bucket:
     put = _blocking(Operations.put)
     update = _blocking(Operations.update)
     delete = _blocking(Operations.delete)
+    get_many = _blocking(get_many)
+    put_many = _blocking(put_many)
 
     def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Iterator[str]:
         """The keys in the order of their bytes. Each page has a deadline of its own.
@@ -242,6 +244,29 @@ class Bucket:
             keys, after = self._client._run(self._operations.page(prefix, after, page_size))
             yield from keys
             if after is None:
+                return
+
+    def scan(
+        self,
+        prefix: Key = "",
+        *,
+        values: bool = True,
+        clocks: bool = False,
+        tombstones: bool = False,
+        partitions: tuple[int, int] | None = None,
+        cursor: str | None = None,
+        page_size: int | None = None,
+    ) -> Iterator[Scanned]:
+        """The keys with their values, partition by partition. Each page has a deadline of its own.
+
+        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is the
+        first and the last partition to scan. `cursor` continues an earlier scan after one of its entries.
+        """
+        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+        while True:
+            entries, cursor = self._client._run(scan.page(cursor))
+            yield from entries
+            if cursor is None:
                 return
 
 
@@ -255,6 +280,8 @@ class AsyncBucket:
     put = _awaitable(Operations.put)
     update = _awaitable(Operations.update)
     delete = _awaitable(Operations.delete)
+    get_many = _awaitable(get_many)
+    put_many = _awaitable(put_many)
 
     async def keys(
         self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None
@@ -266,3 +293,30 @@ class AsyncBucket:
                 yield key
             if after is None:
                 return
+
+    async def scan(
+        self,
+        prefix: Key = "",
+        *,
+        values: bool = True,
+        clocks: bool = False,
+        tombstones: bool = False,
+        partitions: tuple[int, int] | None = None,
+        cursor: str | None = None,
+        page_size: int | None = None,
+    ) -> AsyncIterator[Scanned]:
+        """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
+        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+        page = asyncio.create_task(self._client._run(scan.page(cursor)))
+        try:
+            while True:
+                entries, cursor = await page
+                if cursor is not None:
+                    page = asyncio.create_task(self._client._run(scan.page(cursor)))
+                for entry in entries:
+                    yield entry
+                if cursor is None:
+                    return
+        finally:
+            # This also keeps asyncio from logging the error of a page that the caller has not reached.
+            page.cancel()

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from email.utils import parsedate_to_datetime
+from typing import Any
 
 from starling._errors import UnresolvedSiblings
 from starling._integrity import ENCODING, Unexpected, decompress
@@ -121,10 +122,10 @@ def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | N
     _expect(response, 200)
     match json.loads(response.body):
         case {"keys": list(keys), "next": None}:
-            return [_key_of(key) for key in keys], None
+            return [key_of(key) for key in keys], None
         # Require the next page to begin after this page, or the listing would never end.
-        case {"keys": list(keys), "next": last} if key_bytes(_key_of(last)) > (after or b""):
-            return [_key_of(key) for key in keys], _key_of(last)
+        case {"keys": list(keys), "next": last} if key_bytes(key_of(last)) > (after or b""):
+            return [key_of(key) for key in keys], key_of(last)
     raise Unexpected("the answer is not the requested page of keys")
 
 
@@ -136,10 +137,24 @@ def buckets_of(response: Response) -> list[str]:
     raise Unexpected("the answer is not a list of buckets")
 
 
+def json_siblings_of(siblings: Any) -> tuple[Sibling, ...]:
+    """The siblings in the answer to a bulk request."""
+    return tuple(map(_json_sibling_of, siblings))
+
+
+def moment_of(text: str | None) -> datetime | None:
+    # Python 3.10 cannot parse the suffix Z.
+    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+
+
 def key_bytes(key: str | bytes) -> bytes:
     if not isinstance(key, str | bytes):
         raise TypeError(f"a key is str or bytes, not {type(key).__name__}")
     return key.encode(errors="surrogateescape") if isinstance(key, str) else key
+
+
+def key_of(blob: object) -> str:
+    return _content_of(blob).decode(errors="surrogateescape")
 
 
 def _expect(response: Response, *statuses: int) -> None:
@@ -147,13 +162,13 @@ def _expect(response: Response, *statuses: int) -> None:
         raise Unexpected(f"a node does not answer this request with status {response.status}")
 
 
-def _key_of(blob: object) -> str:
+def _content_of(blob: object) -> bytes:
     match blob:
-        case {"utf8": str(key)}:
-            return key
+        case {"utf8": str(text)}:
+            return text.encode()
         case {"base64": str(encoded)}:
-            return base64.b64decode(encoded, validate=True).decode(errors="surrogateescape")
-    raise Unexpected("the list has an entry that is not a key")
+            return base64.b64decode(encoded, validate=True)
+    raise Unexpected("the list has an entry that is not a key or a value")
 
 
 def _values_of(multipart: Response) -> list[Response]:
@@ -174,17 +189,27 @@ def _part_of(part: bytes) -> Response:
 
 
 def _sibling_of(part: Response) -> Sibling:
-    headers, encoding = part.headers, part.headers.get(ENCODING, "")
-    plain = decompress(part.body, encoding)
-    value, kept_encoding = (part.body, encoding) if plain is None else (plain, None)
-    metadata = {
-        name.removeprefix(METADATA_PREFIX): text for name, text in headers.items() if name.startswith(METADATA_PREFIX)
-    }
-    modified = parsedate_to_datetime(headers["last-modified"])
-    return Sibling(value, headers["content-type"], kept_encoding, metadata, modified, _expiry_of(headers))
+    modified = parsedate_to_datetime(part.headers["last-modified"])
+    return _sibling(part.body, part.headers, METADATA_PREFIX, modified, _expiry_of(part.headers))
+
+
+def _json_sibling_of(sibling: Any) -> Sibling:
+    value = _content_of(sibling["value"])
+    fields = {"content-type": "application/octet-stream", **sibling.get("metadata", {})}
+    # Leave out the milliseconds, which a single read does not show.
+    modified = datetime.fromisoformat(sibling["written_at"][:19] + "+00:00")
+    return _sibling(value, fields, "meta-", modified, moment_of(sibling.get("expires_at")))
+
+
+def _sibling(
+    stored: bytes, fields: Mapping[str, str], prefix: str, modified: datetime, expiry: datetime | None
+) -> Sibling:
+    encoding = fields.get(ENCODING, "")
+    plain = decompress(stored, encoding)
+    value, kept_encoding = (stored, encoding) if plain is None else (plain, None)
+    metadata = {name.removeprefix(prefix): text for name, text in fields.items() if name.startswith(prefix)}
+    return Sibling(value, fields["content-type"], kept_encoding, metadata, modified, expiry)
 
 
 def _expiry_of(headers: Mapping[str, str]) -> datetime | None:
-    moment = headers.get("x-starling-expires-at")
-    # Python 3.10 cannot parse the suffix Z.
-    return datetime.fromisoformat(moment.replace("Z", "+00:00")) if moment else None
+    return moment_of(headers.get("x-starling-expires-at"))

@@ -67,12 +67,12 @@ class Operations:
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         """
-        headers = _write_headers(context, if_unchanged, idempotency_key) | _value_headers(value, content_type, metadata)
+        headers = _write_headers(context, if_unchanged, idempotency_key) | value_headers(value, content_type, metadata)
         if if_absent:
             headers["if-none-match"] = "*"
         if content_encoding:
             headers["content-encoding"] = content_encoding
-        request = self._request("PUT", key, {"w": w, "pw": pw, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
+        request = self._request("PUT", key, {"w": w, "pw": pw, "ttl": seconds_of(ttl)}, headers, bytes_of(value))
         return (yield from self.router.send(request, self.router.deadline(timeout), written_of))
 
     def update(
@@ -102,12 +102,12 @@ class Operations:
             kept_type = oldest_first[-1].content_type if oldest_first else None
             kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
             headers = _write_headers(read.context, if_unchanged=True, idempotency_key=None)
-            headers |= _value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
+            headers |= value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
             if read.siblings:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
                 # again without its expiry.
                 headers["if-match"] = "*"
-            request = self._request("PUT", key, {"r": r, "w": w, "ttl": _seconds_of(ttl)}, headers, bytes_of(value))
+            request = self._request("PUT", key, {"r": r, "w": w, "ttl": seconds_of(ttl)}, headers, bytes_of(value))
             try:
                 return (yield from self.router.send(request, deadline, written_of))
             except ConditionNotMet:
@@ -172,11 +172,11 @@ def _write_headers(context: str | None, if_unchanged: bool, idempotency_key: str
     return headers
 
 
-def _value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:
+def value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:
     default = "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
     fields = {METADATA_PREFIX + name.lower(): text for name, text in (metadata or {}).items()}
     return {"content-type": content_type or default, **fields}
 
 
-def _seconds_of(ttl: Ttl | None) -> float | str | None:
+def seconds_of(ttl: Ttl | None) -> float | str | None:
     return ttl.total_seconds() if isinstance(ttl, timedelta) else ttl

@@ -68,6 +68,8 @@ class Request:
     """Parameters that are None are left out."""
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
+    on_failure: Callable[[str, Failure], None] | None = None
+    """Is told the node and the failure of each attempt. It may change the body for the next attempt."""
 
 
 class Router:
@@ -97,7 +99,10 @@ class Router:
         return Deadline(time.monotonic() + timeout, min(self._patience, timeout / 3))
 
     def send(self, request: Request, deadline: "Deadline", parse: Callable[[Response], T]) -> Steps[T]:
-        """Sends a request with retries. Passes a success or a key's 404 to `parse`, and raises for anything else."""
+        """Sends a request with retries. Passes a success or a key's 404 to `parse`, and raises for anything else.
+
+        If `parse` returns a `Failure`, the attempt counts as failed.
+        """
         trace = self._traceparent() if self._traceparent else None
         headers = COMMON_HEADERS + _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
         headers += yield from self._security.login_headers(deadline.left())
@@ -120,6 +125,8 @@ class Router:
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
             if not isinstance(failure, Failure):
                 return failure
+            if request.on_failure:
+                request.on_failure(node, failure)
             tried.append((node, failure))
             if failure.kind in NODE_FAILURES:
                 self._avoided_until[node] = time.monotonic() + (failure.retry_after or PENALTY)
@@ -132,7 +139,7 @@ class Router:
                 break
             if pause:
                 yield Sleep(pause)
-        raise _error_of(request, tried)
+        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried)
 
     def _choose(self, tried: list[str]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
@@ -213,7 +220,7 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
         return _failure_of(response)
     except Unexpected as unexpected:
         reason = str(unexpected)
-    except (KeyError, ValueError):
+    except (KeyError, TypeError, ValueError):
         # Omit the exception's text, because it may quote a value.
         reason = "a header or the body of the answer is missing or malformed"
     return Failure("unexpected", f"{reason}: check the URL, and any proxy")
@@ -234,7 +241,8 @@ def _failure_of(response: Response) -> Failure:
         with suppress(Unexpected):
             reason = without_encoding(response).body.decode(errors="replace").strip().replace("\n", "; ") or reason
     retry_after = response.headers.get("retry-after", "")
-    return Failure(KINDS_OF_STATUSES.get(status, kind), reason, float(retry_after) if retry_after.isdecimal() else 0.0)
+    seconds = float(retry_after) if retry_after.isdecimal() else 0.0
+    return Failure(KINDS_OF_STATUSES.get(status, kind), reason, seconds, status)
 
 
 def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -> float | None:
@@ -252,10 +260,10 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     return max(next(pauses), asked * random.uniform(1, 2))
 
 
-def _error_of(request: Request, tried: list[tuple[str, Failure]]) -> StarlingError:
+def error_of(key: str | None, tried: list[tuple[str, Failure]]) -> StarlingError:
+    """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
-    key = request.headers.get(IDEMPOTENCY_KEY)
     if key is not None and any(failure.kind not in NOT_APPLIED for failure in failures):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import certifi
 
-from starling._errors import InvalidRequest
+from starling._errors import InvalidRequest, Unavailable
 from starling._files import File, Renewed, absolute, read_secret, refuse_loose_mode
 from starling._steps import AwaitToken, Steps
 
@@ -68,7 +68,10 @@ class Security:
             return []
         login = self._login()
         if inspect.isawaitable(login):
-            login = _bearer((yield AwaitToken(login, seconds)))
+            step = AwaitToken(login, seconds)
+            if (token := (yield step)) is step:
+                raise Unavailable("the `token` function did not return before the deadline. Nothing was done.")
+            login = _bearer(token)
         return [(b"authorization", login)]
 
 

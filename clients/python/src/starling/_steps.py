@@ -35,7 +35,7 @@ class Sleep:
 
 @dataclass(frozen=True)
 class AwaitToken:
-    """A step that awaits an async token callback. Its result is the token."""
+    """A step that awaits an async token callback. Its result is the token, or the step itself after a timeout."""
 
     token: Awaitable[str]
     seconds: float
@@ -61,6 +61,7 @@ class Failure:
     """`unreachable`, `untrusted`, `busy`, `silent`, `slow`, `disconnected`, `unexpected`, or an X-Starling-Error."""
     reason: str
     retry_after: float = 0.0
+    status: int | None = None
 
 
 BUSY = Failure("busy", "not asked, because this client has too many requests at once: send fewer, or raise the timeout")

@@ -1,0 +1,39 @@
+// Checks and converts the arguments of operations.
+
+import { InvalidRequest } from "./errors.js";
+import { METADATA_PREFIX, bytesOf } from "./objects.js";
+
+/**
+ * A misspelt option must not be ignored: a write would lose its condition or its context.
+ * @param {object} unknown
+ */
+export function refuse(unknown) {
+  const [name] = Object.keys(unknown);
+  if (name !== undefined) throw new TypeError(`there is no option ${name}: index.d.ts lists the options`);
+}
+
+/**
+ * @param {string | Uint8Array} value
+ * @param {string | undefined} contentType
+ * @param {Record<string, string> | undefined} metadata
+ * @returns {Record<string, string>}
+ */
+export function valueHeaders(value, contentType, metadata) {
+  const fields = Object.entries(metadata ?? {}).map(([name, text]) => [METADATA_PREFIX + name.toLowerCase(), text]);
+  const usual = typeof value === "string" ? "text/plain; charset=utf-8" : "application/octet-stream";
+  return { "content-type": contentType ?? usual, ...Object.fromEntries(fields) };
+}
+
+/** @param {number | string | undefined} ttl */
+export function secondsOf(ttl) {
+  return typeof ttl === "number" ? ttl / 1000 : ttl;
+}
+
+/** @param {string | Uint8Array} name */
+export function nameBytes(name) {
+  // All lone surrogates have the same UTF-8, so different keys would become one.
+  if (typeof name === "string" && /\p{Surrogate}/u.test(name)) {
+    throw new InvalidRequest("a key or a bucket name has a lone surrogate: pass binary keys as a Uint8Array");
+  }
+  return bytesOf(name);
+}

@@ -1,0 +1,156 @@
+// The operations on many keys: scans, bulk gets and bulk writes.
+
+import { randomUUID } from "node:crypto";
+
+import { nameBytes, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { sendInBatches } from "./batches.js";
+import { Misunderstood } from "./check.js";
+import { InvalidRequest } from "./errors.js";
+import { bytesOf, fetchedOfJson, jsonOf, keyOf } from "./objects.js";
+
+/** The result of every delete. A node without bulk requests reports nothing else about a delete. */
+const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: undefined });
+
+/**
+ * @typedef {import("./batches.js").Item} Item
+ * @typedef {import("./attempt.js").Verified} Verified
+ * @typedef {Record<string, any>} Options index.d.ts lists them.
+ * @typedef {{ router: import("./retry.js").Router, name: Uint8Array, resolve: unknown, bucket: any }} Target
+ */
+
+/**
+ * Requests the next page while the caller works on the current one.
+ * @param {Target} target
+ * @param {Options} options
+ */
+export async function* scan({ router, name, resolve }, options) {
+  const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
+  refuse(unknown);
+  const query = {
+    bucket: name,
+    prefix: nameBytes(prefix),
+    ...Object.fromEntries(Object.entries({ values, clocks, tombstones }).map(([flag, on]) => [flag, `${Boolean(on)}`])),
+    first_partition: partitions?.[0],
+    last_partition: partitions?.[1],
+    limit: pageSize,
+  };
+  /** @type {(from: string | undefined) => Promise<{ entries: object[], next: string | null }>} */
+  const request = (from) => {
+    const get = { method: "GET", path: "/v1/scan", query: { ...query, cursor: from }, headers: {}, body: undefined };
+    const interpret = (/** @type {Verified} */ response) => pageOf(response, from, resolve);
+    return router.send(get, router.deadline(), interpret, refuseOlderNode);
+  };
+  for (let page = await request(cursor); ; ) {
+    const ahead = page.next ? request(page.next) : undefined;
+    // The caller may end the scan before it reaches the next page, or its error.
+    ahead?.catch(() => {});
+    yield* page.entries;
+    if (!ahead) return;
+    page = await ahead;
+  }
+}
+
+/**
+ * @param {Target} target
+ * @param {Iterable<string | Uint8Array>} keys
+ * @param {Options} options
+ */
+export function getMany({ router, name, resolve, bucket }, keys, { r, pr, timeout, ...unknown }) {
+  refuse(unknown);
+  if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
+  const items = Array.from(keys, nameBytes).map((key) => ({
+    json: JSON.stringify(blobOf(key)),
+    interpret: (/** @type {any} */ result) => fetchedOfJson(result?.siblings, result?.context, resolve),
+    sendAlone: () => bucket.get(key, { r, pr, timeout }),
+    failures: [],
+  }));
+  const route = { path: "/v1/get-many", listName: "keys", query: { bucket: name, r, pr }, timeout };
+  return sendInBatches(router, route, items);
+}
+
+/**
+ * @param {Target} target
+ * @param {Iterable<Options>} writes
+ * @param {Options} options
+ */
+export function putMany({ router, name, bucket }, writes, { w, pw, timeout, ...unknown }) {
+  refuse(unknown);
+  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }));
+  const route = { path: "/v1/put-many", listName: "writes", query: { bucket: name, w, pw }, timeout };
+  return sendInBatches(router, route, items);
+}
+
+/**
+ * @param {Verified} response
+ * @param {string | undefined} cursor
+ * @param {unknown} resolve
+ */
+async function pageOf(response, cursor, resolve) {
+  const page = jsonOf(response);
+  // A page that does not advance would make the scan endless.
+  if (!Array.isArray(page?.entries) || page.next === undefined || (page.next && page.next === cursor)) {
+    throw new Misunderstood("the answer is not the requested page of the scan");
+  }
+  const entries = [];
+  for (const entry of page.entries) {
+    const fields = { key: keyOf(entry?.key), deleted: entry.deleted, clock: entry.clock, cursor: entry.cursor };
+    entries.push(Object.assign(await fetchedOfJson(entry.siblings ?? [], entry.context, resolve), fields));
+  }
+  return { entries, next: page.next };
+}
+
+/**
+ * @param {string} node
+ * @param {import("./attempt.js").Failure} failure
+ */
+function refuseOlderNode(node, { status }) {
+  if (status === 404) throw new InvalidRequest(`${node} does not offer scans: upgrade it, or use keys and getMany`);
+}
+
+/**
+ * @param {any} bucket
+ * @param {Options} write
+ * @param {Options} shared
+ * @returns {Item}
+ */
+function itemOf(bucket, write, shared) {
+  const { key: name, delete: isDelete, context, ifUnchanged, idempotencyKey: given, ...rest } = write;
+  const [key, idempotencyKey] = [nameBytes(name), given ?? randomUUID().replaceAll("-", "")];
+  const options = { context, ifUnchanged, idempotencyKey, ...shared };
+  const condition = ifUnchanged ? "unchanged" : undefined;
+  const fields = { key: blobOf(key), context, condition, idempotency_key: idempotencyKey };
+  const item = { writtenKey: fields.key.base64, idempotencyKey, failures: [] };
+  if (isDelete) {
+    refuse(rest);
+    // Without a context, an attempt that waits in a paused node would delete values that are written later.
+    if (!context) throw new InvalidRequest("a delete needs the context of a read, or of a scan with `clocks`");
+    const json = JSON.stringify({ ...fields, delete: true });
+    const sendAlone = () => bucket.delete(key, options).then(() => DELETED);
+    return { ...item, json, interpret: () => DELETED, sendAlone };
+  }
+  const { value, ifAbsent, ttl, contentType, contentEncoding, metadata, ...unknown } = rest;
+  refuse(unknown);
+  if (ifAbsent && ifUnchanged) throw new InvalidRequest("a put takes ifAbsent or ifUnchanged, not both");
+  const headers = Object.entries({ ...valueHeaders(value, contentType, metadata), "content-encoding": contentEncoding });
+  const json = JSON.stringify({
+    ...fields,
+    condition: ifAbsent ? "absent" : condition,
+    value: blobOf(bytesOf(value)),
+    ttl: secondsOf(ttl)?.toString(),
+    metadata: Object.fromEntries(headers.map(([header, text]) => [header.replace(/^x-riak-/, ""), text])),
+  });
+  const ofValue = { ifAbsent, ttl, contentType, contentEncoding, metadata };
+  return { ...item, json, interpret: writtenOf, sendAlone: () => bucket.put(key, value, { ...options, ...ofValue }) };
+}
+
+/** @param {any} result */
+function writtenOf(result) {
+  if (result?.sibling_count === undefined) throw new Misunderstood("the answer is not the result of a write");
+  const expiresAt = result.expires_at ? new Date(result.expires_at) : undefined;
+  return { context: result.context ?? undefined, siblingCount: result.sibling_count ?? 1, expiresAt };
+}
+
+/** @param {Uint8Array} bytes */
+function blobOf(bytes) {
+  return { base64: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64") };
+}

@@ -1,0 +1,101 @@
+// Scans, bulk gets and bulk writes against a real cluster. tests/interop/test_javascript.py starts it.
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import zlib from "node:zlib";
+
+import { Client } from "../src/index.js";
+
+assert.ok(process.env.TEST_CLUSTER_URLS, "there is no cluster: run `pytest tests/interop/test_javascript.py`");
+const urls = process.env.TEST_CLUSTER_URLS.split(",");
+const ALL_BYTES = Uint8Array.from({ length: 256 }, (_, byte) => byte);
+
+// A busy machine must not fail a test.
+const bucketOf = (name, fetch) => new Client(urls, { timeout: 60_000, patience: 60_000, fetch }).bucket(name);
+const outcomes = (results) => results.map((result) => (result instanceof Error ? result.name : "ok"));
+const puts = (keys) => keys.map((key) => ({ key, value: key }));
+const asOlderNode = (url, init) => fetch(url.replace(/-many\?|scan\?/, "unknown?"), init);
+
+async function collect(iterable) {
+  const items = [];
+  for await (const item of iterable) items.push(item);
+  return items;
+}
+
+for (const [name, ownFetch] of [["current", undefined], ["older", asOlderNode]]) {
+  test(`with ${name} nodes, each key gets what a single request would get`, async () => {
+    const bucket = bucketOf(name, ownFetch);
+    const { context } = await bucket.put("old", "v");
+    const results = await bucket.putMany([
+      { key: ALL_BYTES, value: ALL_BYTES, contentType: "image/png", metadata: { City: "東京" }, ttl: 3_600_000 },
+      { key: "packed", value: zlib.gzipSync("plain"), contentEncoding: "gzip" },
+      { key: "twice", value: "a" },
+      { key: "twice", value: "" },
+      { key: "old", delete: true, context },
+      { key: "twice", value: "c", ifAbsent: true },
+      { key: "", value: "v" },
+    ]);
+    assert.deepEqual(outcomes(results), [...Array(5).fill("ok"), "ConditionNotMet", "InvalidRequest"]);
+    assert.ok(results[0].context && results[0].expiresAt > new Date());
+
+    const keys = [ALL_BYTES, "packed", "twice", "old", "absent", "packed"];
+    const fetched = await bucket.getMany(keys, { r: "all" });
+    assert.deepEqual(fetched, await Promise.all(keys.map((key) => bucket.get(key, { r: "all" }))));
+    assert.deepEqual(fetched.map(({ siblings }) => siblings.length), [1, 1, 2, 0, 0, 1]);
+    assert.deepEqual([fetched[0].value, fetched[0].siblings[0].metadata], [ALL_BYTES, { city: "東京" }]);
+    assert.equal(fetched[1].text, "plain");
+  });
+}
+
+test("only the keys that may be retried are sent again, and unanswered gets are asked again", async () => {
+  const [sent, errors] = [[], { full: "overloaded", refused: "invalid", unknown: "outcome_unknown" }];
+  const bucket = bucketOf("retries", async (url, init) => {
+    const { results } = await (await fetch(url, init)).json();
+    if (url.includes("get-many")) return Response.json({ results: results.slice(0, 1) });
+    sent.push(results.map(({ key }) => key.utf8).join());
+    for (const result of results) result.error = errors[result.key.utf8] && { kind: errors[result.key.utf8] };
+    delete errors.full;
+    return Response.json({ results });
+  });
+  const results = await bucket.putMany(puts(["fine", ...Object.keys(errors)]));
+  assert.deepEqual(outcomes(results), ["ok", "ok", "InvalidRequest", "OutcomeUnknown"]);
+  assert.deepEqual(sent.slice(0, 3), ["fine,full,refused,unknown", "full,unknown", "unknown"]);
+  await bucketOf("retries").put("unknown", "unknown", { idempotencyKey: results[3].idempotencyKey });
+  assert.deepEqual((await bucket.getMany(["full", "unknown"])).map(({ text }) => text), ["full", "unknown"]);
+  assert.deepEqual(outcomes(await bucketOf("retries").getMany(Array(1001).fill("absent"))), Array(1001).fill("ok"));
+});
+
+test("a scan reads ahead, and resumes after any entry", async () => {
+  let requests = 0;
+  const bucket = bucketOf("scanned", (url, init) => (requests++, fetch(url, init)));
+  const keys = Array.from({ length: 20 }, (_, number) => `k${number}`);
+  await bucket.putMany(puts([...keys, "other"]));
+  const entries = await collect(bucket.scan({ prefix: "k", pageSize: 6 }));
+  assert.deepEqual(entries.map(({ text }) => text).sort(), [...keys].sort());
+  assert.deepEqual(await collect(bucket.scan({ prefix: "k", cursor: entries[8].cursor })), entries.slice(9));
+
+  await bucket.scan({ pageSize: 1 }).next();
+  for (const before = requests; requests === before; ) await new Promise(setImmediate);
+
+  const deletes = (entries) => entries.map(({ key, context }) => ({ key, context, delete: true }));
+  await assert.rejects(bucket.putMany(deletes(entries)), /needs the context/);
+  await bucket.putMany(deletes(await collect(bucket.scan({ prefix: "k", values: false, clocks: true }))));
+  assert.deepEqual((await collect(bucket.scan())).map(({ key }) => key), ["other"]);
+  await assert.rejects(collect(bucketOf("scanned", asOlderNode).scan()), /does not offer scans/);
+});
+
+test("a node that is killed during a bulk write loses and doubles nothing", async () => {
+  let isKilled = false;
+  const bucket = bucketOf("killed", async (url, init) => {
+    if (isKilled) return fetch(url, init);
+    isKilled = true;
+    const kill = promisify(execFile)("starling", ["local", "kill", `${urls.indexOf(new URL(url).origin) + 1}`]);
+    await Promise.all([fetch(url, init).catch(() => {}), kill]);
+    throw new TypeError("lost");
+  });
+  const keys = Array.from({ length: 200 }, (_, number) => `k${number}`);
+  assert.deepEqual(outcomes(await bucket.putMany(puts(keys))), Array(200).fill("ok"));
+  assert.deepEqual((await bucket.getMany(keys)).map(({ text }) => text), keys);
+});

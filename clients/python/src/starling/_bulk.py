@@ -1,0 +1,262 @@
+"""Gets and writes of many keys, as steps.
+
+The keys are sent in batches, one batch after another. `Router.send` repeats a batch as it repeats any request, but each
+repetition contains only the keys that may be retried. Each key keeps its own list of failures, so it gets the error
+that a single request would get.
+"""
+
+import base64
+import json
+import uuid
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+from starling._errors import InvalidRequest, StarlingError, Unavailable
+from starling._integrity import Unexpected
+from starling._objects import Fetched, Written, bytes_of, json_siblings_of, key_bytes, moment_of
+from starling._operations import Key, Operations, Quorum, Ttl, seconds_of, value_headers
+from starling._retry import FINAL_ERRORS, NOT_APPLIED, Request, error_of
+from starling._steps import Failure, Response, Steps
+
+MAX_KEYS = 1000
+# The most bytes of JSON in a batch, unless it has only one key. By default, nginx refuses a body above 1 MiB.
+MAX_BYTES = 1_000_000
+# The result of every delete. A node without bulk requests reports nothing else about a delete.
+DELETED = Written(None, 0, None)
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Put:
+    """One put of `put_many`. The fields are the arguments of `put`."""
+
+    key: Key
+    value: bytes | str = field(repr=False)
+    _: KW_ONLY
+    context: str | None = None
+    if_absent: bool = False
+    if_unchanged: bool = False
+    ttl: Ttl | None = None
+    content_type: str | None = None
+    content_encoding: str | None = None
+    metadata: Mapping[str, str] | None = None
+    idempotency_key: str | None = None
+
+
+@dataclass(frozen=True)
+class Delete:
+    """One delete of `put_many`. It needs a context, so that a delayed attempt cannot delete later writes."""
+
+    key: Key
+    context: str | None
+    """From a read, or from a scan with `clocks`. None is refused."""
+    _: KW_ONLY
+    if_unchanged: bool = False
+    idempotency_key: str | None = None
+
+
+def get_many(
+    operations: Operations,
+    keys: Iterable[Key],
+    *,
+    r: Quorum | None = None,
+    pr: Quorum | None = None,
+    timeout: float | None = None,
+) -> Steps[list[Fetched | StarlingError]]:
+    """Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch."""
+    if isinstance(keys, str | bytes):
+        raise TypeError("`keys` is a list of keys, not one key")
+
+    def parse(result: Any) -> Fetched:
+        return Fetched(json_siblings_of(result["siblings"]), result["context"], operations.resolve)
+
+    items = [
+        _Item(key, _json(_blob(key)), parse, partial(operations.get, key, r=r, pr=pr, timeout=timeout))
+        for key in map(key_bytes, keys)
+    ]
+    return (yield from _run(operations, "/v1/get-many", "keys", {"r": r, "pr": pr}, items, timeout))
+
+
+def put_many(
+    operations: Operations,
+    writes: Iterable[Put | Delete | tuple[Key, bytes | str]],
+    *,
+    w: Quorum | None = None,
+    pw: Quorum | None = None,
+    timeout: float | None = None,
+) -> Steps[list[Written | StarlingError]]:
+    """Puts and deletes any number of keys. Returns the result or the error of each write, in order.
+
+    The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
+    """
+    shared = {"w": w, "pw": pw, "timeout": timeout}
+    items = [_item_of(operations, Put(*write) if isinstance(write, tuple) else write, shared) for write in writes]
+    return (yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw}, items, timeout))
+
+
+@dataclass(slots=True)
+class _Item(Generic[T]):
+    """The request of one key."""
+
+    key: bytes
+    json: bytes
+    parse: Callable[[Any], T]
+    send_alone: Callable[[], Steps[T]]
+    idempotency_key: str | None = None
+    tried: list[tuple[str, Failure]] = field(default_factory=list)
+    result: T | StarlingError | None = None
+
+
+class _NoSuchResource(Exception):
+    """The node is of a release without bulk requests."""
+
+
+class _Batch(Generic[T]):
+    """One bulk request with all its attempts."""
+
+    def __init__(self, path: str, list_name: str, query: Mapping[str, object], items: list[_Item[T]]) -> None:
+        self.pending, self.is_answered = items, False
+        self._list_name = list_name.encode()
+        self._failures: list[Failure] = []
+        self.request = Request("POST", path, query, {"content-type": "application/json"}, self._body(), self._note)
+
+    def parse(self, response: Response) -> Failure | None:
+        """Settles the keys that have succeeded. If others have failed, the attempt counts as a failure."""
+        results = json.loads(response.body)["results"]
+        # A node may answer only the first gets. The others go into the next batch.
+        least = 1 if self.pending[0].idempotency_key is None else len(self.pending)
+        if response.status != 200 or not least <= len(results) <= len(self.pending):
+            raise Unexpected("the answer does not have the results of the requested keys")
+        outcomes = [
+            (item, _failure_of(result["error"]) if "error" in result else item.parse(result))
+            for item, result in zip(self.pending, results, strict=False)
+        ]
+        self.pending, self.is_answered = [], True
+        for item, outcome in outcomes:
+            if isinstance(outcome, Failure):
+                self.pending.append(item)
+                self._failures.append(outcome)
+            else:
+                item.result = outcome
+        return min(self._failures, key=lambda failure: failure.kind in FINAL_ERRORS, default=None)
+
+    def _note(self, node: str, failure: Failure) -> None:
+        """Records a failed attempt for each key, and leaves only the keys that may be retried in the request."""
+        if failure.status == 404:
+            raise _NoSuchResource
+        failures, self._failures = self._failures or [failure] * len(self.pending), []
+        for item, own in zip(self.pending, failures, strict=True):
+            item.tried.append((node, own))
+            if own.kind in FINAL_ERRORS:
+                item.result = error_of(item.idempotency_key, item.tried)
+        self.pending = [item for item in self.pending if item.result is None]
+        self.request.body = self._body()
+
+    def _body(self) -> bytes:
+        return b'{"%s":[%s]}' % (self._list_name, b",".join(item.json for item in self.pending))
+
+
+def _run(
+    operations: Operations,
+    path: str,
+    list_name: str,
+    query: Mapping[str, object],
+    items: list[_Item[T]],
+    timeout: float | None,
+) -> Steps[list[T | StarlingError]]:
+    router, is_down = operations.router, False
+    queue = deque(items)
+    while queue and not is_down:
+        taken = _take_batch(queue)
+        batch, deadline = _Batch(path, list_name, {"bucket": operations.bucket, **query}, taken), router.deadline(timeout)
+        try:
+            yield from router.send(batch.request, deadline, batch.parse)
+        except _NoSuchResource:
+            is_down = yield from _send_each_alone(batch.pending)
+        except StarlingError as error:
+            for item in batch.pending:
+                item.result = error_of(item.idempotency_key, item.tried) if item.tried else error
+            # Give up, or each further batch would wait for its own deadline.
+            is_down = isinstance(error, Unavailable) and not batch.is_answered
+        queue.extendleft(item for item in reversed(taken) if item.result is None)
+    unsent = Unavailable("not sent, because no node served an earlier key of this call. Nothing was done: try again.")
+    return [unsent if item.result is None else item.result for item in items]
+
+
+def _take_batch(queue: deque[_Item[T]]) -> list[_Item[T]]:
+    """Takes the first items. A batch ends at its limits, and before the second write of a key."""
+    batch: list[_Item[T]] = []
+    written, size = set[bytes](), 0
+    while queue and len(batch) < MAX_KEYS and queue[0].key not in written:
+        size += len(queue[0].json) + 1
+        if batch and size > MAX_BYTES:
+            break
+        batch.append(item := queue.popleft())
+        if item.idempotency_key is not None:
+            written.add(item.key)
+    return batch
+
+
+def _send_each_alone(items: list[_Item[T]]) -> Steps[bool]:
+    """Sends single requests. Returns True if no node serves them."""
+    is_down = False
+    for item in items:
+        if not is_down:
+            try:
+                item.result = yield from item.send_alone()
+                continue
+            except StarlingError as error:
+                item.result, is_down = error, type(error) is Unavailable
+        # An earlier attempt of the batch, at another node, may have applied the write.
+        if item.idempotency_key is not None and any(failure.kind not in NOT_APPLIED for _, failure in item.tried):
+            item.result = error_of(item.idempotency_key, item.tried)
+    return is_down
+
+
+def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, Any]) -> _Item[Written]:
+    key = key_bytes(write.key)
+    identity = uuid.uuid4().hex if write.idempotency_key is None else write.idempotency_key
+    arguments = vars(write) | {"idempotency_key": identity, **shared}
+    condition = "unchanged" if write.if_unchanged else None
+    fields = {"key": _blob(key), "context": write.context, "condition": condition, "idempotency_key": identity}
+    if isinstance(write, Delete):
+        if not write.context:
+            raise InvalidRequest("a Delete needs the context of a read, or of a scan with `clocks`")
+
+        def delete() -> Steps[Written]:
+            yield from operations.delete(**arguments)
+            return DELETED
+
+        return _Item(key, _json(fields | {"delete": True}), lambda _: DELETED, delete, identity)
+
+    if write.if_absent:
+        if write.if_unchanged:
+            raise InvalidRequest("a put takes if_absent or if_unchanged, not both")
+        fields["condition"] = "absent"
+    headers = value_headers(write.value, write.content_type, write.metadata)
+    metadata = {name.removeprefix("x-riak-"): text for name, text in headers.items()}
+    if write.content_encoding:
+        metadata["content-encoding"] = write.content_encoding
+    ttl = None if write.ttl is None else str(seconds_of(write.ttl))
+    fields |= {"value": _blob(bytes_of(write.value)), "ttl": ttl, "metadata": metadata}
+    return _Item(key, _json(fields), _written_of, partial(operations.put, **arguments), identity)
+
+
+def _written_of(result: Any) -> Written:
+    return Written(result["context"], result["sibling_count"] or 1, moment_of(result["expires_at"]))
+
+
+def _failure_of(error: Any) -> Failure:
+    return Failure(error["kind"], "; ".join(str.splitlines(error["message"])), error.get("retry_after", 0.0))
+
+
+def _blob(content: bytes) -> dict[str, str]:
+    return {"base64": base64.b64encode(content).decode()}
+
+
+def _json(part: object) -> bytes:
+    return json.dumps(part, separators=(",", ":")).encode()

@@ -1,0 +1,77 @@
+"""The pages of a scan, as steps."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from starling._errors import InvalidRequest
+from starling._integrity import Unexpected
+from starling._objects import Fetched, json_siblings_of, key_bytes, key_of
+from starling._operations import Key, Operations
+from starling._retry import Request
+from starling._steps import Failure, Response, Steps
+
+
+@dataclass(frozen=True, kw_only=True)
+class Scanned(Fetched):
+    """A key that a scan has found. It has `siblings` only with `values`, and a `context` only with `clocks`."""
+
+    key: str
+    deleted: bool
+    clock: Sequence[str] | None
+    """The latest dot of each history, with `clocks`."""
+    cursor: str
+    """A scan with this cursor and the same options continues after this key."""
+
+
+Page = tuple[list[Scanned], str | None]
+"""The entries, and the cursor of the next page. An empty page need not be the last."""
+
+
+@dataclass(frozen=True)
+class Scan:
+    operations: Operations
+    prefix: Key
+    values: bool
+    clocks: bool
+    tombstones: bool
+    partitions: tuple[int, int] | None
+    page_size: int | None
+
+    def page(self, cursor: str | None) -> Steps[Page]:
+        first, last = self.partitions or (None, None)
+        query = {
+            "bucket": self.operations.bucket,
+            "prefix": key_bytes(self.prefix),
+            **{name: "true" if getattr(self, name) else None for name in ["values", "clocks", "tombstones"]},
+            "first_partition": first,
+            "last_partition": last,
+            "cursor": cursor,
+            "limit": self.page_size,
+        }
+        router, request = self.operations.router, Request("GET", "/v1/scan", query, on_failure=_refuse_older_node)
+        return (yield from router.send(request, router.deadline(None), lambda answer: self._parse(answer, cursor)))
+
+    def _parse(self, response: Response, cursor: str | None) -> Page:
+        page = json.loads(response.body)
+        # Require the next page to differ from this page, or the scan would never end.
+        if response.status != 200 or (cursor is not None and page["next"] == cursor):
+            raise Unexpected("the answer is not the requested page of the scan")
+        entries = [
+            Scanned(
+                json_siblings_of(entry["siblings"]) if self.values else (),
+                entry["context"] if "context" in entry else None,
+                self.operations.resolve,
+                key=key_of(entry["key"]),
+                deleted=entry["deleted"],
+                clock=entry.get("clock"),
+                cursor=entry["cursor"],
+            )
+            for entry in page["entries"]
+        ]
+        return entries, page["next"]
+
+
+def _refuse_older_node(node: str, failure: Failure) -> None:
+    if failure.status == 404:
+        raise InvalidRequest(f"{node} does not offer scans: upgrade the node, or use `keys` and `get_many`")
