@@ -135,7 +135,13 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
     assert ask(node, "GET /v1/scan", 200, query=everything | {"first_partition": start}).json()["entries"]
     bulk = {"query": {"bucket": "filled"}, "media_type": "application/json"}
     ask(node, "POST /v1/get-many", 200, body={"keys": ["one", "siblings", "deleted", "absent", ""]}, **bulk)
-    ask(node, "POST /v1/put-many", 200, body={"writes": [{"key": "new", "value": "v", "ttl": "1h"}, {"key": ""}]}, **bulk)
+    ask(
+        node,
+        "POST /v1/put-many",
+        200,
+        body={"writes": [{"key": "new", "value": "v", "ttl": "1h"}, {"key": ""}]},
+        **bulk,
+    )
     assert ask(node, "GET /v1/buckets/{bucket}", 200).json()["settings"]
     assert ask(node, "GET /v1/busiest-keys", 200).json()["keys"]
     ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": "siblings"})

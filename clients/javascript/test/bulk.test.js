@@ -67,17 +67,24 @@ test("only the keys that may be retried are sent again, and unanswered gets are 
   assert.deepEqual(outcomes(await bucketOf("retries").getMany(Array(1001).fill("absent"))), Array(1001).fill("ok"));
 });
 
-test("a scan reads ahead, and resumes after any entry", async () => {
-  let requests = 0;
-  const bucket = bucketOf("scanned", (url, init) => (requests++, fetch(url, init)));
+test("a scan reads ahead, and resumes after any entry", { timeout: 120_000 }, async () => {
+  const bucket = bucketOf("scanned");
   const keys = Array.from({ length: 20 }, (_, number) => `k${number}`);
   await bucket.putMany(puts([...keys, "other"]));
   const entries = await collect(bucket.scan({ prefix: "k", pageSize: 6 }));
   assert.deepEqual(entries.map(({ text }) => text).sort(), [...keys].sort());
   assert.deepEqual(await collect(bucket.scan({ prefix: "k", cursor: entries[8].cursor })), entries.slice(9));
 
-  await bucket.scan({ pageSize: 1 }).next();
-  for (const before = requests; requests === before; ) await new Promise(setImmediate);
+  await new Promise((noteReadAhead, fail) => {
+    let hasEntry = false;
+    const watched = bucketOf("scanned", async (url, init) => {
+      if (hasEntry) noteReadAhead();
+      const response = await fetch(url, init);
+      hasEntry ||= (await response.clone().json()).entries.length > 0;
+      return response;
+    });
+    watched.scan({ pageSize: 1 }).next().catch(fail);
+  });
 
   const deletes = (entries) => entries.map(({ key, context }) => ({ key, context, delete: true }));
   await assert.rejects(bucket.putMany(deletes(entries)), /needs the context/);

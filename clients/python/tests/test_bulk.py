@@ -68,7 +68,11 @@ def test_each_key_gets_what_a_single_request_would_get(proxy, bucket, is_older):
     *fetched, invalid = bucket.get_many([*keys, ""])
     assert fetched == [bucket.get(key) for key in keys] and type(invalid) is InvalidRequest
     assert [len(result.siblings) for result in fetched] == [1, 1, 2, 0, 0, 1]
-    assert (fetched[0].value, fetched[0].siblings[0].metadata, fetched[1].text) == (ALL_BYTES, {"city": "東京"}, "plain")
+    assert (fetched[0].value, fetched[0].siblings[0].metadata, fetched[1].text) == (
+        ALL_BYTES,
+        {"city": "東京"},
+        "plain",
+    )
     assert ("DELETE" in proxy.methods) == is_older
 
 

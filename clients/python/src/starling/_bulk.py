@@ -172,7 +172,10 @@ def _run(
     queue = deque(items)
     while queue and not is_down:
         taken = _take_batch(queue)
-        batch, deadline = _Batch(path, list_name, {"bucket": operations.bucket, **query}, taken), router.deadline(timeout)
+        batch, deadline = (
+            _Batch(path, list_name, {"bucket": operations.bucket, **query}, taken),
+            router.deadline(timeout),
+        )
         try:
             yield from router.send(batch.request, deadline, batch.parse)
         except _NoSuchResource:
@@ -220,7 +223,7 @@ def _send_each_alone(items: list[_Item[T]]) -> Steps[bool]:
 def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, Any]) -> _Item[Written]:
     key = key_bytes(write.key)
     identity = uuid.uuid4().hex if write.idempotency_key is None else write.idempotency_key
-    arguments = vars(write) | {"idempotency_key": identity, **shared}
+    arguments: dict[str, Any] = vars(write) | {"idempotency_key": identity, **shared}
     condition = "unchanged" if write.if_unchanged else None
     fields = {"key": _blob(key), "context": write.context, "condition": condition, "idempotency_key": identity}
     if isinstance(write, Delete):
