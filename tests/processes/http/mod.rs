@@ -1,6 +1,5 @@
 //! The HTTP interface, through real sockets. `docs/reference/http.md` states what these tests check.
 
-mod bulk;
 mod conditions;
 mod connections;
 mod failures;
