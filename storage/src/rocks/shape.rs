@@ -56,7 +56,8 @@ impl Shape {
         };
         let base_level = buffer.saturating_mul(base_buffers);
         let (base_file, file_multiplier) = if has_large_disk { (buffer.min(MAX_BASE_FILE), 2) } else { (buffer, 1) };
-        let levels_below_base = (disk / base_level).max(1).ilog(LEVEL_RATIO) + 1;
+        // The logarithm is rounded up.
+        let levels_below_base = ((disk / base_level).max(2) - 1).ilog(LEVEL_RATIO) + 1;
         let largest_file = base_file * u64::pow(file_multiplier, levels_below_base.min(MAX_LEVELS_BELOW_BASE) - 1);
         // Half of the CPUs are left to requests.
         let wanted = if has_large_disk && !options.saves_memory { cpus as u64 / 2 } else { 1 };
