@@ -243,7 +243,7 @@ pub const KEYS: &[Key] = &[
     key(
         "write_buffer",
         "auto",
-        "The size of one RocksDB memtable for records; `auto` is 1/32 of `memory_limit`, up to 32MiB",
+        "The size of one RocksDB memtable for records; `auto` is 1/32 of `memory_limit`, up to 128MiB",
     )
-    .with_details("The memtables for indexes have a quarter of this size"),
+    .with_details("Above 32MiB, `auto` is also at most 1/512 of the disk and 1/8 of `disk_reserve`. The memtables for indexes have a quarter of this size"),
 ];

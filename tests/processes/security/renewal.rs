@@ -213,8 +213,9 @@ async fn an_export_outlives_its_first_token() {
     let mut setup = Setup::start().await;
     let carts = setup.cluster.patient_client().await.bucket("carts").unwrap();
     for key in 0..KEYS {
-        // The values are larger than a pipe's buffer, so the export blocks until the test reads.
-        carts.put(key.to_string(), "v".repeat(100_000)).await.unwrap();
+        // The values are larger than a pipe's buffer, so the export blocks until the test reads. They are also too
+        // large for the scan to read them ahead.
+        carts.put(key.to_string(), "v".repeat(300_000)).await.unwrap();
     }
     let mut export = setup.spawn(&["export", "carts", "--concurrency", "1"]);
     let mut values =
