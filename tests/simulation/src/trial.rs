@@ -22,7 +22,7 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 10] = [
+const SLOW_TO_FIND: [Fault; 12] = [
     Fault::NoOwnCounter,
     Fault::TrustCountersAfterCrash,
     Fault::NeverDeliver,
@@ -33,6 +33,8 @@ const SLOW_TO_FIND: [Fault; 10] = [
     Fault::SettingsByArrival,
     Fault::LostDotMeansCopy,
     Fault::ContinueAfterRefusal,
+    Fault::BulkReadOwnCopy,
+    Fault::ScanOwnCopy,
 ];
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of

@@ -6,10 +6,12 @@
 //!
 //! This file follows the disks. For each synced record, `records.rs` checks its siblings and its hash tree, `hints.rs`
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
-//! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send.
+//! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
+//! compares the answers of reads and scans with the disks.
 
 mod disk_mirror;
 mod durability;
+mod freshness;
 mod hints;
 mod invariant;
 mod ledger;
@@ -75,6 +77,8 @@ pub struct Witness {
     disks: Vec<DiskMirror>,
     /// The last copy of each key that a node has dropped after all primaries had confirmed it.
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
+    /// When each node last removed a record or lost its disk.
+    last_removals: BTreeMap<usize, SimTime>,
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
     ledger: Ledger,
@@ -117,6 +121,7 @@ impl Witness {
             held_at_registration: BTreeMap::new(),
             disks: identities.iter().map(|identity| DiskMirror::new(identity.directory)).collect(),
             confirmed_drops: BTreeMap::new(),
+            last_removals: BTreeMap::new(),
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
             ledger: Ledger::new(Arc::clone(&names)),
@@ -238,6 +243,7 @@ impl Witness {
 
     /// Remembers the contents of a disk that is about to be lost.
     fn disk_lost(&mut self, host: HostId) -> LostDisks {
+        self.last_removals.insert(host.0, time::now());
         let disk = &self.disks[host.0];
         let mut clocks = disk.lost_clocks();
         for record in disk.records() {
@@ -279,6 +285,7 @@ impl Witness {
                 self.check_record(host, key, Some(before), after);
             }
             (before, after) => {
+                self.last_removals.extend(before.map(|_| (host.0, time::now())));
                 match before {
                     Some(before) if before.marked_by.is_some() => self.check_removed_tombstone(host, key, before),
                     Some(before) => self.check_dropped_copy(host, key, before),

@@ -16,6 +16,7 @@ use starling_proto::data::{
 };
 use starling_proto::peer::{Content, PeerServiceRequest, PeerServiceResponse, Store};
 
+use super::freshness::PendingRead;
 use super::ledger::Supersedes;
 use super::{Invariant, QuorumSize, Witness};
 use crate::kernel::network::HostId;
@@ -26,7 +27,7 @@ use crate::workload::Levels;
 
 /// The layouts in which a request needs a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QuorumIn {
+pub enum QuorumIn {
     /// Only the layout that reads use.
     ReadLayout,
     AllWrittenLayouts,
@@ -39,25 +40,28 @@ pub enum PendingCall {
         quorum: QuorumRequest,
     },
     Get {
-        quorum: QuorumRequest,
+        read: PendingRead,
         waits_for_repair: bool,
-        sent: SimTime,
     },
     PeerRead(ObjectKey),
-    /// A page of a scan with values.
-    Scan(BucketName),
+    /// A page of a scan with values and clocks.
+    Scan {
+        bucket: BucketName,
+        reads: Vec<PendingRead>,
+        has_tombstones: bool,
+    },
 }
 
 pub struct QuorumRequest {
-    key: ObjectKey,
-    levels: Levels,
+    pub key: ObjectKey,
+    pub levels: Levels,
     /// The lowest epoch of any node when the request was sent. The coordinator may use this ring or a later one.
-    since: Epoch,
+    pub since: Epoch,
 }
 
 impl QuorumRequest {
     /// Describes the quorum, for example `w=quorum pw=one`.
-    fn describe(&self, letter: char) -> String {
+    pub fn describe(&self, letter: char) -> String {
         let Levels { replicas, primaries } = self.levels;
         format!("{letter}={replicas} p{letter}={primaries}")
     }
@@ -128,12 +132,13 @@ impl Witness {
             DataServiceRequest::Put { request } => self.write_requested(call, request, request.condition),
             DataServiceRequest::Get { request } if !request.options.own_copy => {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
-                let quorum = QuorumRequest { key: request.key.clone(), levels, since: self.ring_log.lowest_epoch() };
-                let (waits_for_repair, sent) = (request.wait_for_repair, time::now());
-                self.pending_calls.insert(call, PendingCall::Get { quorum, waits_for_repair, sent });
+                let (read, waits_for_repair) = (self.pending_read(&request.key, levels), request.wait_for_repair);
+                self.pending_calls.insert(call, PendingCall::Get { read, waits_for_repair });
             }
-            DataServiceRequest::Scan { request } if request.contents.values => {
-                self.pending_calls.insert(call, PendingCall::Scan(request.bucket.clone()));
+            DataServiceRequest::Scan { request } if request.contents.values && request.contents.clocks => {
+                let (bucket, has_tombstones) = (request.bucket.clone(), request.contents.tombstones);
+                let reads = self.pending_scan(request);
+                self.pending_calls.insert(call, PendingCall::Scan { bucket, reads, has_tombstones });
             }
             _ => {}
         }
@@ -145,13 +150,14 @@ impl Witness {
                 self.check_acknowledgement(&quorum, request, reply);
                 self.check_write_context(&quorum.key, request, reply, link);
             }
-            (Some(PendingCall::Get { quorum, waits_for_repair, sent }), DataServiceResponse::Get(Ok(reply))) => {
-                self.check_read(&quorum, reply);
+            (Some(PendingCall::Get { read, waits_for_repair }), DataServiceResponse::Get(Ok(reply))) => {
+                self.check_read(&read, reply);
                 if waits_for_repair {
-                    self.check_repair(&quorum, reply, sent);
+                    self.check_repair(&read.quorum, reply, read.sent);
                 }
             }
-            (Some(PendingCall::Scan(bucket)), DataServiceResponse::Scan(Ok(page))) => {
+            (Some(PendingCall::Scan { bucket, reads, has_tombstones }), DataServiceResponse::Scan(Ok(page))) => {
+                self.check_fresh_page(&reads, page, has_tombstones);
                 for entry in &page.entries {
                     let key = ObjectKey::new(bucket.clone(), entry.key.clone()).expect("nodes store valid keys");
                     entry.clock.iter().for_each(|clock| self.check_clock(&key, clock, link));
@@ -234,9 +240,9 @@ impl Witness {
         Some(seen.clock)
     }
 
-    fn check_read(&mut self, quorum: &QuorumRequest, reply: &GetReply) {
+    fn check_read(&mut self, read: &PendingRead, reply: &GetReply) {
         self.count_check(Invariant::QuorumMet);
-        let key = &quorum.key;
+        let (quorum, key) = (&read.quorum, &read.quorum.key);
         let is_primary = |node: NodeId| {
             self.ring_log.rings_since(quorum.since).any(|ring| ring.primaries(key).read().contains(&node))
         };
@@ -248,6 +254,7 @@ impl Witness {
         };
         let counted: BTreeSet<NodeId> = reply.replicas.iter().filter(counts).map(|report| report.node).collect();
         self.check_reported_quorum(quorum, &counted, 'r', QuorumIn::ReadLayout);
+        self.check_fresh(read, &counted, &reply.clock);
         self.check_clock(key, &reply.clock, "the way to a client");
         self.check_shown(key, &reply.siblings, reply.context.as_deref());
     }
@@ -304,7 +311,7 @@ impl Witness {
     }
 
     /// Whether these nodes are a quorum in any ring that the coordinator may have used.
-    fn is_met(&self, quorum: &QuorumRequest, nodes: &BTreeSet<NodeId>, layouts: QuorumIn) -> bool {
+    pub(super) fn is_met(&self, quorum: &QuorumRequest, nodes: &BTreeSet<NodeId>, layouts: QuorumIn) -> bool {
         let is_met_by = |primaries: &[NodeId]| {
             let needed = QuorumSize::of(quorum.levels.replicas, quorum.levels.primaries, primaries.len());
             needed.is_met(nodes.len(), nodes.iter().filter(|node| primaries.contains(node)).count())
