@@ -1,5 +1,6 @@
 //! The HTTP interface, through real sockets. `docs/reference/http.md` states what these tests check.
 
+mod bulk;
 mod conditions;
 mod connections;
 mod failures;

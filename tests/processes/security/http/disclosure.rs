@@ -74,6 +74,29 @@ async fn a_user_who_may_only_write_cannot_read_by_writing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn bulk_requests_show_only_keys_to_a_user_who_may_not_read() {
+    let cluster = Cluster::start_secure(1).await;
+    let mut root = Session::of(&cluster, "root").await;
+    root.put(&format!("{ALICE}?ttl=1h"), "figs").await.expect(204);
+    let partition = root.get(&format!("{ALICE}/preflist")).await.json()["preflist"][0]["partition"].take();
+    let mut bob = Session::with_grants(&cluster, "bob", &["write:carts", "list:carts"]).await;
+    let page = bob.get(&format!("/v1/scan?bucket=carts&first_partition={partition}")).await.expect(200).text();
+    assert!(page.contains("alice") && !page.contains("figs") && !page.contains("context"), "{page}");
+    for more in ["values", "clocks", "tombstones"] {
+        bob.get(&format!("/v1/scan?bucket=carts&{more}=true")).await.expect_saying(403, "bob may not read `carts`");
+    }
+
+    let url = "/v1/put-many?bucket=carts&ttl=keep";
+    let conditional = json!({ "writes": [{ "key": "alice", "value": "tea", "condition": "absent" }] });
+    bob.send("POST", url, &[], &conditional.to_string()).await.expect_saying(403, "bob may not read `carts`");
+    let writes = [("alice", Some("tea")), ("new", Some("tea")), ("absent", None)];
+    let body = json!({ "writes": writes.map(|(key, value)| json!({ "key": key, "value": value, "delete": value.is_none() })) });
+    let bare = |key| json!({ "key": { "utf8": key }, "context": null, "sibling_count": null, "expires_at": null });
+    let answer = bob.send("POST", url, &[], &body.to_string()).await.expect(200).json();
+    assert_eq!(answer, json!({ "results": writes.map(|(key, _)| bare(key)) }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_read_before_a_write_does_not_tell_a_writer_whether_the_key_exists() {
     let mut cluster = Cluster::start_secure(3).await;
     let mut root = Session::of(&cluster, "root").await;

@@ -1,0 +1,62 @@
+//! The limits and errors of bulk requests. The tests of the Python and JavaScript clients cover their normal use.
+
+use serde_json::{Value, json};
+use starling_tests::{Cluster, PATIENT_NODES, list};
+
+use super::ALICE;
+
+const GET_MANY: &str = "/v1/get-many?bucket=carts";
+const PUT_MANY: &str = "/v1/put-many?bucket=carts";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_write_fails_alone_and_a_wrong_request_writes_nothing() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let http = cluster.http(1);
+    let post = async |path: &str, body: Value| http.send("POST", path, &[], body.to_string()).await;
+    let alice = json!({ "key": "alice", "value": "secret" });
+    let large = |key| json!({ "key": key, "value": "v".repeat(3 << 20) });
+    for (query, writes, advice) in [
+        ("", json!(vec![&alice; 1001]), "1001 keys, over the limit of 1000"),
+        ("", json!([alice, alice]), "the same key"),
+        ("", json!([alice, large("a"), large("b")]), "4194304"),
+        ("", json!([{ "key": "alice", "value": "v", "delete": "secret" }]), "line 1, column"),
+        ("", json!([{ "key": "alice", "value": "v", "contxt": "" }]), "may also have context"),
+        ("&w=9", json!([alice]), "cannot be met"),
+        ("&returnbody=true", json!([alice]), "no parameter returnbody"),
+    ] {
+        let refused = post(&format!("{PUT_MANY}{query}"), json!({ "writes": writes })).await;
+        assert!(!refused.expect_saying(400, advice).text().contains("secret"));
+    }
+    let too_long = format!("POST {PUT_MANY} HTTP/1.1\r\nContent-Length: {}\r\n\r\n", (12 << 20) + 1);
+    assert!(http.raw(too_long.as_bytes()).await.starts_with("HTTP/1.1 413"));
+    http.get(ALICE).await.expect(404);
+
+    let fields: serde_json::Map<_, _> = (0..65).map(|number| (format!("meta-{number}"), json!(""))).collect();
+    let wrong = [
+        (json!({ "key": "", "value": "v" }), "1 to 2048 bytes"),
+        (json!({ "key": "a" }), "either a value"),
+        (json!({ "key": "b", "value": "v", "ttl": "soon" }), "such as 30m"),
+        (json!({ "key": "c", "value": "v", "context": "AAAAAAAA" }), "damaged"),
+        (json!({ "key": "d", "value": "v", "metadata": fields }), "65 fields"),
+    ];
+    let writes: Vec<&Value> = wrong.iter().map(|(write, _)| write).chain([&alice]).collect();
+    for _ in 0..2 {
+        let body = json!({ "writes": writes }).to_string();
+        let answer = http.send("POST", PUT_MANY, &[("Idempotency-Key", "order-17")], body).await.expect(200).json();
+        for (result, (_, advice)) in list(&answer["results"]).iter().zip(&wrong) {
+            assert_eq!((&result["error"]["status"], &result["error"]["kind"]), (&json!(400), &json!("invalid")));
+            assert!(result["error"]["message"].to_string().contains(advice), "{result}");
+        }
+        assert_eq!(answer["results"][5]["sibling_count"], 1, "a repeated request adds no sibling");
+    }
+
+    http.put("/buckets/carts/keys/zeros", vec![0; 3]).await.expect(204);
+    let read = post(GET_MANY, json!({ "keys": ["a", "", "zeros"] })).await.expect(200);
+    assert_eq!((read.header("Cache-Control"), read.header("X-Content-Type-Options")), ("no-cache", "nosniff"));
+    let results = &read.json()["results"];
+    assert_eq!(results[0], json!({ "key": { "utf8": "a" }, "siblings": [], "context": null, "deleted": false }));
+    assert_eq!(results[1]["error"]["kind"], "invalid");
+    assert_eq!(results[2]["siblings"][0]["value"], json!({ "base64": "AAAA" }));
+    http.get("/v1/scan?bucket=carts&cursor=alice").await.expect_saying(400, "the `next` of a page");
+    http.send("POST", PUT_MANY, &[("Sec-Fetch-Site", "cross-site")], "").await.expect(403);
+}
