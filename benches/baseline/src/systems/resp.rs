@@ -30,17 +30,16 @@ impl Connection {
         Ok(Connection { stream: BufReader::new(stream), request: Vec::new(), has_failed: false })
     }
 
-    /// Sends the commands in one write, and returns their answers: a value, the text of a status or number, or `None`
-    /// for a missing value. An array adds one answer for each of its elements.
-    pub async fn call(&mut self, commands: &[&[&[u8]]]) -> io::Result<Vec<Option<Vec<u8>>>> {
+    /// Sends a command, and returns its answer: a value, the text of a status or number, or `None` for a missing value.
+    /// An array gives one answer for each of its elements.
+    pub async fn call(&mut self, words: &[&[u8]]) -> io::Result<Vec<Option<Vec<u8>>>> {
         if std::mem::replace(&mut self.has_failed, true) {
             return Err(io::Error::other("an earlier command on this connection has failed"));
         }
-        self.request.clear();
-        commands.iter().for_each(|words| encode(words, &mut self.request));
+        encode(words, &mut self.request);
         let answers = async {
             self.stream.write_all(&self.request).await?;
-            read_answers(&mut self.stream, commands.len()).await
+            read_answers(&mut self.stream).await
         };
         let answers = timeout(CALL_LIMIT, answers).await??;
         self.has_failed = false;
@@ -49,6 +48,7 @@ impl Connection {
 }
 
 fn encode(words: &[&[u8]], request: &mut Vec<u8>) {
+    request.clear();
     request.extend(format!("*{}\r\n", words.len()).into_bytes());
     for word in words {
         request.extend(format!("${}\r\n", word.len()).into_bytes());
@@ -57,8 +57,8 @@ fn encode(words: &[&[u8]], request: &mut Vec<u8>) {
     }
 }
 
-async fn read_answers(stream: &mut BufReader<TcpStream>, mut count: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-    let (mut answers, mut line) = (Vec::new(), String::new());
+async fn read_answers(stream: &mut BufReader<TcpStream>) -> io::Result<Vec<Option<Vec<u8>>>> {
+    let (mut answers, mut line, mut count) = (Vec::new(), String::new(), 1);
     while answers.len() < count {
         line.clear();
         stream.take(MAX_LINE_BYTES).read_line(&mut line).await?;
@@ -95,12 +95,12 @@ mod tests {
         let (mut server, _) = listener.accept().await.unwrap();
         server.write_all(b"+OK\r\n*2\r\n:1\r\n:2\r\n$2\r\nv\n\r\n$-1\r\n-ERR no\r\n+OK\r\n").await.unwrap();
         let text = |text: &str| Some(text.as_bytes().to_vec());
-        let answers = connection.call(&[&[b"SET", b"k", b"v\n"], &[b"WAITAOF"]]).await.unwrap();
-        assert_eq!(answers, [text("OK"), text("1"), text("2")]);
-        assert_eq!(connection.call(&[&[b"GET", b"k"]]).await.unwrap(), [text("v\n")]);
-        assert_eq!(connection.call(&[&[b"GET", b"other"]]).await.unwrap(), [None]);
-        assert_eq!(connection.call(&[&[b"NO"]]).await.unwrap_err().to_string(), "ERR no");
-        assert!(connection.call(&[&[b"PING"]]).await.is_err());
+        assert_eq!(connection.call(&[b"SET", b"k", b"v\n"]).await.unwrap(), [text("OK")]);
+        assert_eq!(connection.call(&[b"WAITAOF"]).await.unwrap(), [text("1"), text("2")]);
+        assert_eq!(connection.call(&[b"GET", b"k"]).await.unwrap(), [text("v\n")]);
+        assert_eq!(connection.call(&[b"GET", b"other"]).await.unwrap(), [None]);
+        assert_eq!(connection.call(&[b"NO"]).await.unwrap_err().to_string(), "ERR no");
+        assert!(connection.call(&[b"PING"]).await.is_err());
         let expected = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nv\n\r\n*1\r\n$7\r\nWAITAOF\r\n";
         let mut sent = vec![0; expected.len()];
         server.read_exact(&mut sent).await.unwrap();

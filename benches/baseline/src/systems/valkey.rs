@@ -69,16 +69,20 @@ fn command(dir: &Path, address: SocketAddr) -> Command {
 }
 
 async fn ping(address: SocketAddr) -> io::Result<()> {
-    Connection::open(address).await?.call(&[&[b"PING"]]).await.map(drop)
+    Connection::open(address).await?.call(&[b"PING"]).await.map(drop)
 }
 
-/// Writes a key, and waits until the leader and this many replicas have synced it. Both commands share one round trip.
+/// Writes a key, and waits until the leader and this many replicas have synced it.
+///
+/// The commands are not pipelined. A replica that gets a write together with the request to confirm it can answer before
+/// its sync, and the put may then wait for up to a second.
 async fn set_synced(connection: &mut Connection, key: &[u8], value: &[u8], replicas: u8) -> io::Result<()> {
     let wanted = [b'0' + replicas];
-    let answers = connection.call(&[&[b"SET", key, value], &[b"WAITAOF", b"1", &wanted, SYNC_LIMIT]]).await?;
+    connection.call(&[b"SET", key, value]).await?;
+    let answers = connection.call(&[b"WAITAOF", b"1", &wanted, SYNC_LIMIT]).await?;
     // After its timeout, `WAITAOF` does not fail, but answers with lower counts. Each count is one digit.
     match &answers[..] {
-        [_, Some(leader), Some(replicas)] if leader == b"1" && replicas[..] >= wanted[..] => Ok(()),
+        [Some(leader), Some(replicas)] if leader == b"1" && replicas[..] >= wanted[..] => Ok(()),
         _ => Err(io::Error::other("too few servers have synced the write")),
     }
 }
@@ -104,7 +108,7 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let mut answers = self.connection.call(&[&[b"GET", &key_name(key)]]).await.map_err(failed)?;
+        let mut answers = self.connection.call(&[b"GET", &key_name(key)]).await.map_err(failed)?;
         found(key, answers.pop().flatten())
     }
 
