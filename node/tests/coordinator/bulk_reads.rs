@@ -1,5 +1,6 @@
 //! Bulk reads: which replicas send objects and which send clocks, and which keys need a single read.
 
+use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Level;
@@ -60,6 +61,12 @@ async fn a_key_whose_replicas_disagree_is_merged_and_repaired() {
     assert_eq!(read(&node, &keys).await, objects);
     settle().await;
     assert_eq!((node.own_copy(&keys[3]).as_ref(), node.counter("read_repairs")), (Some(&objects[3]), 1));
+
+    // No other test has a bulk read whose replicas disagree, so the fault may stay on.
+    fault::switch_on(Fault::BulkReadOwnCopy);
+    let newer = overwritten(&objects[4], live("pears"));
+    node.peers.iter().for_each(|peer| peer.hold(&keys[4], &newer));
+    assert_eq!(read(&node, &keys).await[4], objects[4], "this test notices the fault");
 }
 
 #[tokio::test(start_paused = true)]

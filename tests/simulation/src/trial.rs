@@ -10,7 +10,7 @@ use crate::arguments::{SingleRun, Trial};
 use crate::campaign::{jobs, run_on_threads, run_seeds};
 
 /// Deliberate faults that need coincidences too rare for the simulator, each with the test that finds it instead.
-const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
+const FOUND_BY_OTHER_TESTS: [(Fault, &str); 9] = [
     (Fault::ForgetSilentForward, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetRoundsOver, "core/tests/deliberate_faults.rs"),
     (Fault::ForgetfulAcceptor, "core/tests/deliberate_faults.rs"),
@@ -19,10 +19,11 @@ const FOUND_BY_OTHER_TESTS: [(Fault, &str); 8] = [
     (Fault::MergeWithoutValues, "core/tests/deliberate_faults.rs"),
     (Fault::WriteOfOldEpoch, "storage/tests/store/ring_change.rs"),
     (Fault::CountUnrecordedRun, "node/tests/in_memory.rs"),
+    (Fault::BulkReadOwnCopy, "node/tests/coordinator/bulk_reads.rs"),
 ];
 
 /// Faults that often take dozens of seeds to find. `--quick` leaves them out.
-const SLOW_TO_FIND: [Fault; 12] = [
+const SLOW_TO_FIND: [Fault; 10] = [
     Fault::NoOwnCounter,
     Fault::TrustCountersAfterCrash,
     Fault::NeverDeliver,
@@ -33,30 +34,31 @@ const SLOW_TO_FIND: [Fault; 12] = [
     Fault::SettingsByArrival,
     Fault::LostDotMeansCopy,
     Fault::ContinueAfterRefusal,
-    Fault::BulkReadOwnCopy,
-    Fault::ScanOwnCopy,
 ];
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 17] = [
+const KNOWN_SEEDS: [(Fault, u64); 20] = [
+    (Fault::ReadBeforeSync, 23),
     (Fault::MintAfterRestore, 12),
-    (Fault::BatchFromOneBase, 25),
-    (Fault::DropMarkerUnseen, 35),
+    (Fault::BatchFromOneBase, 42),
+    (Fault::DropMarkerUnseen, 41),
     (Fault::NeverRetry, 4),
     (Fault::WallStampOnly, 5),
-    (Fault::NeverWaitForRepair, 6),
+    (Fault::NeverWaitForRepair, 22),
     (Fault::CountRebuilding, 5),
-    (Fault::SwitchBeforeCopied, 5),
+    (Fault::SwitchBeforeCopied, 8),
     (Fault::WriteToOneLayout, 5),
     (Fault::LosePage, 17),
     (Fault::NeverCompare, 18),
     (Fault::GcByAge, 4),
     (Fault::ReviveDeparted, 15),
-    (Fault::ExpireByWriting, 3),
+    (Fault::ExpireByWriting, 5),
     (Fault::HideByOwnClock, 5),
     (Fault::LookUpOnce, 16),
     (Fault::ForgetAddresses, 6),
+    (Fault::AcknowledgeWholeBulk, 15),
+    (Fault::ScanOwnCopy, 30),
 ];
 
 /// The distance between the first seeds of two searches.
