@@ -76,11 +76,11 @@ test("a scan reads ahead, and resumes after any entry", { timeout: 120_000 }, as
   assert.deepEqual(await collect(bucket.scan({ prefix: "k", cursor: entries[8].cursor })), entries.slice(9));
 
   await new Promise((noteReadAhead, fail) => {
-    let hasEntry = false;
+    const seen = [];
     const watched = bucketOf("scanned", async (url, init) => {
-      if (hasEntry) noteReadAhead();
+      if (seen.length > 0) noteReadAhead();
       const response = await fetch(url, init);
-      hasEntry ||= (await response.clone().json()).entries.length > 0;
+      seen.push(...(await response.clone().json()).entries);
       return response;
     });
     watched.scan({ pageSize: 1 }).next().catch(fail);
