@@ -65,6 +65,12 @@ impl MemoryDisk {
         state.tail.len() - state.synced
     }
 
+    /// Whether a batch is durable through the sync of another batch, and still waits for its own commit.
+    pub fn hides_a_synced_batch(&self) -> bool {
+        let state = self.lock();
+        state.tail[..state.synced].iter().any(|logged| !logged.committed)
+    }
+
     /// Makes the next `count` syncs fail. Their batches stay in the WAL, and the engine refuses further commits.
     pub fn fail_syncs(&self, count: usize) {
         self.lock().failing_syncs = count;

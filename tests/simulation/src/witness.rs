@@ -37,7 +37,7 @@ use starling_core::ring::{Epoch, Membership, Ring};
 use starling_core::wall::WallTime;
 use starling_proto::control::NodeStanding;
 use starling_storage::inspect::HeldRecord;
-use starling_storage::{Batch, Identity, Space, inspect};
+use starling_storage::{Batch, Identity, MemoryDisk, Space, inspect};
 
 use crate::kernel::network::HostId;
 use crate::kernel::time::{self, SimTime};
@@ -75,6 +75,8 @@ pub struct Witness {
     /// What each node held when it synced the registration of a new directory.
     held_at_registration: BTreeMap<(DirectoryId, usize), Clocks>,
     disks: Vec<DiskMirror>,
+    /// The disk that each mirror follows.
+    originals: BTreeMap<usize, MemoryDisk>,
     /// The last copy of each key that a node has dropped after all primaries had confirmed it.
     confirmed_drops: BTreeMap<(usize, ObjectKey), Clock>,
     /// When each node last removed a record or lost its disk.
@@ -120,6 +122,7 @@ impl Witness {
             held_at_layout: BTreeMap::new(),
             held_at_registration: BTreeMap::new(),
             disks: identities.iter().map(|identity| DiskMirror::new(identity.directory)).collect(),
+            originals: BTreeMap::new(),
             confirmed_drops: BTreeMap::new(),
             last_removals: BTreeMap::new(),
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
@@ -239,6 +242,10 @@ impl Witness {
         }
         self.disks[host.0] = disk;
         detection
+    }
+
+    pub fn follow_disk(&mut self, host: HostId, disk: MemoryDisk) {
+        self.originals.insert(host.0, disk);
     }
 
     /// Remembers the contents of a disk that is about to be lost.

@@ -65,6 +65,7 @@ impl Simulation {
         let (witness, transcript) = (Arc::clone(&self.witness), self.transcript.clone());
         let names = Arc::clone(&self.names);
         let host = HostId(index);
+        lock(&witness).follow_disk(host, self.servers[index].disk.memory.clone());
         self.servers[index].disk.memory.observe(Arc::new(move |batch| {
             for change in batch.changes() {
                 transcript.add_to_fingerprint(&change.key);

@@ -10,6 +10,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_proto::scan::{ScanPage, ScanPosition, ScanRequest};
+use starling_storage::MemoryDisk;
 
 use super::messages::{QuorumIn, QuorumRequest};
 use super::{Invariant, Witness};
@@ -21,13 +22,15 @@ use crate::workload::{self, Levels};
 pub struct PendingRead {
     pub quorum: QuorumRequest,
     pub sent: SimTime,
-    /// Leaves out what tombstone GC may remove.
+    /// Leaves out what tombstone GC may remove. Also leaves out a disk whose writer has not seen the end of its sync
+    /// yet, because that node may not read the batch (R4).
     held: BTreeMap<usize, Clock>,
 }
 
 impl Witness {
     pub(super) fn pending_read(&self, key: &ObjectKey, levels: Levels) -> PendingRead {
-        let held = self.disks.iter().enumerate().filter_map(|(index, disk)| {
+        let is_readable = |index: &usize| !self.originals.get(index).is_some_and(MemoryDisk::hides_a_synced_batch);
+        let held = self.disks.iter().enumerate().filter(|(index, _)| is_readable(index)).filter_map(|(index, disk)| {
             let object = &disk.record(key)?.object;
             object.gc_reason().is_none().then(|| (index, object.clock().clone()))
         });
