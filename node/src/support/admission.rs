@@ -1,8 +1,8 @@
 //! Admission control: how many requests this node coordinates at once, and the total size of their values. Further
 //! requests are rejected immediately, with the time after which to retry. A queue would only make them late.
 //!
-//! Bulk requests together hold at most half of the bytes, and the keys that they handle one by one take at most a quarter
-//! of the requests. So an import leaves room for single requests.
+//! Bulk requests and scans together hold at most half of the bytes. The keys that they handle one by one take at most a
+//! quarter of the requests. So an import leaves room for single requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

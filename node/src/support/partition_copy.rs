@@ -4,10 +4,11 @@
 //! - [`PartitionCopy::copy_differences`] compares the hash trees, and fetches the objects that differ by their keys.
 //!   This costs much more for each object, so it is for a partition that is mostly present.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::{join, try_join};
+use futures::future::join;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::report::Failure;
@@ -29,6 +30,8 @@ use crate::support::tree_sync::{CALL_TIMEOUT, KEYS_PER_FETCH, PartitionSync, Syn
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 /// Nothing is fetched ahead of a larger page, so that two very large objects are not in memory at once.
 const MAX_BYTES_TO_READ_AHEAD: usize = 2 << 20;
+/// A partition gives up its turn if a page takes longer than this. A frozen source would otherwise stop all partitions.
+const MAX_WAIT_IN_TURN: Duration = Duration::from_secs(1);
 
 /// The service that a partition is copied for.
 pub trait Destination: Sync {
@@ -78,14 +81,17 @@ impl PartitionCopy {
         pull: Pull,
         after: Option<ObjectKey>,
     ) -> Result<(), SyncError> {
-        let turn = async { Ok(self.turn.lock().await) };
-        let (_turn, (mut page, mut next)) = try_join(turn, self.fetch_page(to, pull, after)).await?;
-        let mut noted = Instant::now();
+        let (mut page, mut next) = self.fetch_page(to, pull, after).await?;
+        let (mut turn, mut noted) = (None, Instant::now());
         loop {
+            if turn.is_none() {
+                turn = Some(self.turn.lock().await);
+            }
             self.cluster.store.pace.wait_for(page.bytes).await;
             let Some(last) = next else { return to.store(page).await.map_err(SyncError::Local) };
             let reads_ahead = page.bytes <= MAX_BYTES_TO_READ_AHEAD;
             let (store, fetch) = (to.store(page), self.fetch_page(to, pull, Some(last.clone())));
+            let fetch = release_if_slow(&mut turn, fetch);
             let (stored, fetched) = if reads_ahead { join(store, fetch).await } else { (store.await, fetch.await) };
             stored.map_err(SyncError::Local)?;
             if fetched.is_err() || noted.elapsed() >= NOTE_INTERVAL {
@@ -154,7 +160,30 @@ impl PartitionCopy {
     }
 }
 
+async fn release_if_slow<G, T>(turn: &mut Option<G>, fetch: impl Future<Output = T>) -> T {
+    let mut fetch = pin!(fetch);
+    if let Ok(page) = tokio::time::timeout(MAX_WAIT_IN_TURN, &mut fetch).await {
+        return page;
+    }
+    *turn = None;
+    fetch.await
+}
+
 /// Orders the sources of a partition, so that each peer is the first source of some partitions.
 pub fn spread<T>(partition: Partition, sources: &mut [T]) {
     sources.rotate_left(usize::from(partition.0).checked_rem(sources.len()).unwrap_or(0));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_partition_that_waits_long_for_its_source_gives_up_its_turn() {
+        for (wait, kept) in [(MAX_WAIT_IN_TURN / 2, Some(())), (MAX_WAIT_IN_TURN * 2, None)] {
+            let mut turn = Some(());
+            release_if_slow(&mut turn, tokio::time::sleep(wait)).await;
+            assert_eq!(turn, kept);
+        }
+    }
 }

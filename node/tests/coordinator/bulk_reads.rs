@@ -1,15 +1,18 @@
 //! Bulk reads: which replicas send objects and which send clocks, and which keys need a single read.
 
+use futures::future::{join, join_all};
 use starling_core::fault::{self, Fault};
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Level;
+use starling_core::report::Refusal;
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS};
 use starling_proto::data::{GetRequest, RequestError};
+use starling_proto::scan::{ScanContents, ScanRequest};
 
-use crate::clock::{settle, timed};
+use crate::clock::{ms, settle, timed};
 use crate::mock_peer::{Call, SILENT};
-use crate::test_node::{TestNode, get, live, object, overwritten};
+use crate::test_node::{TestNode, get, live, object, overwritten, put};
 
 /// Gives all primaries of each key an object of its own.
 async fn fill(node: &TestNode, keys: &[ObjectKey], value: &str) -> Vec<Object> {
@@ -105,4 +108,17 @@ async fn an_invalid_get_fails_alone_and_too_many_keys_fail_together() {
     assert!(matches!(found[..], [Err(RequestError::Invalid(_)), Err(RequestError::Invalid(_)), Ok(_)]));
     let too_many = node.coordinator().get_many(node.request(), keys.iter().map(get).collect()).await;
     assert!(matches!(too_many, Err(RequestError::Invalid(why)) if why.contains("1001 keys")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn scans_leave_memory_for_single_requests() {
+    let node = TestNode::with(&[("max_request_bytes", "64MiB")]).await;
+    node.slow_down_disk(ms(100));
+    let contents = ScanContents { values: true, ..ScanContents::default() };
+    let scan = ScanRequest { contents, ..ScanRequest::new("carts".parse().unwrap()) };
+    let scans = join_all((0..20).map(|_| node.coordinator().scan(node.request(), scan.clone())));
+    let (pages, written) = join(scans, node.write(put(&node.own_key().key, &"v".repeat(1 << 20)))).await;
+    assert!(written.is_ok(), "{written:?}");
+    let refused = pages.iter().filter(|page| **page == Err(RequestError::Refused(Refusal::Overloaded))).count();
+    assert!((1..pages.len()).contains(&refused), "{refused} scans were refused");
 }

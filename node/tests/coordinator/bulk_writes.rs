@@ -112,6 +112,14 @@ async fn a_slow_replica_of_a_bulk_write_causes_no_hedge_and_a_silent_one_gets_hi
 }
 
 #[tokio::test(start_paused = true)]
+async fn fallbacks_replace_a_silent_replica_of_a_bulk_write_before_a_short_deadline() {
+    let node = TestNode::start().await;
+    node.own_key().primaries[0].script().delay = SILENT;
+    let written = node.coordinator().put_many(node.request_within(ms(1000)), to_all(&node.keys(30, true))).await;
+    assert!(written.unwrap().iter().all(Result::is_ok));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bulk_write_ends_at_its_deadline_and_reaches_all_replicas_although_its_client_has_gone() {
     let node = TestNode::of_three().await;
     let keys = node.keys(4, true);

@@ -75,16 +75,18 @@ impl Store {
             for (mut key, encoded) in chunk {
                 // Unlike a slice, this does not allocate.
                 key.advance(start.len());
+                // A key shares its buffer with values. So it is copied, unless its value is kept too.
+                let copied = || Bytes::copy_from_slice(&key);
                 if records.len() >= step.records || read_bytes >= MAX_READ_BYTES {
-                    return Ok(Scanned { records, next: Some(key), is_full: false });
+                    return Ok(Scanned { records, next: Some(copied()), is_full: false });
                 }
                 let object = if step.values { record::read(&encoded)?.object } else { record::read_outline(&encoded)? };
                 kept_bytes += key.len() + object.value_bytes();
                 read_bytes += encoded.len();
                 if kept_bytes > step.bytes && !(records.is_empty() && step.allows_oversized(&key)) {
-                    return Ok(Scanned { records, next: Some(key), is_full: true });
+                    return Ok(Scanned { records, next: Some(copied()), is_full: true });
                 }
-                records.push((key, object));
+                records.push((if step.values { key } else { copied() }, object));
             }
         }
     }

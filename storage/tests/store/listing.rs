@@ -6,6 +6,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Value;
 use starling_core::token::Partition;
 use starling_storage::Store;
+use starling_storage::store::scans::{ScanStep, Scanned};
 
 use crate::support::machine::{Machine, MemoryMachine, on_every_machine};
 use crate::support::{EPOCH, US, block_on, cases, delete_after, key, layout, open, primaries, put};
@@ -15,6 +16,7 @@ on_every_machine![
     a_listing_stays_in_its_bucket_and_partition,
     a_listing_contains_deleted_keys_and_no_values,
     buckets_with_records_are_listed_in_order,
+    a_scan_of_keys_keeps_no_values_in_memory,
 ];
 
 fn write(store: &Store, key: &ObjectKey, n: u64) {
@@ -161,4 +163,17 @@ proptest! {
 fn the_tests_of_listing_use_keys_of_both_roles() {
     let roles: Vec<bool> = (0..50).map(|n| primaries(&key("b", format!("k{n}"))).contains(&US)).collect();
     assert!(roles.contains(&true) && roles.contains(&false));
+}
+
+/// The engine may return keys and values in one buffer, which a key would keep alive.
+fn a_scan_of_keys_keeps_no_values_in_memory(machine: &dyn Machine) {
+    let store = open(machine.engine());
+    let (partition, names) = sharing_a_partition(awkward_names(), "b");
+    names.iter().zip(0..).for_each(|(name, n)| write(&store, &key("b", name), n));
+    let (bucket, prefix, from) = ("b".parse().unwrap(), Bytes::new(), Bytes::new());
+    let step =
+        ScanStep { partition, bucket, prefix, from, values: false, records: 9, bytes: 999, oversized_up_to: None };
+    let Scanned { records, next, .. } = store.scan(&step).unwrap();
+    assert_eq!(records.len(), 9);
+    assert!(records.iter().all(|(key, _)| key.is_unique()) && next.unwrap().is_unique());
 }

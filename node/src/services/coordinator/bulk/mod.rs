@@ -22,7 +22,7 @@ use crate::services::coordinator::{Coordinator, invalid};
 /// The most keys of one bulk request that continue as single requests at once.
 const SINGLES_AT_ONCE: usize = 64;
 /// The memory that a key needs besides its name and its value, as admission control counts it.
-const KEY_OVERHEAD: usize = 512;
+const KEY_OVERHEAD: usize = 2 << 10;
 /// For each key of a message, a node gets this much more time than for a single request.
 const TIME_PER_KEY: Duration = Duration::from_millis(1);
 

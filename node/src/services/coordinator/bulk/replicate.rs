@@ -1,8 +1,8 @@
 //! Coordinates many writes on this node. Each key has its own [`Replication`]. All results that arrive together are
 //! passed to their state machines, and the copies that the machines send then share one message for each node.
 //!
-//! A bulk write does not hedge, because it has no usual latency, and hedging would copy all its keys once more. A fallback
-//! replaces a replica that is believed to be down, has failed, or has timed out.
+//! A bulk write hedges late, because it has no usual latency, and hedging copies all its keys once more. A fallback
+//! replaces a replica that is believed to be down, has failed, or is still silent after a third of the request's time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +49,9 @@ struct Nodes {
     known: BTreeMap<NodeId, Candidate>,
     /// A node that is silent for this long has failed.
     timeout: Duration,
+    /// A write that still needs a silent node after this time asks a fallback. A node that has forwarded the write
+    /// waits for half of the request's time, so this time is shorter.
+    slow_after: Duration,
 }
 
 /// What a call has returned, for each of its keys.
@@ -94,10 +97,11 @@ impl Coordinator {
 
 impl BulkWrite {
     fn new(cluster: &Cluster, request: &Request, keys: usize) -> BulkWrite {
+        let timeout = cluster.config.replica_timeout + extra_time_for(keys);
         BulkWrite {
             request: request.clone(),
             begun: Instant::now(),
-            nodes: Nodes { known: BTreeMap::new(), timeout: cluster.config.replica_timeout + extra_time_for(keys) },
+            nodes: Nodes { known: BTreeMap::new(), timeout, slow_after: timeout.min(request.time_left() / 3) },
             writes: Vec::with_capacity(keys),
             outcomes: Vec::with_capacity(keys),
             outbox: BTreeMap::new(),
@@ -230,7 +234,7 @@ impl BulkWrite {
 
 impl Nodes {
     fn candidate(&mut self, cluster: &Cluster, task: &Task, node: NodeId) -> Candidate {
-        let look_up = || Candidate { slow_after: self.timeout, ..task.candidate(cluster, node) };
+        let look_up = || Candidate { slow_after: self.slow_after, ..task.candidate(cluster, node) };
         *self.known.entry(node).or_insert_with(look_up)
     }
 }

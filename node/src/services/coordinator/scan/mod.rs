@@ -29,7 +29,7 @@ use self::page::PageBuilder;
 use crate::local_store::store_failure;
 use crate::services::coordinator::response::context_of;
 use crate::services::coordinator::{Coordinator, Request};
-use crate::support::admission::Admitted;
+use crate::support::admission::AdmittedBulk;
 
 impl Coordinator {
     /// A page of a scan.
@@ -39,8 +39,7 @@ impl Coordinator {
     pub async fn scan(self: Arc<Self>, mut request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
         let bucket_type = scan.bucket_type;
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
-        let mut admitted = self.admission.admit(0)?;
-        self.admission.enlarge(&mut admitted, page.memory())?;
+        let mut admitted = self.admission.admit_bulk(page.memory())?;
         let until = request.deadline.min(Instant::now() + PAGE_TIME);
         let (mut trees, mut is_first) = (EqualTrees::up_to(page.last()), true);
         while let Some(step) = page.next_step().filter(|_| is_first || Instant::now() < until) {
@@ -73,7 +72,7 @@ impl Coordinator {
         request: &mut Request,
         step: &ScanStep,
         trees: &mut EqualTrees,
-        admitted: &mut Admitted,
+        admitted: &mut AdmittedBulk,
     ) -> Result<Scanned, RequestError> {
         loop {
             let copies = request.ring.read().replicas_of(&step.bucket);
@@ -89,7 +88,8 @@ impl Coordinator {
             };
             if let Some(Ok(Scanned { records, .. })) = &own {
                 // Only the first record can exceed the bytes that the page has reserved.
-                self.admission.enlarge(admitted, records.first().map_or(0, |(_, object)| object.value_bytes()))?;
+                let first = records.first().map_or(0, |(_, object)| object.value_bytes());
+                self.admission.enlarge_bulk(admitted, first)?;
             }
             let failed = match own {
                 Some(Ok(own)) if is_equal => return Ok(own),

@@ -13,6 +13,9 @@ use starling_storage::store::scans::{ScanStep, Scanned};
 
 use crate::services::coordinator::invalid;
 
+/// About the memory of an entry without its key and values.
+const ENTRY_OVERHEAD: usize = 256;
+
 pub(super) struct PageBuilder {
     scan: ScanRequest,
     last: Partition,
@@ -31,8 +34,13 @@ impl PageBuilder {
     pub fn new(mut scan: ScanRequest, partitions: PartitionCount) -> Result<PageBuilder, RequestError> {
         let of_ring = partitions.all().last().expect("a ring has partitions");
         let (first, last) = (scan.from.partition, scan.last.unwrap_or(of_ring));
-        if first > last || last > of_ring {
+        if first.max(last) > of_ring {
             return Err(invalid(format!("cannot scan the partitions {first} to {last}: the ring has 0 to {of_ring}")));
+        }
+        if first > last {
+            return Err(invalid(format!(
+                "the first partition or the cursor is in partition {first}, which comes after the last partition {last}"
+            )));
         }
         // The position after the longest key has one byte more.
         if scan.prefix.len() > MAX_KEY_BYTES || scan.from.key.len() > MAX_KEY_BYTES + 1 {
@@ -49,9 +57,10 @@ impl PageBuilder {
         self.last
     }
 
-    /// The bytes to reserve for the page. A page without values is assumed to have short keys.
+    /// The bytes to reserve for the page.
     pub fn memory(&self) -> usize {
-        if self.scan.contents.values { self.scan.bytes } else { self.scan.limit * size_of::<ScanEntry>() }
+        let ScanRequest { limit, bytes, contents, .. } = self.scan;
+        limit * ENTRY_OVERHEAD + if contents.values { bytes } else { bytes.min(limit * MAX_KEY_BYTES) }
     }
 
     /// What to read next. None if the page is full, or the scan has ended.
