@@ -1,7 +1,9 @@
 //! `put_many`, `get_many` and `import` in the Rust client and the CLI.
 
 use std::ops::Range;
+use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
 use starling_client::{Bucket, ClientError, Many};
 use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, list, previous_release, text, texts};
 
@@ -72,6 +74,25 @@ async fn an_import_uses_bulk_calls_and_keeps_the_order_and_the_limits_of_its_rec
     let report = halted.json();
     assert_eq!((list(&report["failures"]).len(), &report["complete"]), (1001, &false.into()));
     assert_eq!(text(&report["failures"][0]["kind"]), "malformed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_import_reports_a_write_with_an_unknown_outcome() {
+    let mut cluster = Cluster::start(3).await;
+    let (carts, starling) = (cluster.patient_client().await.bucket("carts").unwrap(), Starling::of(&cluster));
+    cluster.kill(3);
+    let file = starling.file("records.jsonl", &records(0..1, 1));
+    let mut import = starling.command(&["import", "carts", &file, "--w", "all", "-o", "json"]);
+    let import = import.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    eventually("the first attempt has reached two replicas", || async {
+        let read = carts.get("0").await.map_err(|error| error.to_string())?;
+        read.is_found().then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    kill_process(Pid::from_child(&import), Signal::INT).unwrap();
+    let ended = import.wait_with_output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
+    assert_eq!((ended.status.code(), text(&report["failures"][0]["kind"])), (Some(4), "outcome_unknown"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,9 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use starling_client::{Bucket, ClientError, Stored};
 use starling_proto::data::RequestError;
-use starling_tests::{Cluster, Starling, eventually, list, text, texts};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, list, text, texts};
 
 /// Enough keys that an export exceeds the limit of its file's size.
 const MANY: usize = 2_000;
@@ -227,6 +228,37 @@ async fn delete_all_deletes_exactly_the_keys_with_the_prefix() {
     assert_eq!(left.lines().collect::<Vec<_>>(), expected);
     assert_eq!(starling.json(0, &["delete-all", "many", "--prefix", "k00", "-y"])["found"], 0);
     assert_eq!(starling.json(0, &["delete-all", "many", "-y"])["deleted"], 1_500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delete_all_counts_the_deletes_that_were_in_flight_when_it_gave_up() {
+    let mut cluster = Cluster::start_with_flags(5, &PATIENT_NODES).await;
+    let (client, starling) = (cluster.patient_client().await, Starling::of(&cluster));
+    fill(&client.bucket("many").unwrap(), 500).await;
+    cluster.kill(3);
+    let report = starling.json(4, &["delete-all", "many", "-y", "--pw", "all"]);
+    let left = starling.run(&["keys", "many"]).text();
+    let gone = (0..500).map(|key| format!("k{key:05}")).filter(|key| !left.contains(key));
+    let acknowledged = gone.filter(|key| !cluster.primaries(&client, "many", key).contains(&3)).count();
+    assert_eq!((&report["deleted"], list(&report["failures"]).len()), (&acknowledged.into(), 20));
+    assert!(!left.is_empty(), "no delete begins after the last failure");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_keeps_the_default_read_quorum_of_its_bucket() {
+    let cluster = Cluster::start(3).await;
+    let starling = Starling::of(&cluster);
+    fill(&cluster.patient_client().await.bucket("many").unwrap(), 3).await;
+    let scans_after_an_export = async || {
+        assert_eq!(starling.run(&["export", "many"]).text().matches("value of").count(), 3);
+        let scans = r#"starling_requests_total{consistency="default",outcome="ok",protocol="native",verb="scan"}"#;
+        join_all((1..=3).map(|index| cluster.http(index).metric(scans))).await.into_iter().sum::<f64>()
+    };
+    let scans = scans_after_an_export().await;
+    for index in 1..=3 {
+        Starling::of_node(&cluster, index).json(0, &["bucket", "set", "many", "--r", "all"]);
+    }
+    assert!(scans > 0.0 && scans_after_an_export().await == scans, "the second export uses gets");
 }
 
 #[tokio::test(flavor = "multi_thread")]

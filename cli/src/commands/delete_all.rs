@@ -1,11 +1,12 @@
 //! `starling delete-all`.
 
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use futures::StreamExt as _;
+use futures::{StreamExt as _, stream};
 use starling_admin::blob::Blob;
 use starling_admin::units::{millis, plural};
 use starling_client::{Bucket, Delete, Many};
@@ -14,7 +15,7 @@ use starling_core::name::BucketName;
 use crate::args::{Global, WriteQuorum, bytes_parser, parse_duration};
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
-use crate::output::{FAILED, Failure, Intent, Out, UNDECIDED};
+use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
 use crate::report::delete_all::{DeleteAllReport, NotDeleted};
 
 const EXAMPLES: &str = "\
@@ -66,15 +67,21 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
             return Err(Failure::usage("there is no terminal to ask for a confirmation")
                 .hint("use -y to delete without a question, or --dry-run to list the keys"));
         }
-        let found = delete_pages(&args, &session, true).await?.found;
+        let found = delete_pages(&args, &session, true, out).await?.found;
         if found > 0 {
             let question = format!("Delete {} of {}?", plural(found, "key"), args.bucket);
             out.confirm(&question, "nothing was deleted")?;
         }
     }
-    let report = delete_pages(&args, &session, args.dry_run).await?;
+    let report = delete_pages(&args, &session, args.dry_run, out).await?;
     out.print(&report)?;
-    let undecided = report.failures.iter().any(|failure| failure.kind.code() == UNDECIDED);
+    if report.failures.len() >= MOST_FAILED {
+        out.warn(format!(
+            "stopped after {MOST_FAILED} failures; further deletes were in flight, and may have failed or happened too. \
+             The same command continues"
+        ));
+    }
+    let undecided = report.failures.iter().any(is_undecided);
     Ok(match report.failures.is_empty() {
         true => ExitCode::SUCCESS,
         false if undecided => UNDECIDED.into(),
@@ -83,7 +90,12 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
 }
 
 /// Reads all keys once, and deletes them unless it is a dry run.
-async fn delete_pages(args: &DeleteAllArgs, session: &Session, dry_run: bool) -> Result<DeleteAllReport, Failure> {
+async fn delete_pages(
+    args: &DeleteAllArgs,
+    session: &Session,
+    dry_run: bool,
+    out: &Out,
+) -> Result<DeleteAllReport, Failure> {
     let began = Instant::now();
     let mut report = DeleteAllReport {
         bucket: args.bucket.to_string(),
@@ -100,7 +112,15 @@ async fn delete_pages(args: &DeleteAllArgs, session: &Session, dry_run: bool) ->
     let mut walk = walk.scanning(|scan| if dry_run { scan } else { scan.clocks() });
     let mut round = Vec::new();
     while report.failures.len() < MOST_FAILED {
-        let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? else {
+        let batch = match walk.next().await.map_err(|error| session.failure(error, Intent::Read)) {
+            Err(failure) if report.deleted > 0 || !report.failures.is_empty() => {
+                report.elapsed_ms = millis(began.elapsed());
+                out.print(&report)?;
+                return Err(ended_early(failure, &report));
+            }
+            batch => batch?,
+        };
+        let Some(batch) = batch else {
             delete(args, session, round, &mut report).await;
             break;
         };
@@ -128,25 +148,65 @@ fn deletes_of(bucket: &Bucket, batch: Batch) -> Vec<(Bytes, Delete)> {
     }
 }
 
+/// The failure of a listing after some deletes. Its exit code must not claim that nothing was done.
+fn ended_early(failure: Failure, report: &DeleteAllReport) -> Failure {
+    let kind = report.failures.iter().find(|failed| is_undecided(failed)).map_or(Kind::Failed, |failed| failed.kind);
+    Failure { kind, message: format!("cannot list the remaining keys: {}", failure.message), ..failure }
+}
+
+/// After too many failures, no further delete begins. The deletes in flight are still counted.
 async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Delete)>, report: &mut DeleteAllReport) {
     report.found += round.len() as u64;
     let (keys, deletes): (Vec<Bytes>, Vec<Delete>) = round.into_iter().unzip();
-    let mut deletes = Many::from(deletes).each(|delete| delete.w(args.write.w).pw(args.write.pw).timeout(args.timeout));
+    let stop = AtomicBool::new(false);
+    let deletes = Many::of(stream::iter(deletes.into_iter().take_while(|_| !stop.load(Ordering::Relaxed))));
+    let mut deletes = deletes.each(|delete| delete.w(args.write.w).pw(args.write.pw).timeout(args.timeout));
     if let Some(concurrency) = args.concurrency {
         deletes = deletes.at_once(concurrency.into());
     }
-    let mut outcomes = std::pin::pin!(deletes.outcomes());
-    for key in keys {
-        match outcomes.next().await {
-            Some(Ok(_)) => report.deleted += 1,
-            Some(Err(error)) => {
+    let mut outcomes = std::pin::pin!(deletes.outcomes().zip(stream::iter(keys)));
+    while let Some((outcome, key)) = outcomes.next().await {
+        match outcome {
+            Ok(_) => report.deleted += 1,
+            Err(error) => {
                 let Failure { kind, message, .. } = session.failure(error, Intent::Write(None));
-                report.failures.push(NotDeleted { key: Blob(key), kind, message });
-                if report.failures.len() >= MOST_FAILED {
-                    return;
-                }
+                note_failure(&mut report.failures, NotDeleted { key: Blob(key), kind, message });
+                stop.store(report.failures.len() >= MOST_FAILED, Ordering::Relaxed);
             }
-            None => return,
         }
+    }
+}
+
+/// A full list still takes the first failure with an unknown outcome, because that failure decides the exit code.
+fn note_failure(failures: &mut Vec<NotDeleted>, failure: NotDeleted) {
+    if failures.len() < MOST_FAILED {
+        failures.push(failure);
+    } else if is_undecided(&failure) && !failures.iter().any(is_undecided) {
+        failures[MOST_FAILED - 1] = failure;
+    }
+}
+
+fn is_undecided(failure: &NotDeleted) -> bool {
+    failure.kind.code() == UNDECIDED
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::delete_all::tests::done;
+
+    #[test]
+    fn a_listing_that_fails_after_deletes_does_not_say_that_nothing_was_done() {
+        let code = |report| ended_early(Failure::new(Kind::Unreachable, "no node answers"), &report).kind.code();
+        let all_deleted = DeleteAllReport { failures: Vec::new(), ..done() };
+        assert_eq!([all_deleted, done()].map(code), [FAILED, UNDECIDED]);
+    }
+
+    #[test]
+    fn a_late_failure_with_an_unknown_outcome_is_listed() {
+        let unknown = done().failures.remove(0);
+        let mut failures = vec![NotDeleted { kind: Kind::Refused, ..unknown.clone() }; MOST_FAILED];
+        note_failure(&mut failures, unknown.clone());
+        assert_eq!((failures.len(), failures.last()), (MOST_FAILED, Some(&unknown)));
     }
 }

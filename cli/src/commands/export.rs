@@ -1,9 +1,11 @@
 //! `starling export`: writes a bucket to a file, in the format of `starling_import::export`.
 //!
-//! The values come from a scan by ascending key, or from gets if the user has chosen a read quorum. The export goes to `FILE.partial`, which gets
-//! its final name when it is complete and synced. An interrupted export resumes from the partial file, unless that file
-//! is old, because a nightly backup must not contain values from the night before. An old partial file is kept as
-//! `FILE.partial.old` until the new export is complete, because it may be the only copy.
+//! The values come from a scan by ascending key, or from gets if a scan does not meet the read quorum.
+//!
+//! The export goes to `FILE.partial`, which gets its final name when it is complete and synced. An interrupted export
+//! resumes from the partial file, unless that file is old, because a nightly backup must not contain values from the
+//! night before. An old partial file is kept as `FILE.partial.old` until the new export is complete, because it may be
+//! the only copy.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write};
@@ -17,6 +19,7 @@ use clap::Args;
 use futures::StreamExt as _;
 use starling_admin::blob::Blob;
 use starling_admin::units::{age, millis, moment};
+use starling_client::{Bucket, ClientError};
 use starling_core::metadata::Metadata;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -43,7 +46,8 @@ Examples:
 Each line has a value, its key, its metadata, and its time of expiry. The export is no snapshot: it has each key as it was when it \
 was read.
 
-With --r or --pr, each key is read by a get, which is slower than the default scan of a majority of the replicas.
+The export scans a majority of the replicas. With --r or --pr, or if the bucket's default read quorum is more than a majority, \
+each key is read by a get, which is slower.
 
 Until the export is complete, its data is in FILE.partial. The same command continues it within an hour of an interruption, and \
 starts again after that. The earlier data then stays in FILE.partial.old until the new export is complete.";
@@ -132,7 +136,7 @@ async fn export<W: Write>(
 ) -> Result<Totals, Failure> {
     let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket)?, args.read.clone());
     let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout);
-    if (r, pr) == (Level::Default, Level::Default) {
+    if (r, pr) == (Level::Default, Level::Default) && reads_at_most_a_majority(session, &bucket, args).await? {
         walk = walk.scanning(|scan| scan.values().at_once(args.concurrency.into()));
     }
     while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
@@ -159,6 +163,18 @@ async fn export<W: Write>(
         sink.write_lines().map_err(|error| writing(&error))?;
     }
     sink.end().map_err(|error| writing(&error))
+}
+
+/// Whether a scan, which reads a majority, is as strict as the bucket's default read quorum. A get of any key reports
+/// that quorum, and needs no permission to see the settings.
+async fn reads_at_most_a_majority(session: &Session, bucket: &Bucket, args: &ExportArgs) -> Result<bool, Failure> {
+    let quorum = match bucket.get("any key").timeout(args.timeout).await {
+        Ok(read) => read.quorum(),
+        Err(ClientError::ReadQuorumNotMet { quorum, .. }) => Some(quorum),
+        Err(error) => return Err(session.failure(error, Intent::Read)),
+    };
+    let majority = usize::from(session.layout().replicas_of(&args.bucket).majority());
+    Ok(quorum.is_some_and(|quorum| quorum.replicas().max(quorum.primaries()) <= majority))
 }
 
 /// Lets the disk work during the export, so that little is left for the final sync. The file is opened again, because a failed

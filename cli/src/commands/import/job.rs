@@ -144,16 +144,19 @@ impl Worker {
         })
     }
 
-    /// None if the import was interrupted before the record was done.
+    /// None if the import was interrupted, and the record was certainly not written.
     async fn import(&self, number: u64, line: u64, content: &Content) -> Option<Outcome> {
         let mut pause = self.first_pause;
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
+        let failed = |kind, message| record_failure(number, line, content, kind, message);
+        let given_up = |failure: Failure| {
+            Outcome::Failed(failed(Problem::Request(failure.kind), failure.message.clone()), Some(failure))
+        };
         for attempt in 1..=ATTEMPTS {
             if self.stop.load(Ordering::Relaxed) {
-                return None;
+                return doubt.map(given_up);
             }
-            let failed = |kind, message| record_failure(number, line, content, kind, message);
             match self.attempt(content, attempt == 1).await {
                 Ok(Attempt::Done(outcome)) => return Some(outcome),
                 Ok(Attempt::Mismatch(problem, message)) => {
@@ -164,11 +167,7 @@ impl Worker {
                     tokio::time::sleep(pause).await;
                     pause *= 2;
                 }
-                Err(failure) => {
-                    let failure = doubt.unwrap_or(failure);
-                    let listed = failed(Problem::Request(failure.kind), failure.message.clone());
-                    return Some(Outcome::Failed(listed, Some(failure)));
-                }
+                Err(failure) => return Some(given_up(doubt.unwrap_or(failure))),
             }
         }
         None

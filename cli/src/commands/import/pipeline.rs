@@ -219,12 +219,13 @@ impl Import {
                 // Thousands of records may be in flight when the import halts. Failures beyond the limit stay
                 // unfinished, so the next run reads these records again.
                 Some(Some(RecordResult { outcome: Outcome::Failed(failure, _), .. }))
-                    if halted.is_some() && self.failed() > MOST_FAILED as u64 =>
+                    if (halted.is_some() || self.interrupted) && self.failed() > MOST_FAILED as u64 =>
                 {
                     self.counts.note_doubt(failure.kind);
                 }
                 Some(Some(result)) => {
-                    if let Some(failure) = self.count(result, stop) {
+                    // After an interrupt, records fail only because they get no further attempt.
+                    if let Some(failure) = self.count(result, stop).filter(|_| !self.interrupted) {
                         halted.get_or_insert(failure);
                     }
                 }
