@@ -40,6 +40,19 @@ impl Api {
     where
         F: Future<Output = Result<Done<T>, HttpError>>,
     {
+        self.call_with_outcome(call, work, |_| Outcome::Ok).await
+    }
+
+    /// [`Api::call`] for work that can have a result although a part of it has failed.
+    pub async fn call_with_outcome<T, F>(
+        &self,
+        call: Call<'_>,
+        work: impl FnOnce(Request) -> F,
+        outcome_of: fn(&T) -> Outcome,
+    ) -> Result<T, HttpError>
+    where
+        F: Future<Output = Result<Done<T>, HttpError>>,
+    {
         let Call { verb, level, key, trace, timeout } = call;
         let observation = self.node.telemetry.observe(RequestLabels::new(Protocol::Http, verb, level), trace, key);
         let (trace, longest) = (observation.trace(), self.node.cluster.config.request_timeout);
@@ -54,7 +67,7 @@ impl Api {
             Err(not_serving) => Err(self.error(not_serving.into())),
         };
         match &done {
-            Ok((_, replicas)) => observation.end(Outcome::Ok, replicas),
+            Ok((result, replicas)) => observation.end(outcome_of(result), replicas),
             Err(error) => observation.end(error.outcome(), error.replicas()),
         }
         done.map(|(result, _)| result)

@@ -22,7 +22,7 @@ use starling_proto::data::{
 };
 use starling_proto::hello::Class;
 use starling_proto::network::ByteStream;
-use starling_proto::scan::{ScanPage, ScanRequest};
+use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
 use starling_proto::trace::Trace;
 use starling_proto::{CallContext, compat};
 use tarpc::ServerError;
@@ -140,17 +140,19 @@ impl Data {
         written.map(|reply| without_former_content(reply, put.ttl)).map_err(without_read_results)
     }
 
-    /// Serves a bulk request. The request has the outcome of its first key that fails, and each refused key is counted.
+    /// Serves a bulk request. The request has the level of its first key, and the outcome of its first key that fails.
+    /// Each refused key is counted.
     async fn bulk<T, F>(
         &self,
         context: CallContext,
         verb: Verb,
+        level: Option<Level>,
         serve: impl FnOnce(coordinator::Request) -> F,
     ) -> Result<WithOptions<Results<T>>, RequestError>
     where
         F: Future<Output = Result<Results<T>, RequestError>>,
     {
-        let observation = self.observe(&context, verb, Level::Default, None);
+        let observation = self.observe(&context, verb, level.unwrap_or(Level::Default), None);
         let served = match self.node.coordinator.request(observation.trace(), context.deadline) {
             Ok(request) => serve(request).instrument(self.span(verb.as_str(), &context)).await,
             Err(not_serving) => Err(not_serving.into()),
@@ -233,6 +235,10 @@ fn value_bytes(siblings: &[SiblingView]) -> usize {
     siblings.iter().map(|sibling| sibling.value.len()).sum()
 }
 
+fn entry_bytes(entry: &ScanEntry) -> usize {
+    entry.key.len() + entry.context.as_ref().map_or(0, Bytes::len) + value_bytes(&entry.siblings)
+}
+
 /// The reply for a caller who may write a key but not read it. The context is removed, because it contains hashes of
 /// the key's latest values.
 fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
@@ -296,7 +302,8 @@ impl DataService for Data {
         context: CallContext,
         gets: Bulk<GetRequest>,
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
-        self.bulk(context, Verb::GetMany, |request| self.get_many_from_replicas(request, gets.body)).await
+        let level = gets.body.first().map(|get| get.r);
+        self.bulk(context, Verb::GetMany, level, |request| self.get_many_from_replicas(request, gets.body)).await
     }
 
     async fn put_many(
@@ -304,12 +311,13 @@ impl DataService for Data {
         context: CallContext,
         puts: Bulk<PutRequest>,
     ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
-        self.bulk(context, Verb::PutMany, |request| self.put_many_for_caller(request, puts.body)).await
+        let level = puts.body.first().map(|put| put.w);
+        self.bulk(context, Verb::PutMany, level, |request| self.put_many_for_caller(request, puts.body)).await
     }
 
     async fn scan(self, context: CallContext, scan: ScanRequest) -> Result<ScanPage, RequestError> {
         let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan(request, scan)).await;
-        let bytes = |page: &ScanPage| page.entries.iter().map(|entry| value_bytes(&entry.siblings)).sum();
+        let bytes = |page: &ScanPage| page.entries.iter().map(entry_bytes).sum();
         let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
     }

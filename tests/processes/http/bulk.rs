@@ -1,7 +1,7 @@
 //! The limits and errors of bulk requests. The tests of the Python and JavaScript clients cover their normal use.
 
 use serde_json::{Value, json};
-use starling_tests::{Cluster, PATIENT_NODES, list};
+use starling_tests::{Cluster, PATIENT_NODES, level, list};
 
 use super::ALICE;
 
@@ -59,4 +59,36 @@ async fn a_wrong_write_fails_alone_and_a_wrong_request_writes_nothing() {
     assert_eq!(results[2]["siblings"][0]["value"], json!({ "base64": "AAAA" }));
     http.get("/v1/scan?bucket=carts&cursor=alice").await.expect_saying(400, "the `next` of a page");
     http.send("POST", PUT_MANY, &[("Sec-Fetch-Site", "cross-site")], "").await.expect(403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_request_is_counted_with_its_level_and_with_the_outcome_of_a_failed_key() {
+    let mut cluster = Cluster::start(2).await;
+    let carts = cluster.client().await.bucket("carts").unwrap();
+    cluster.kill(2);
+    let http = cluster.http(1);
+    let writes = json!({ "writes": [{ "key": "alice", "value": "figs" }] }).to_string();
+    http.send("POST", &format!("{PUT_MANY}&w=all"), &[], writes).await.expect(200);
+    http.send("POST", &format!("{GET_MANY}&r=all"), &[], r#"{"keys":["alice"]}"#).await.expect(200);
+    carts.get_many((0..20).map(|key| key.to_string())).each(|get| get.r(level("all"))).await;
+    for labels in [
+        r#"outcome="outcome_unknown",protocol="http",verb="put_many""#,
+        r#"outcome="quorum_not_met",protocol="http",verb="get_many""#,
+        r#"outcome="quorum_not_met",protocol="native",verb="get_many""#,
+    ] {
+        assert!(
+            http.metric(&format!(r#"starling_requests_total{{consistency="all",{labels}"#)).await > 0.0,
+            "{labels}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cursor_does_not_move_a_scan_before_its_first_partition() {
+    let cluster = Cluster::start_with_flags(1, &PATIENT_NODES).await;
+    let carts = cluster.patient_client().await.bucket("carts").unwrap();
+    assert!(carts.put_many((0..50).map(|key| (key.to_string(), "figs"))).await.iter().all(Result::is_ok));
+    let scan = async |query: &str| cluster.http(1).get(&format!("/v1/scan?bucket=carts&limit=1{query}")).await.json();
+    assert_ne!(scan("&first_partition=20").await, scan("").await);
+    assert_eq!(scan("&first_partition=20").await, scan("&first_partition=20&cursor=0.").await);
 }

@@ -10,9 +10,10 @@ use starling_admin::blob::Blob;
 use starling_admin::units::moment;
 use starling_proto::data::SiblingView;
 
-use crate::http::error::ErrorFields;
+use crate::http::error::{ErrorFields, HttpError};
 use crate::http::representation::add_sandbox;
 use crate::http::{Answer, Api, JSON, json_line, response};
+use crate::support::telemetry::labels::Outcome;
 
 #[derive(Serialize)]
 pub struct Results<T> {
@@ -26,6 +27,8 @@ pub struct KeyResult<T> {
     success: Option<T>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<ErrorFields>,
+    #[serde(skip)]
+    outcome: Outcome,
 }
 
 #[derive(Serialize)]
@@ -42,11 +45,19 @@ pub struct Sibling {
 /// Like a [`Blob`], but text with unusual control characters is base64 too. JSON needs six bytes for each of them.
 struct Value(Bytes);
 
+impl<T> Results<T> {
+    /// The request has the outcome of its first key that fails.
+    pub fn outcome(&self) -> Outcome {
+        self.results.iter().find(|result| result.error.is_some()).map_or(Outcome::Ok, |failed| failed.outcome)
+    }
+}
+
 impl<T> KeyResult<T> {
-    pub fn new(key: Bytes, result: Result<T, ErrorFields>) -> KeyResult<T> {
+    pub fn new(key: Bytes, result: Result<T, HttpError>) -> KeyResult<T> {
+        let key = Blob(key);
         match result {
-            Ok(success) => KeyResult { key: Blob(key), success: Some(success), error: None },
-            Err(error) => KeyResult { key: Blob(key), success: None, error: Some(error) },
+            Ok(success) => KeyResult { key, success: Some(success), error: None, outcome: Outcome::Ok },
+            Err(error) => KeyResult { key, success: None, outcome: error.outcome(), error: Some(error.into_fields()) },
         }
     }
 }

@@ -46,11 +46,11 @@ pub async fn get_many(State(api): State<Arc<Api>>, request: extract::Request) ->
     let names: Vec<Bytes> = keys.of_request()?.into_iter().map(|key| key.0).collect();
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::GetMany, level: parameters.r, key: None, trace, timeout: parameters.timeout };
-    api.call(call, async |request| {
+    let work = async |request| {
         let results = read(&api, request, &bucket, names, &parameters).await?;
-        Ok((respond(&api, &results)?, Vec::new()))
-    })
-    .await
+        Ok(((respond(&api, &results)?, results.outcome()), Vec::new()))
+    };
+    api.call_with_outcome(call, work, |(_, outcome)| *outcome).await.map(|(response, _)| response)
 }
 
 /// The results of the first keys: as many as the coordinator has answered.
@@ -75,7 +75,7 @@ async fn read(
             context: reply.context.map(context_text),
             deleted: reply.deleted,
         });
-        Some(KeyResult::new(name, fetched.map_err(|error| api.error(error).into_fields())))
+        Some(KeyResult::new(name, fetched.map_err(|error| api.error(error))))
     });
     Ok(Results { results: results.collect() })
 }

@@ -82,7 +82,7 @@ fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
         ScanContents { values: switch("values")?, clocks: switch("clocks")?, tombstones: switch("tombstones")? };
     Ok(ScanRequest {
         prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
-        from: cursor.unwrap_or(ScanPosition::start_of(first.unwrap_or(Partition(0)))),
+        from: cursor.into_iter().fold(ScanPosition::start_of(first.unwrap_or(Partition(0))), ScanPosition::max),
         last,
         limit: limit.unwrap_or(DEFAULT_LIMIT),
         bytes: PAGE_BYTES,

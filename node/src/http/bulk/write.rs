@@ -22,7 +22,7 @@ use crate::http::bulk::any_key_of;
 use crate::http::bulk::input::{Capped, Fields, TextOrBlob, receive};
 use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
 use crate::http::call::Call;
-use crate::http::error::{ErrorFields, HttpError};
+use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::parameters::{Defaults, Parameters, TTL_SYNTAX, parse_ttl};
 use crate::http::target::Query;
@@ -32,7 +32,7 @@ use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
 const PARAMETERS: [&str; 9] = ["bucket", "w", "pw", "dw", "r", "rw", "node_confirms", "ttl", "timeout"];
-const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl, metadata and idempotency_key"#;
+const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl and idempotency_key, which are strings, and metadata"#;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -105,7 +105,8 @@ pub async fn put_many(
     let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout: parameters.timeout };
     let may_read = api.node.security.may_read(&who.caller, &bucket);
     let bulk = BulkWrite { api: &api, who, bucket, parameters, id, may_read };
-    let results = api.call(call, async |request| Ok((bulk.write(request, writes).await?, Vec::new()))).await;
+    let work = async |request| Ok((bulk.write(request, writes).await?, Vec::new()));
+    let results = api.call_with_outcome(call, work, Results::outcome).await;
     let answer = results.and_then(|results| respond(&api, &results).map_err(|_overloaded| results_dropped()));
     answer.map_err(|error| with_retry_advice(error, id))
 }
@@ -134,7 +135,7 @@ impl BulkWrite<'_> {
         };
         let mut replies = replies.into_iter();
         let results = puts.into_iter().map(|(key, put)| {
-            let result = put.map_err(HttpError::into_fields).and_then(|put| {
+            let result = put.and_then(|put| {
                 let reply = replies.next().expect("the coordinator answers each write");
                 reply.map(|reply| self.written(&put, reply)).map_err(|error| self.failed(&put, error))
             });
@@ -178,10 +179,10 @@ impl BulkWrite<'_> {
         Written { context, sibling_count: self.may_read.then_some(reply.siblings), expires_at }
     }
 
-    fn failed(&self, put: &PutRequest, error: RequestError) -> ErrorFields {
+    fn failed(&self, put: &PutRequest, error: RequestError) -> HttpError {
         self.api.node.security.audit_context(&self.who.caller, &put.key, put.context.as_ref());
         let error = self.api.error(if self.may_read { error } else { without_read_results(error) });
-        with_retry_advice(error, put.request_id).into_fields()
+        with_retry_advice(error, put.request_id)
     }
 }
 
