@@ -13,7 +13,10 @@ const INTRODUCTION: &str = "\
 <!-- `make reference` generates this page from the declarations in cli/src. -->
 
 The commands and flags of `starling`. `starling COMMAND --help` adds examples and details. \
-[Configuration](configuration.md#command-line) describes the configuration file and further environment variables.";
+[Configuration](configuration.md#command-line) describes the configuration file and further environment variables.
+
+A key that is not UTF-8 is shown with escapes such as `\\xff`, and as base64 in JSON. Arguments are not unescaped, \
+so pass such a key as raw bytes, as with bash's `$'\\xff'`.";
 
 #[test]
 fn the_cli_reference_is_current() {

@@ -26,6 +26,9 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
 export async function* scan({ router, name, resolve }, options) {
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
   refuse(unknown);
+  if (partitions !== undefined && !isPairOfIntegers(partitions)) {
+    throw new TypeError("`partitions` is an inclusive pair [first, last] of integers");
+  }
   const query = {
     bucket: name,
     prefix: nameBytes(prefix),
@@ -78,6 +81,11 @@ export function putMany({ router, name, bucket }, writes, { w, pw, timeout, ...u
   const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }));
   const route = { path: "/v1/put-many", listName: "writes", query: { bucket: name, w, pw }, timeout };
   return sendInBatches(router, route, items);
+}
+
+/** @param {unknown} pair */
+function isPairOfIntegers(pair) {
+  return Array.isArray(pair) && pair.length === 2 && Number.isInteger(pair[0]) && Number.isInteger(pair[1]);
 }
 
 /**

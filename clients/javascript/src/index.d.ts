@@ -91,7 +91,7 @@ export interface ScanOptions {
   clocks?: boolean;
   /** Adds deleted and expired keys. */
   tombstones?: boolean;
-  /** The first and the last partition to scan. */
+  /** The first and the last partition to scan, both inclusive. */
   partitions?: readonly [number, number];
   /** Continues an earlier scan after one of its entries. */
   cursor?: string | undefined;

@@ -93,6 +93,17 @@ test("a scan reads ahead, and resumes after any entry", { timeout: 120_000 }, as
   await assert.rejects(collect(bucketOf("scanned", asOlderNode).scan()), /does not offer scans/);
 });
 
+test("a scan takes only a pair of integers as partitions", async () => {
+  const bucket = bucketOf("partitioned");
+  for (const partitions of [5, 0, null, "05", [], [5], [0, 1, 2], [0, undefined], [0, 1.5], Array(2)]) {
+    await assert.rejects(collect(bucket.scan({ partitions })), { name: "TypeError", message: /inclusive pair/ });
+  }
+  await bucket.put("k", "v");
+  const [entry] = await collect(bucket.scan());
+  const partition = Number.parseInt(entry.cursor, 10);
+  assert.deepEqual(await collect(bucket.scan({ partitions: [partition, partition] })), [entry]);
+});
+
 test("a node that is killed during a bulk write loses and doubles nothing", async () => {
   let isKilled = false;
   const bucket = bucketOf("killed", async (url, init) => {

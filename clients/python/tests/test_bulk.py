@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import gzip
+import inspect
 import json
 import threading
 from urllib.parse import urlsplit
@@ -11,7 +12,9 @@ import pytest
 
 from cluster import Cluster
 from starling import (
+    AsyncBucket,
     AsyncClient,
+    Bucket,
     Client,
     ConditionNotMet,
     Delete,
@@ -130,6 +133,26 @@ def test_a_scan_resumes_after_any_entry(proxy, bucket):
     proxy.change_request = as_older_node
     with pytest.raises(InvalidRequest, match="does not offer scans"):
         next(bucket.scan())
+
+
+@pytest.mark.parametrize("partitions", [range(0), range(2), range(128), (), 0, 5, (5,), (0, 1, 2), (0, None), "05"])
+def test_a_scan_refuses_partitions_that_are_not_a_pair_of_integers(bucket, partitions):
+    with pytest.raises(TypeError, match=r"inclusive pair \(first, last\)"):
+        list(bucket.scan(partitions=partitions))
+
+
+@pytest.mark.parametrize("writes", [{"ab": "1"}, ("ab", "cd"), [("a", "1"), None], [("a", "1", "2")]])
+def test_put_many_refuses_a_malformed_write_before_it_sends_anything(proxy, bucket, writes):
+    with pytest.raises(TypeError, match=r"\(key, value\)"):
+        bucket.put_many(writes)
+    assert proxy.methods == []
+
+
+@pytest.mark.parametrize("bucket_class", [Bucket, AsyncBucket])
+@pytest.mark.parametrize("method", ["get", "put", "update", "delete", "get_many", "put_many"])
+def test_help_shows_the_public_signature(bucket_class, method):
+    signature = str(inspect.signature(getattr(bucket_class, method)))
+    assert signature.startswith("(self, ") and "Operations" not in signature and "Generator" not in signature
 
 
 def test_the_async_scan_reads_ahead(proxy, name):

@@ -94,7 +94,7 @@ def put_many(
     The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
     """
     shared = {"w": w, "pw": pw, "timeout": timeout}
-    items = [_item_of(operations, Put(*write) if isinstance(write, tuple) else write, shared) for write in writes]
+    items = [_item_of(operations, _write_of(write), shared) for write in writes]
     return (yield from _run(operations, "/v1/put-many", "writes", {"w": w, "pw": pw}, items, timeout))
 
 
@@ -218,6 +218,14 @@ def _send_each_alone(items: list[_Item[T]]) -> Steps[bool]:
         if item.idempotency_key is not None and any(failure.kind not in NOT_APPLIED for _, failure in item.tried):
             item.result = error_of(item.idempotency_key, item.tried)
     return is_down
+
+
+def _write_of(write: object) -> Put | Delete:
+    if isinstance(write, Put | Delete):
+        return write
+    if isinstance(write, tuple) and len(write) == 2:
+        return Put(*write)
+    raise TypeError("each write is a Put, a Delete or a tuple (key, value): for a dict, pass its `items()`")
 
 
 def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, Any]) -> _Item[Written]:

@@ -5,7 +5,7 @@ import functools
 import inspect
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args
 
 import httpx
 
@@ -209,6 +209,7 @@ def _blocking(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> Call
     def method(bucket: "Bucket", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return bucket._client._run(operation(bucket._operations, *args, **kwargs))
 
+    _set_public_signature(method)
     return method
 
 
@@ -219,7 +220,17 @@ def _awaitable(
     async def method(bucket: "AsyncBucket", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await bucket._client._run(operation(bucket._operations, *args, **kwargs))
 
+    _set_public_signature(method)
     return method
+
+
+def _set_public_signature(method: Callable[..., object]) -> None:
+    """Makes `help` show `self` and the result, instead of the wrapped operation's `Operations` and `Steps`."""
+    wrapped = inspect.signature(method)
+    _, *parameters = wrapped.parameters.values()
+    receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    result = get_args(wrapped.return_annotation)[-1]
+    vars(method)["__signature__"] = inspect.Signature([receiver, *parameters], return_annotation=result)
 
 
 class Bucket:
@@ -259,8 +270,8 @@ class Bucket:
     ) -> Iterator[Scanned]:
         """The keys with their values, partition by partition. Each page has a deadline of its own.
 
-        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is the
-        first and the last partition to scan. `cursor` continues an earlier scan after one of its entries.
+        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
+        inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
         """
         scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
         while True:

@@ -38,6 +38,12 @@ class Scan:
     partitions: tuple[int, int] | None
     page_size: int | None
 
+    def __post_init__(self) -> None:
+        # A `range` excludes its end, so it is refused even if it has two items.
+        is_pair = isinstance(self.partitions, tuple | list) and [type(end) for end in self.partitions] == [int, int]
+        if self.partitions is not None and not is_pair:
+            raise TypeError(f"`partitions` is an inclusive pair (first, last) of integers, not {self.partitions!r}")
+
     def page(self, cursor: str | None) -> Steps[Page]:
         first, last = self.partitions or (None, None)
         query = {
