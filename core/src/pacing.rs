@@ -28,8 +28,9 @@ const LEAST_CAPACITY: f64 = (32 << 20) as f64;
 const CAPACITY_DECAY: f64 = 0.95;
 /// A node is idle once it has served no request for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// The steps of background work are this many times smaller while the node serves requests.
-const STEP_DIVISOR: usize = 4;
+/// The steps of background work are this many times smaller while the node serves requests: at the full rate, and at a much
+/// reduced rate. Still smaller steps would spend most of their time on syncs.
+const STEP_DIVISORS: (f64, f64) = (4.0, 16.0);
 /// A window with fewer measured delays than this is combined with the next window.
 const MIN_DELAYS: u32 = 5;
 /// The share takes at least this many windows to rise from zero to one.
@@ -136,7 +137,8 @@ impl Pacing {
 
     /// The size of one step of background work, in bytes or records, if an idle node takes steps of `most`.
     pub fn step(&self, now: Duration, most: usize) -> usize {
-        if self.is_idle(now) { most } else { most.div_ceil(STEP_DIVISOR) }
+        let divisor = (STEP_DIVISORS.0 / self.share).min(STEP_DIVISORS.1);
+        if self.is_idle(now) { most } else { (most as f64 / divisor).ceil() as usize }
     }
 
     fn is_idle(&self, now: Duration) -> bool {
@@ -233,8 +235,9 @@ mod tests {
         for limit in [LIMIT, NO_LIMIT] {
             let mut node = Node::new(limit);
             node.windows(10, Write, ms(5));
-            assert!(node.windows(10, Write, ms(50)) < limit);
             assert_eq!(node.pacing.step(node.now, 1024), 256);
+            assert!(node.windows(10, Write, ms(50)) < limit);
+            assert_eq!(node.pacing.step(node.now, 1024), 64);
             assert_eq!(node.idle(5), limit);
             assert_eq!((node.pacing.step(node.now, 1024), node.pacing.delay_for(node.now, 1024)), (1024, ms(0)));
         }
