@@ -37,6 +37,10 @@ use crate::dispatch::mistakes::refuse;
 use crate::dispatch::{Cli, Command};
 use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 
+/// An import or an export spends a third of its CPU time in glibc's allocator, and little in mimalloc.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,

@@ -11,7 +11,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY: c_int = 15;
 /// Long enough for a new memtable on a busy node to reuse the memory of the previous memtable. With mimalloc's default
 /// of one second, each page of a memtable costs a page fault, and huge pages are split.
-const PURGE_DELAY_MILLIS: c_long = 5_000;
+const PURGE_DELAY_MILLIS: c_long = 20_000;
 
 unsafe extern "C" {
     // SAFETY: mimalloc is linked, and this function ignores unknown options. It is called before other threads exist.

@@ -1,7 +1,7 @@
 //! Frames messages on a byte stream: a 32-bit big-endian length, then that many bytes.
 //!
-//! The other side could announce any length, so memory is allocated for bytes that have arrived, never for the
-//! announced length. A server also shares one [`ReceiveBudget`] between its connections: together, the large messages
+//! The other side could announce any length, so at most [`READ_BYTES`] are allocated for bytes that have not arrived. A
+//! server also shares one [`ReceiveBudget`] between its connections: together, the large messages
 //! that it is receiving stay within the budget, and a message that does not fit waits. Other connections may be waiting
 //! for that memory, so a sender that holds part of the budget is disconnected if it is slower than [`MIN_RATE`] or
 //! pauses for [`MAX_PAUSE`].
@@ -30,8 +30,8 @@ pub(crate) const HEADER_BYTES: usize = 4;
 pub(crate) const SMALL: usize = 64 << 10;
 /// The size of the read buffer of a new connection. It grows up to [`SMALL`] if messages arrive in larger bursts.
 const FIRST_READ_BYTES: usize = 8 << 10;
-/// The size of the read buffer for a long message.
-const READ_BYTES: usize = 256 << 10;
+/// The largest read buffer. A typical scan page or bulk request fits into one buffer, which avoids a copy.
+const READ_BYTES: usize = 2 << 20;
 /// After reading this many bytes of a message, the task yields to other tasks.
 const MAX_RECEIVED_AT_ONCE: usize = 4 << 20;
 /// Bytes per second that a sender has to reach.
@@ -211,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite> Frames<S> {
     pub(crate) fn new(stream: S, limits: MessageLimits, budget: Option<ReceiveBudget>) -> Frames<S> {
         let budget = budget.map(|budget| (PollSemaphore::new(budget.kibibytes), budget.total));
         Frames {
-            chunks: Framed::new(stream, ChunkCodec { limits, left: 0, read_bytes: FIRST_READ_BYTES }),
+            chunks: Framed::new(stream, ChunkCodec { limits, length: 0, left: 0, read_bytes: FIRST_READ_BYTES }),
             budget,
             incoming: None,
             is_flushing: false,
@@ -330,6 +330,8 @@ enum Chunk {
 /// Decodes a message as its length and then its bytes, as they arrive.
 struct ChunkCodec {
     limits: MessageLimits,
+    /// The length of the current message.
+    length: usize,
     /// Bytes of the current message that have not arrived.
     left: usize,
     /// The size of the buffer for the next read between two messages.
@@ -346,7 +348,8 @@ impl Decoder for ChunkCodec {
                 source.reserve(self.read_bytes - source.len());
                 return Ok(None);
             }
-            self.left = source.get_u32() as usize;
+            self.length = source.get_u32() as usize;
+            self.left = self.length;
             check_length(self.left, self.limits.received, io::ErrorKind::InvalidData)?;
             if self.left <= source.len().min(SMALL) {
                 return Ok(Some(Chunk::Message(source.split_to(std::mem::take(&mut self.left)))));
@@ -354,14 +357,30 @@ impl Decoder for ChunkCodec {
             self.read_bytes = (self.read_bytes * 2).min(SMALL);
             return Ok(Some(Chunk::Length(self.left)));
         }
+        // A large message gets buffers of its own. This code runs only after the message has its share of the budget.
+        let (is_large, wanted) = (self.length > SMALL, self.left.min(READ_BYTES));
+        let needs_buffer = if self.left == self.length { source.capacity() < wanted } else { source.capacity() == 0 };
+        if is_large && needs_buffer {
+            *source = copied_with_capacity(source, wanted);
+        }
         if source.is_empty() {
-            source.reserve(self.left.min(READ_BYTES));
+            source.reserve(if is_large { 0 } else { self.left });
             return Ok(None);
         }
-        let arrived = self.left.min(source.len());
-        self.left -= arrived;
-        Ok(Some(Chunk::Bytes(source.split_to(arrived))))
+        let arrived = source.split_to(self.left.min(source.len()));
+        self.left -= arrived.len();
+        if is_large && self.left == 0 {
+            // An idle connection must not keep the large buffer.
+            *source = copied_with_capacity(source, 0);
+        }
+        Ok(Some(Chunk::Bytes(arrived)))
     }
+}
+
+fn copied_with_capacity(bytes: &[u8], capacity: usize) -> BytesMut {
+    let mut copy = BytesMut::with_capacity(capacity);
+    copy.extend_from_slice(bytes);
+    copy
 }
 
 impl Encoder<Bytes> for ChunkCodec {
@@ -426,13 +445,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn memory_is_allocated_for_bytes_received_and_not_for_the_announced_length() {
+    async fn an_announced_length_allocates_at_most_one_read_buffer() {
         let (mut near, mut far) = pipe(None);
         announce(&mut near, LIMITS.received).await;
         near.write_all(&[7; 10]).await.unwrap();
         assert!(far.next().now_or_never().is_none());
         assert_eq!(far.incoming.as_ref().unwrap().bytes.len(), 10);
-        assert!(far.chunks.read_buffer().capacity() <= 2 * READ_BYTES);
+        assert!(far.chunks.read_buffer().capacity() <= READ_BYTES);
+    }
+
+    #[tokio::test]
+    async fn a_connection_has_no_large_buffer_while_it_waits_for_the_budget_or_is_idle() {
+        let budget = ReceiveBudget::new(LIMITS.received);
+        let taken = Arc::clone(&budget.kibibytes).try_acquire_many_owned(budget.total).unwrap();
+        let (mut near, mut far) = pipe(Some(budget));
+        announce(&mut near, 4 * SMALL).await;
+        near.write_all(&vec![7; 4 * SMALL]).await.unwrap();
+        assert!(far.next().now_or_never().is_none() && far.chunks.read_buffer().capacity() <= SMALL);
+        drop(taken);
+        assert_eq!(far.next().await.unwrap().unwrap(), vec![7; 4 * SMALL]);
+        assert!(far.next().now_or_never().is_none() && far.chunks.read_buffer().capacity() <= SMALL);
     }
 
     #[tokio::test]

@@ -188,8 +188,10 @@ impl<Resp> Connection<Resp> {
         let message = ClientMessage::Request(Request { context, id, message: request });
         let too_long = |error| RpcError::Send(Box::new(error));
         let mut large = BytesMut::new();
-        if frames::length_of(&message).map_err(too_long)? > MAX_IDLE_BUFFER {
+        let length = frames::length_of(&message).map_err(too_long)?;
+        if length > MAX_IDLE_BUFFER {
             // A large message is encoded outside the lock, because encoding it takes long.
+            large.reserve(frames::HEADER_BYTES + length);
             frames::append(&message, self.max_message, &mut large).map_err(too_long)?;
         }
         let mut state = self.state();

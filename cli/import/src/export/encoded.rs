@@ -40,10 +40,12 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, 
 }
 
 /// The numbers of special characters in a text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Escapes {
-    /// Characters whose escape adds one character, such as a quote (`\"`).
-    short: usize,
+    /// Quotes and backslashes. Their escape adds one character.
+    quotes: usize,
+    /// Line breaks and tabs. Their escape adds one character too.
+    spaces: usize,
     /// Other control characters. Their escape adds five characters (`\u0001`).
     controls: usize,
 }
@@ -53,20 +55,26 @@ impl Escapes {
         let mut escapes = Escapes::default();
         // Counters of one byte, and tests without branches, let the compiler use SIMD instructions.
         for chunk in text.chunks(128) {
-            let (mut short, mut controls) = (0_u8, 0_u8);
+            let (mut quotes, mut spaces, mut controls) = (0_u8, 0_u8, 0_u8);
             for &byte in chunk {
                 let is_space = (byte == b'\n') | (byte == b'\r') | (byte == b'\t');
-                short += u8::from(is_space | (byte == b'"') | (byte == b'\\'));
+                quotes += u8::from((byte == b'"') | (byte == b'\\'));
+                spaces += u8::from(is_space);
                 controls += u8::from(((byte < 0x20) | (byte == 0x7f)) & !is_space);
             }
-            escapes.short += usize::from(short);
+            escapes.quotes += usize::from(quotes);
+            escapes.spaces += usize::from(spaces);
             escapes.controls += usize::from(controls);
         }
         escapes
     }
 
+    pub fn has_no_control_characters(self) -> bool {
+        self.spaces + self.controls == 0
+    }
+
     /// Whether a value of this length is written as text, if it is UTF-8.
     pub fn allow_text(self, length: usize) -> bool {
-        self.controls <= length / 16 && length + self.short + 5 * self.controls <= MAX_TEXT_BYTES
+        self.controls <= length / 16 && length + self.quotes + self.spaces + 5 * self.controls <= MAX_TEXT_BYTES
     }
 }

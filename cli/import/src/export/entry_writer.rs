@@ -25,9 +25,9 @@ pub fn write_entry(lines: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Op
 
 fn write_bytes(lines: &mut Vec<u8>, bytes: &[u8], is_text: impl Fn(Escapes) -> bool) {
     match str::from_utf8(bytes).map(|text| (text, Escapes::of(bytes))) {
-        Ok((_, escapes)) if escapes == Escapes::default() => {
+        Ok((_, escapes)) if escapes.has_no_control_characters() && is_text(escapes) => {
             lines.extend_from_slice(br#"{"utf8":""#);
-            lines.extend_from_slice(bytes);
+            write_with_quotes_escaped(lines, bytes);
             lines.push(b'"');
         }
         Ok((text, escapes)) if is_text(escapes) => {
@@ -43,6 +43,17 @@ fn write_bytes(lines: &mut Vec<u8>, bytes: &[u8], is_text: impl Fn(Escapes) -> b
         }
     }
     lines.push(b'}');
+}
+
+/// Most values are JSON or plain text. A search with SIMD is several times faster on them than `serde_json`.
+fn write_with_quotes_escaped(lines: &mut Vec<u8>, text: &[u8]) {
+    let mut written = 0;
+    for at in memchr::memchr2_iter(b'"', b'\\', text) {
+        lines.extend_from_slice(&text[written..at]);
+        lines.push(b'\\');
+        written = at;
+    }
+    lines.extend_from_slice(&text[written..]);
 }
 
 fn write_json(lines: &mut Vec<u8>, text: &impl serde::Serialize) {
