@@ -9,6 +9,7 @@ use futures::channel::mpsc;
 use starling_client::{Bucket, Client, ClientError, Many, Put};
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
+use starling_core::quorum::Level;
 use starling_proto::bulk::{MAX_BULK_BYTES, MAX_BULK_KEYS, Results};
 use starling_proto::data::RequestError;
 
@@ -90,6 +91,19 @@ async fn puts_go_to_their_first_primaries_in_large_calls() {
         assert!(call.keys.len() <= MAX_BULK_KEYS);
         assert!(call.keys.iter().all(|key| layout.member(layout.primaries_of(key)[0]).unwrap().address == *address));
     }
+}
+
+#[tokio::test]
+async fn requests_with_different_quorums_share_no_call() {
+    let cluster = cluster(1, PATIENCE, accept).await;
+    let (bucket, keys) =
+        (&cluster.bucket, [("a", Level::One), ("b", Level::All), ("c", Level::One), ("d", Level::All)]);
+    Many::from(Vec::from(keys.map(|(key, w)| bucket.put(key, "v").w(w)))).await;
+    Many::from(Vec::from(keys.map(|(key, r)| bucket.get(key).r(r)))).await;
+    let keys_of = |call: Call| call.keys.iter().map(|key| char::from(key.key()[0])).collect();
+    let mut calls: Vec<String> = cluster.calls().into_iter().map(keys_of).collect();
+    calls.sort();
+    assert_eq!(calls, ["ac", "ac", "bd", "bd"]);
 }
 
 #[tokio::test]

@@ -32,8 +32,8 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     fn key(&self) -> &ObjectKey;
     /// The bytes of the key, the value and the context.
     fn bytes(&self) -> usize;
-    /// A condition needs the permission to read.
-    fn is_conditional(&self) -> bool;
+    /// Whether both requests need the same permissions, and wait for the same number of replicas.
+    fn has_same_needs(&self, other: &Self) -> bool;
     /// The bytes of the values in a reply.
     fn bytes_of(reply: &Self::Reply) -> usize;
     fn send_one(self, node: &Connection, context: CallContext) -> BoxFuture<'_, Answer<Self::Reply>>;
@@ -56,8 +56,10 @@ impl BulkRequest for PutRequest {
         self.key.key().len() + self.value.size() + self.context.as_ref().map_or(0, |context| context.len())
     }
 
-    fn is_conditional(&self) -> bool {
-        self.condition.is_some()
+    fn has_same_needs(&self, other: &PutRequest) -> bool {
+        // A condition needs the permission to read.
+        let needs = |put: &PutRequest| (put.condition.is_some(), put.w, put.pw, put.r);
+        needs(self) == needs(other)
     }
 
     fn bytes_of(_: &PutReply) -> usize {
@@ -85,8 +87,8 @@ impl BulkRequest for GetRequest {
         self.key.key().len()
     }
 
-    fn is_conditional(&self) -> bool {
-        false
+    fn has_same_needs(&self, other: &GetRequest) -> bool {
+        (self.r, self.pr, self.wait_for_repair) == (other.r, other.pr, other.wait_for_repair)
     }
 
     fn bytes_of(reply: &GetReply) -> usize {

@@ -44,13 +44,13 @@ impl<Q: BulkRequest> Entry<Q> {
         (Box::new(entry), answered)
     }
 
-    /// Whether both requests fit into one call to a node. A node checks the permissions for a call as a whole, so both
-    /// must need the same permissions.
+    /// Whether both requests fit into one call to a node. A node checks the permissions for a call as a whole. It
+    /// also answers a call as a whole, so a request that waits for a silent replica would delay a request that need not.
     pub fn can_join(&self, other: &Entry<Q>) -> bool {
         Arc::ptr_eq(&self.client.router, &other.client.router)
             && self.request.key().bucket() == other.request.key().bucket()
             && self.client.trace == other.client.trace
-            && self.request.is_conditional() == other.request.is_conditional()
+            && self.request.has_same_needs(&other.request)
     }
 
     /// The nodes for a round, the best one first.
