@@ -2,7 +2,7 @@
 //!
 //! Each partition is copied from each of its old primaries. The first source is read page by page, in key order. From
 //! the other sources, only objects that differ in the hash trees are fetched, so that little is sent twice
-//! ([`crate::support::partition_copy`]). Pages are durable before the progress is recorded, so an interrupted copy
+//! (`support/partition_copy.rs`). Pages are durable before the progress is recorded, so an interrupted copy
 //! continues close to where it stopped.
 //!
 //! A source counts only if it had adopted this ring change, in any of its epochs, when it read the data. Until then,
