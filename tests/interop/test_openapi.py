@@ -27,8 +27,8 @@ BEYOND_SCHEMAS = [
     r"cannot be met",
     # Contexts and cursors are opaque.
     r"is not base64|context|the parameter cursor is",
-    # The number of partitions depends on the cluster.
-    r"cannot scan the partitions",
+    # The number of partitions depends on the cluster, and a schema cannot order two parameters.
+    r"cannot scan the partitions|comes after the last partition",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
