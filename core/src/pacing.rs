@@ -28,8 +28,8 @@ const LEAST_CAPACITY: f64 = (32 << 20) as f64;
 const CAPACITY_DECAY: f64 = 0.95;
 /// A node is idle once it has served no request for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// The steps of background work are this many times smaller while the node serves requests: at the full rate, and at a much
-/// reduced rate. Still smaller steps would spend most of their time on syncs.
+/// While the node serves requests, a step of background work is divided by the first number. As the rate falls, the divisor
+/// grows to the second number. Still smaller steps would spend most of their time on syncs.
 const STEP_DIVISORS: (f64, f64) = (4.0, 16.0);
 /// A window with fewer measured delays than this is combined with the next window.
 const MIN_DELAYS: u32 = 5;

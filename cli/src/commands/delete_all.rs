@@ -177,7 +177,8 @@ async fn delete(args: &DeleteAllArgs, session: &Session, round: Vec<(Bytes, Dele
     }
 }
 
-/// A full list still takes the first failure with an unknown outcome, because that failure decides the exit code.
+/// If the list is full, the first failure with an unknown outcome replaces the last entry, because that failure decides
+/// the exit code.
 fn note_failure(failures: &mut Vec<NotDeleted>, failure: NotDeleted) {
     if failures.len() < MOST_FAILED {
         failures.push(failure);

@@ -45,7 +45,7 @@ pub struct Escapes {
     /// Quotes and backslashes. Their escape adds one character.
     quotes: usize,
     /// Line breaks and tabs. Their escape adds one character too.
-    spaces: usize,
+    breaks_and_tabs: usize,
     /// Other control characters. Their escape adds five characters (`\u0001`).
     controls: usize,
 }
@@ -55,26 +55,27 @@ impl Escapes {
         let mut escapes = Escapes::default();
         // Counters of one byte, and tests without branches, let the compiler use SIMD instructions.
         for chunk in text.chunks(128) {
-            let (mut quotes, mut spaces, mut controls) = (0_u8, 0_u8, 0_u8);
+            let (mut quotes, mut breaks_and_tabs, mut controls) = (0_u8, 0_u8, 0_u8);
             for &byte in chunk {
                 let is_space = (byte == b'\n') | (byte == b'\r') | (byte == b'\t');
                 quotes += u8::from((byte == b'"') | (byte == b'\\'));
-                spaces += u8::from(is_space);
+                breaks_and_tabs += u8::from(is_space);
                 controls += u8::from(((byte < 0x20) | (byte == 0x7f)) & !is_space);
             }
             escapes.quotes += usize::from(quotes);
-            escapes.spaces += usize::from(spaces);
+            escapes.breaks_and_tabs += usize::from(breaks_and_tabs);
             escapes.controls += usize::from(controls);
         }
         escapes
     }
 
     pub fn has_no_control_characters(self) -> bool {
-        self.spaces + self.controls == 0
+        self.breaks_and_tabs + self.controls == 0
     }
 
     /// Whether a value of this length is written as text, if it is UTF-8.
     pub fn allow_text(self, length: usize) -> bool {
-        self.controls <= length / 16 && length + self.quotes + self.spaces + 5 * self.controls <= MAX_TEXT_BYTES
+        self.controls <= length / 16
+            && length + self.quotes + self.breaks_and_tabs + 5 * self.controls <= MAX_TEXT_BYTES
     }
 }

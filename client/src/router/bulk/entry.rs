@@ -45,7 +45,7 @@ impl<Q: BulkRequest> Entry<Q> {
     }
 
     /// Whether both requests fit into one call to a node. A node checks the permissions for a call as a whole. It
-    /// also answers a call as a whole, so a request that waits for a silent replica would delay a request that need not.
+    /// also answers a call as a whole, so one request that waits for a silent replica would delay all the others.
     pub fn can_join(&self, other: &Entry<Q>) -> bool {
         Arc::ptr_eq(&self.client.router, &other.client.router)
             && self.request.key().bucket() == other.request.key().bucket()
