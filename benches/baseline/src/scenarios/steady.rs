@@ -43,8 +43,8 @@ pub async fn measure(args: &LoadArgs, duration: Duration) -> anyhow::Result<Outc
 
     let slowest = rates.iter().copied().reduce(f64::min).context("the load has ended within a second")?;
     let details = format!(
-        "The peak was {} puts/s. In {time}, {} puts/s succeeded on average, and {} puts failed. {} seconds were below \
-         half of the target rate. The p99 was {} µs, and the slowest put took {} µs.\n",
+        "The peak was {} puts/s. In {time}, {} puts/s succeeded on average, and {} puts failed. The rate was below \
+         half of the target for {} s. The p99 was {} µs, and the slowest put took {} µs.\n",
         number(peak),
         number(puts.micros.len() as f64 / duration.as_secs_f64()),
         puts.errors,
