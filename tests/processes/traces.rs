@@ -24,11 +24,17 @@ async fn all_nodes_log_a_write_under_one_trace_id() {
     let trace = line.split_once(r#""trace":""#).and_then(|(_, rest)| rest.split_once('"')).expect("it has a trace").0;
     assert!(trace.chars().any(|digit| digit != '0'), "the trace id is zero");
 
-    let stored = |index: usize| {
-        let lines = lines_of(&cluster, index);
-        lines.iter().filter(|line| line.contains("storing a copy") && line.contains(trace)).count()
-    };
-    assert_eq!((1..=4).map(stored).sum::<usize>(), 2, "both other replicas log the write under its trace id");
+    // A slow primary causes hedges, so the number of copies depends on timing.
+    let others = cluster.primaries(&client, "carts", "alice").into_iter().filter(|primary| *primary != coordinator);
+    let others: Vec<usize> = others.collect();
+    assert_eq!(others.len(), 2);
+    for primary in others {
+        eventually("each other primary has logged the write under its trace id", || async {
+            let is_copy = |line: &String| line.contains("storing a copy") && line.contains(trace);
+            lines_of(&cluster, primary).into_iter().find(is_copy).ok_or(format!("n{primary} has no such line"))
+        })
+        .await;
+    }
     assert!((1..=4).all(|index| !cluster.log_of(index).contains(value)));
 }
 
