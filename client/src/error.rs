@@ -8,6 +8,7 @@ use std::time::Duration;
 use starling_core::condition::ConditionNotMet;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
+use starling_proto::feed::CURSOR_EXPIRED;
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
 ///
@@ -51,6 +52,8 @@ pub enum ErrorKind {
     OutcomeUnknown,
     /// A node has a fault. Its log has the details.
     Internal,
+    /// The changes after a cursor of the feed are no longer known. Watch again with a scan.
+    CursorExpired,
 }
 
 impl Error {
@@ -58,7 +61,7 @@ impl Error {
         self.kind
     }
 
-    /// The node's name for an error that is newer than this client. None for all other errors.
+    /// The node's name for an error that has no variant of [`ClientError`], such as `feed_off`. None for all other errors.
     pub fn code(&self) -> Option<&str> {
         self.code.as_deref()
     }
@@ -79,7 +82,9 @@ impl Error {
     }
 
     pub(crate) fn with_code(details: ClientError, code: String) -> Error {
-        Error { code: Some(code), ..details.into() }
+        let error = Error::from(details);
+        let kind = if code == CURSOR_EXPIRED { ErrorKind::CursorExpired } else { error.kind };
+        Error { kind, code: Some(code), ..error }
     }
 
     pub(crate) fn unsupported(message: String) -> Error {

@@ -102,6 +102,7 @@ mod retry;
 pub mod ring_change;
 mod router;
 pub mod scan;
+pub mod watch;
 
 pub use bucket::Bucket;
 pub use builder::ClientBuilder;

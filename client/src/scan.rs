@@ -81,7 +81,7 @@ pub struct Page {
 
 /// A key, with what the scan has asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry(ScanEntry);
+pub struct Entry(pub(crate) ScanEntry);
 
 impl Scan {
     /// Reads only keys with this prefix.

@@ -145,6 +145,16 @@ faults! {
     BulkReadOwnCopy = "bulk-read-own-copy",
     /// A scan returns the coordinator's own copies, although the hash trees of other replicas differ.
     ScanOwnCopy = "scan-own-copy",
+    /// R17: the feed reads only the change log of the node that serves it.
+    FeedFromOneLog = "feed-from-one-log",
+    /// R17: a cursor continues although a log was trimmed past its position.
+    FeedSkipsTrimmed = "feed-skips-trimmed",
+    /// R18: a cursor passes a change although the key could not be read.
+    FeedSkipsUnread = "feed-skips-unread",
+    /// R18: a key that tombstone GC has removed gets no event.
+    FeedSkipsReaped = "feed-skips-reaped",
+    /// R19: a cursor drops the unread log of a departed node, although other nodes have copied from that node.
+    FeedForgetsDeparted = "feed-forgets-departed",
 }
 
 impl fmt::Display for Fault {

@@ -20,6 +20,7 @@
 //!   [`restoration`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
+//! - the change feed: [`feed`];
 //! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
 //! - users, roles and tokens: [`access`]; the keys that seal gossip and sign contexts: [`keyring`].
@@ -37,6 +38,7 @@ pub mod coordinate;
 pub mod dot_generator;
 pub mod expiry;
 pub mod fault;
+pub mod feed;
 pub mod get;
 pub mod hlc;
 pub mod ids;

@@ -276,6 +276,10 @@ impl Replica {
         Replica { before: IndexEntries::default(), is_guard: guard.is_some(), ..Replica::stored(owners, record) }
     }
 
+    pub fn clock(&self) -> &Clock {
+        self.record.object.clock()
+    }
+
     pub fn own_counter(&self) -> Option<OwnCounter> {
         self.record.own_counter
     }

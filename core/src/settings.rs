@@ -318,6 +318,12 @@ impl Settings {
         settings
     }
 
+    /// Whether the feed of a bucket is on.
+    pub fn has_feed(&self, bucket: &BucketName) -> bool {
+        let register = self.0.get(bucket).and_then(|registers| registers.get(AnySetting::FEED));
+        register.is_some_and(|register| register.text.as_deref() == Some("on"))
+    }
+
     /// Makes a change that is later than everything these settings contain.
     ///
     /// # Errors

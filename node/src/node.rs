@@ -26,6 +26,7 @@ use crate::services::disk_check::DiskCheck;
 use crate::services::disk_recovery::DiskReplacement;
 use crate::services::disk_recovery::rebuild::Rebuild;
 use crate::services::disk_recovery::restore_copies::Restoration;
+use crate::services::feed::Feed;
 use crate::services::health::Health;
 use crate::services::hinted_handoff::HintedHandoff;
 use crate::services::joining::Joining;
@@ -49,6 +50,7 @@ pub struct Node {
     pub admission: Arc<Admission>,
     pub coordinator: Arc<Coordinator>,
     pub replica: Replica,
+    pub feed: Arc<Feed>,
     pub handoff: Arc<HintedHandoff>,
     pub tree_sync: Arc<TreeSync>,
     pub anti_entropy: Arc<AntiEntropy>,
@@ -129,6 +131,7 @@ impl Node {
         };
         Arc::new(Node {
             replica: Replica::new(&cluster.store, &counters, cluster.config.memory.replica_writes),
+            feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
             tombstone_gc: TombstoneGc::new(cluster.clone(), proposer.clone(), counters.clone()),
@@ -186,5 +189,6 @@ impl Node {
         tasks.spawn_until_stopped(Arc::clone(&self.restoration).follow());
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).lead_rounds());
         tasks.spawn_until_stopped(Arc::clone(&self.tombstone_gc).announce_empty());
+        tasks.spawn_until_stopped(Arc::clone(&self.feed).trim_log());
     }
 }

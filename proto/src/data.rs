@@ -27,6 +27,7 @@ use crate::bulk::{Bulk, Results};
 use crate::compat::data::DataStub;
 #[doc(hidden)]
 pub use crate::compat::data::aliases::*;
+use crate::feed::{FeedPage, FeedRequest};
 use crate::network::ByteStream;
 use crate::scan::{ScanPage, ScanRequest};
 
@@ -50,6 +51,8 @@ pub trait DataService {
     /// Puts and deletes. No key may occur twice.
     async fn put_many(request: Bulk<PutRequest>) -> Result<WithOptions<Results<PutReply>>, RequestError>;
     async fn scan(request: ScanRequest) -> Result<ScanPage, RequestError>;
+    /// The next changes of a bucket.
+    async fn feed(request: FeedRequest) -> Result<FeedPage, RequestError>;
 }
 
 /// Makes the calls of this service.

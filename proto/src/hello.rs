@@ -64,8 +64,10 @@ pub struct Features(pub u64);
 impl Features {
     /// The [bulk calls](crate::bulk). A node that knows about this feature in advance can send single calls instead.
     pub const BULK: Features = Features(1 << 22);
+    /// The node keeps a change log for the [feed](crate::feed).
+    pub const FEED: Features = Features(1 << 23);
     /// All features of this build.
-    pub const ALL: Features = Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0);
+    pub const ALL: Features = Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0 | Features::FEED.0);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

@@ -36,6 +36,7 @@ pub mod conditions;
 pub mod connection;
 pub mod control;
 pub mod data;
+pub mod feed;
 mod frames;
 pub mod hello;
 pub mod liveness;

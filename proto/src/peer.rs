@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
+use starling_core::feed::{LogGap, LogPage};
 use starling_core::get::ReplicaState;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -24,6 +25,7 @@ use starling_core::tree::{Answer, Branch, ReplicationClass, Sum};
 use crate::bulk::{Bulk, Results};
 use crate::compat::peer::PeerStub;
 use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
+use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::network::ByteStream;
 
@@ -66,6 +68,12 @@ pub trait PeerService {
     async fn store_many(request: Bulk<Store>) -> Reply<Results<(), PeerError>>;
     /// Coordinates many writes in place of the node that received them.
     async fn forward_many(request: Bulk<PutRequest>) -> Reply<Results<PutReply>, RequestError>;
+    /// The end of the node's change log.
+    async fn log_end(request: WithOptions<LogEnd>) -> Reply<LogEndReply>;
+    /// A page of the node's change log.
+    async fn read_log(request: WithOptions<ReadLog>) -> Reply<Result<LogPage, LogGap>>;
+    /// Returns as soon as that page would not be empty. Without a change, the call runs into its deadline.
+    async fn await_log(request: WithOptions<ReadLog>) -> Reply<()>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -57,10 +57,21 @@ impl KeyRange {
         space: Space,
         limit: usize,
     ) -> impl Iterator<Item = Result<Entry, EngineError>> {
+        self.entries_in_pages(engine, space, limit, page_size(space))
+    }
+
+    /// Like [`KeyRange::entries_up_to`], with at most `at_once` entries in memory.
+    pub fn entries_in_pages(
+        self,
+        engine: &dyn Engine,
+        space: Space,
+        limit: usize,
+        at_once: usize,
+    ) -> impl Iterator<Item = Result<Entry, EngineError>> {
         let (mut rest, mut left) = (Some(self), limit);
         let pages = iter::from_fn(move || {
             let range = rest.take().filter(|_| left > 0)?;
-            let page = range.first(engine, space, page_size(space).min(left));
+            let page = range.first(engine, space, at_once.min(left));
             left -= page.as_ref().map_or(0, Vec::len);
             if let Ok([.., (last, _)]) = page.as_deref() {
                 rest = Some(range.after(Some(last)));

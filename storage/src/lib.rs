@@ -16,12 +16,13 @@
 //! | the path of a write | `store/requests.rs` (into the queue), `writer.rs` (group commit), `record_batch.rs` (one batch) |
 //! | what the node calls | [`store`], one file in `store/` for each subject |
 //! | the key-value store below | [`engine`], with `rocks.rs` for production and `memory.rs` for simulations |
-//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `meta.rs`; older formats: `compat.rs` |
+//! | formats on disk | `keys.rs`, `record.rs`, `hint_index.rs`, `trees.rs`, `gc_index.rs`, `meta.rs`, `change_log.rs`; older formats: `compat.rs` |
 //! | files of a node | [`directory`] |
 //! | a full disk | `disk_space.rs`, `rocks/working_space.rs`, `rocks/reclaimer.rs` |
 //! | damage | `wal_check.rs`, `damage_detector.rs`, `salvage.rs`, `store/verify.rs` |
 //! | reading an engine without a store | [`inspect`] |
 
+mod change_log;
 mod compat;
 mod damage_detector;
 pub mod directory;
@@ -64,4 +65,4 @@ pub use store::{
     AdoptError, Flaw, Health, Hint, ListedKey, NoVote, OpenError, Page, Pulled, SetError, Store, StoreLimits, Verified,
 };
 pub use trees::PartitionTree;
-pub use writer::{Jobs, Prepared, Writer};
+pub use writer::{Arrival, Jobs, Prepared, Writer};

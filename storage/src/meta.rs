@@ -12,6 +12,7 @@
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
 //! | `settings/` + bucket | the settings of a bucket |
+//! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
 //!
 //! Numbers in keys are big-endian. Each value begins with a format byte.
@@ -356,7 +357,7 @@ fn of_partition(prefix: &[u8], partition: Partition) -> Vec<u8> {
     [prefix, &partition.0.to_be_bytes()].concat()
 }
 
-fn read<T: DeserializeOwned>(engine: &dyn Engine, key: &[u8]) -> Result<Option<T>, EngineError> {
+pub(crate) fn read<T: DeserializeOwned>(engine: &dyn Engine, key: &[u8]) -> Result<Option<T>, EngineError> {
     engine.get(Space::Meta, key)?.map(|bytes| decode(&bytes)).transpose()
 }
 
@@ -364,13 +365,13 @@ fn read_all<T: DeserializeOwned, C: FromIterator<T>>(engine: &dyn Engine, prefix
     KeyRange::with_prefix(prefix).entries(engine, Space::Meta).map(|entry| decode(&entry?.1)).collect()
 }
 
-fn write<T: Serialize>(batch: &mut Batch, key: &[u8], value: &T) {
+pub(crate) fn write<T: Serialize>(batch: &mut Batch, key: &[u8], value: &T) {
     let mut bytes = vec![FORMAT];
     bytes.extend(codec::encode(value));
     batch.put(Space::Meta, key, bytes);
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EngineError> {
     decode_body(split_format(bytes, |format| (format == FORMAT).then_some(()))?.1)
 }
 

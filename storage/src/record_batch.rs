@@ -2,14 +2,18 @@
 //! (R4), and then turned into one engine batch. [`starling_core::replica`] decides what a request does to a record.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use starling_core::clock::Clock;
+use starling_core::feed::LogItem;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::replica::{BatchContext, DiskRoom, Finished, IndexEntries, Ownership, Record, Rejected, Replica};
 use starling_core::ring::Ring;
 use starling_core::tree::Position;
 
+use crate::change_log::{ChangeLog, Feeds, Reserved};
 use crate::compat::StoreFormat;
 use crate::directory::Identity;
 use crate::engine::{Batch, Space};
@@ -27,6 +31,8 @@ pub(crate) struct RecordBatch<'a> {
     owner: &'a Identity,
     ring: &'a Ring,
     context: BatchContext<'a>,
+    log: &'a ChangeLog,
+    feeds: Arc<Feeds>,
     /// Ascending by key.
     records: Vec<Loaded<'a>>,
 }
@@ -37,6 +43,8 @@ pub(crate) struct Changes {
     pub batch: Batch,
     pub trees: TreeChanges,
     pub hints: BTreeMap<NodeId, HintsChange>,
+    /// The place of the batch in the change log.
+    pub logged: Option<Reserved>,
 }
 
 /// The position of a record in its batch.
@@ -49,6 +57,8 @@ struct Loaded<'a> {
     /// The size of the stored record; 0 if there is no record.
     bytes: usize,
     replica: Result<Replica, StoreError>,
+    /// The clock for the change log.
+    logged: Option<Clock>,
 }
 
 impl<'a> RecordBatch<'a> {
@@ -85,16 +95,18 @@ impl<'a> RecordBatch<'a> {
                     name,
                     bytes: found.as_ref().map_or(0, Bytes::len),
                     replica: open(name, found),
+                    logged: None,
                 })
                 .collect(),
             Err(error) => {
                 let error = StoreError::from(error);
                 keys.into_iter()
-                    .map(|(key, name)| Loaded { key, name, bytes: 0, replica: Err(error.clone()) })
+                    .map(|(key, name)| Loaded { key, name, bytes: 0, replica: Err(error.clone()), logged: None })
                     .collect()
             }
         };
-        (RecordBatch { owner: &shared.identity, ring, context, records }, slots)
+        let log = &shared.change_log;
+        (RecordBatch { owner: &shared.identity, ring, context, log, feeds: log.feeds(), records }, slots)
     }
 
     /// Applies one request to the record of a key.
@@ -110,6 +122,25 @@ impl<'a> RecordBatch<'a> {
         Ok(request(replica, &mut self.context)?)
     }
 
+    /// Applies a write, and logs it if the bucket has a feed. A write that leaves the clock as it was is not logged.
+    ///
+    /// # Errors
+    /// As for [`RecordBatch::apply`].
+    pub fn write<T>(
+        &mut self,
+        Slot(at): Slot,
+        request: impl FnOnce(&mut Replica, &mut BatchContext) -> Result<T, Rejected>,
+    ) -> Result<T, StoreError> {
+        let Loaded { name, replica, logged, .. } = &mut self.records[at];
+        let replica = replica.as_mut().map_err(|error| error.clone())?;
+        let before = self.feeds.since(name.bucket()).map(|_| replica.clock().clone());
+        let answer = request(replica, &mut self.context)?;
+        if before.is_some_and(|before| before != *replica.clock()) {
+            *logged = Some(replica.clock().clone());
+        }
+        Ok(answer)
+    }
+
     /// Applies a request of handoff or tombstone GC ([`Replica::maintain`]).
     ///
     /// # Errors
@@ -123,9 +154,10 @@ impl<'a> RecordBatch<'a> {
     }
 
     pub fn finish(self) -> Changes {
-        let Changes { mut batch, mut trees, mut hints } = Changes::default();
-        let mut has_options = false;
-        for Loaded { key, name, bytes, replica } in self.records {
+        let Changes { mut batch, mut trees, mut hints, .. } = Changes::default();
+        let (mut has_options, mut items) = (false, Vec::new());
+        for Loaded { key, name, bytes, replica, logged } in self.records {
+            items.extend(logged.map(|clock| LogItem::Changed { key: name.clone(), clock }));
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
             has_options |= record.as_ref().is_some_and(Record::has_options);
@@ -151,7 +183,8 @@ impl<'a> RecordBatch<'a> {
         if has_options {
             meta::write_identity(&mut batch, StoreFormat::WithOptions, self.owner);
         }
-        Changes { batch, trees, hints }
+        let logged = self.log.append(&mut batch, &items);
+        Changes { batch, trees, hints, logged }
     }
 }
 

@@ -17,6 +17,7 @@ use starling_core::ring::{Epoch, Ring};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::change_log::ChangeLog;
 use crate::directory::Identity;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Batch, Engine, EngineError};
@@ -68,6 +69,7 @@ pub(crate) struct Shared {
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,
     pub settings: ArcSwap<CurrentSettings>,
+    pub change_log: ChangeLog,
     pub peer_runs: Mutex<PeerRuns>,
     /// Held while a peer's run is judged and made durable. It is a separate lock, so that handshakes do not wait for
     /// `meta_change`.
@@ -110,6 +112,16 @@ impl Shared {
             let is_over = |under_way: &Option<Epoch>| under_way.is_none_or(|of| of >= epoch);
             // An error would mean that the sender is gone, but `self` owns it.
             drop(batch.subscribe().wait_for(is_over).await);
+        }
+    }
+
+    /// Waits until the batches that are under way now have ended.
+    pub async fn wait_for_current_batches(&self) {
+        for mut batch in self.batches.iter().map(watch::Sender::subscribe).collect::<Vec<_>>() {
+            if batch.borrow().is_some() {
+                // An error would mean that the sender is gone, but `self` owns it.
+                drop(batch.changed().await);
+            }
         }
     }
 

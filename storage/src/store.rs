@@ -17,6 +17,7 @@
 //! | `rebuild.rs` | remembers what a replaced disk still lacks |
 //! | `tombstone_gc.rs` | keeps the promises of tombstone GC |
 //! | `settings.rs` | keeps the settings of buckets |
+//! | `change_log.rs` | reads and trims the change log |
 //! | `verify.rs` | checks records against the indexes |
 
 use std::sync::{Arc, Mutex};
@@ -42,6 +43,7 @@ use crate::shared::{Shared, lock};
 use crate::writer::JobSender;
 
 mod addresses;
+mod change_log;
 mod close;
 mod hints;
 mod layout_log;
@@ -60,6 +62,7 @@ mod settings;
 mod tombstone_gc;
 mod verify;
 
+pub use change_log::{LogSize, Retention};
 pub use hints::Hint;
 pub(crate) use layout_log::read_ring;
 pub use layout_log::{AdoptError, NoVote};

@@ -36,6 +36,7 @@ use tokio::sync::watch;
 
 use self::early_sends::EarlySends;
 pub(crate) use self::early_sends::EndedHistories;
+pub use self::job::Arrival;
 use self::job::Outcome;
 pub(crate) use self::job::{Change, Job};
 use self::queue::JobReceiver;
@@ -184,13 +185,14 @@ impl Writer {
 
     fn make_durable(&self, work: Work, jobs: usize) -> Result<(), StoreError> {
         match work {
-            Work::Commit(Changes { batch, trees, hints }) => {
+            Work::Commit(Changes { batch, trees, hints, logged }) => {
                 if !batch.is_empty() {
                     let began = Instant::now();
                     self.shared.sums.write_through(&trees, || self.shared.commit(batch))?;
                     self.shared.metrics.sync_seconds.observe(began.elapsed().as_secs_f64());
                     self.shared.metrics.batch_changes.observe(jobs as f64);
                 }
+                drop(logged);
                 lock(&self.shared.hints).apply_all(&hints);
                 Ok(())
             }

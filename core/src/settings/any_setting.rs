@@ -14,6 +14,8 @@ use super::{InvalidSetting, Setting};
 pub enum AnySetting {
     /// A default for requests, or a limit.
     Basic(Setting),
+    /// Whether nodes log the changes of the bucket for its [feed](crate::feed): `on` or `off`.
+    Feed,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -22,14 +24,21 @@ pub enum AnySetting {
 pub enum SettingError {
     #[error(transparent)]
     Basic(#[from] InvalidSetting),
+    #[error("feed={0} is neither on nor off")]
+    Feed(String),
 }
 
 impl AnySetting {
+    /// The name of [`AnySetting::Feed`].
+    pub const FEED: &str = "feed";
+
     /// # Errors
     /// [`SettingError`] if the setting cannot have this value.
     pub fn check(self, text: &str) -> Result<(), SettingError> {
         match self {
             AnySetting::Basic(setting) => Ok(setting.check(text)?),
+            AnySetting::Feed if matches!(text, "on" | "off") => Ok(()),
+            AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
         }
     }
 }
@@ -38,6 +47,6 @@ impl FromStr for AnySetting {
     type Err = SettingError;
 
     fn from_str(name: &str) -> Result<AnySetting, SettingError> {
-        Ok(AnySetting::Basic(name.parse()?))
+        Ok(if name == AnySetting::FEED { AnySetting::Feed } else { AnySetting::Basic(name.parse()?) })
     }
 }

@@ -4,6 +4,7 @@
 //! a dead node. `dialler.rs` replaces a connection that has ended or fallen silent.
 
 mod bulk_calls;
+mod feed_calls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

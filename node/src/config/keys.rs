@@ -169,6 +169,10 @@ pub const KEYS: &[Key] = &[
         "How long ago a value must have expired, by the clock of each primary, before it is removed",
     )
     .with_details("Clocks may be wrong by this much without losing a value"),
+    key("feed_retention", "3days", "How long the change log keeps a change for the consumers of feeds")
+        .with_details("A consumer that stays away for longer has to scan again"),
+    key("feed_log_size", "1GiB", "The size at which the oldest changes leave the change log, whatever their age")
+        .with_details("A change takes about 40 bytes and the names of its bucket and key, whatever the size of the value"),
     key(
         "replace_disk_after",
         "30min",

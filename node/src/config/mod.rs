@@ -31,6 +31,7 @@ use starling_proto::connection::MAX_REQUESTS;
 #[cfg(feature = "rocksdb")]
 use starling_storage::RocksOptions;
 use starling_storage::StoreLimits;
+use starling_storage::store::Retention;
 
 use self::reader::Reader;
 #[cfg(feature = "rocksdb")]
@@ -81,6 +82,8 @@ pub struct Config {
     pub reap_after: Duration,
     /// How long a value has to be expired, by this node's clock, before the node agrees to remove it (R12).
     pub expiry_margin: Duration,
+    /// How much of the change log is kept for the consumers of feeds.
+    pub feed_retention: Retention,
     /// The budgets that are derived from `memory_limit`. Where a budget has its own setting, use the field of that
     /// setting instead.
     pub memory: MemoryBudgets,
@@ -185,6 +188,7 @@ impl Config {
             replace_disk_after: read.any_duration("replace_disk_after"),
             reap_after: read.duration("reap_after"),
             expiry_margin: read.duration("expiry_margin"),
+            feed_retention: Retention { age: read.duration("feed_retention"), bytes: read.size("feed_log_size") },
             memory,
             max_requests: read.bounded("max_requests", MAX_REQUESTS),
             max_request_bytes: read.size_or("max_request_bytes", memory.requests),

@@ -46,6 +46,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.cluster(node);
     scrape.hints(node);
     scrape.store(node);
+    scrape.feed(node);
     scrape.security(node);
     drop(tokio::time::timeout(DISK_TIMEOUT, scrape.disk(node)).await);
     scrape.0.retain(|family| !family.get_metric().is_empty());
@@ -205,6 +206,11 @@ impl Scrape {
     }
 
     /// A node without security exports these series too, with the value 0.
+    fn feed(&mut self, node: &Node) {
+        self.0.extend(node.feed.metrics.collect());
+        self.gauge("starling_feed_consumers", "Consumers that wait for a page", node.feed.consumers() as f64);
+    }
+
     fn security(&mut self, node: &Node) {
         let (security, conditions) = (&node.security, node.security.conditions());
         let modes = Protection::ALL.map(|mode| ([mode.as_str()], f64::from(mode == conditions.protection)));

@@ -1,5 +1,6 @@
 //! Async access to the node's own store. Reads and changes that block run on blocking threads.
 
+mod change_log;
 pub(crate) mod listing;
 mod read_batches;
 pub(crate) mod transfer_pace;

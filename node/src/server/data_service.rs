@@ -20,6 +20,7 @@ use starling_proto::data::{
     GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutRequest, RequestError, SiblingView, Ttl,
     WithOptions,
 };
+use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
 use starling_proto::network::ByteStream;
 use starling_proto::scan::{ScanEntry, ScanPage, ScanRequest};
@@ -31,7 +32,7 @@ use tracing::{Instrument, Span};
 
 use crate::node::Node;
 use crate::server::compat::data::answer as answer_protocol_1;
-use crate::server::rights::authorize_data;
+use crate::server::rights::{authorize_data, authorize_feed};
 use crate::services::coordinator::{self, Coordinator, without_read_results};
 use crate::support::security::Caller;
 use crate::support::telemetry::Observation;
@@ -67,8 +68,16 @@ impl Data {
         match request {
             Request::Get { request } => self.get(context, request).map(|reply| Ok(Response::Get(reply))).boxed(),
             Request::Put { request } => self.put(context, request).map(|reply| Ok(Response::Put(reply))).boxed(),
+            Request::Feed { request } => self.feed_if_still_allowed(context, request).boxed(),
             other => self.serve().serve(context, other).boxed(),
         }
+    }
+
+    async fn feed_if_still_allowed(self, context: CallContext, feed: FeedRequest) -> Result<Response, ServerError> {
+        let bucket = feed.bucket.clone();
+        let page = self.clone().feed(context, feed).await;
+        authorize_feed(&self.node.security, &self.caller, &bucket)?;
+        Ok(Response::Feed(page))
     }
 
     async fn get_from_replicas(
@@ -239,6 +248,13 @@ fn entry_bytes(entry: &ScanEntry) -> usize {
     entry.key.len() + entry.context.as_ref().map_or(0, Bytes::len) + value_bytes(&entry.siblings)
 }
 
+fn event_bytes(event: &FeedEvent) -> usize {
+    match event {
+        FeedEvent::Change(entry) => entry_bytes(entry),
+        FeedEvent::Reset | FeedEvent::Scanned => 0,
+    }
+}
+
 /// The reply for a caller who may write a key but not read it. The context is removed, because it contains hashes of
 /// the key's latest values.
 fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
@@ -319,6 +335,13 @@ impl DataService for Data {
         let page = self.list(context, Verb::Scan, |coordinator, request| coordinator.scan(request, scan)).await;
         let bytes = |page: &ScanPage| page.entries.iter().map(entry_bytes).sum();
         let page = page.and_then(|page| self.check_room_for(bytes(&page)).map(|()| page));
+        page.map_err(|error| self.with_retry_time(error))
+    }
+
+    async fn feed(self, context: CallContext, feed: FeedRequest) -> Result<FeedPage, RequestError> {
+        let page = self.node.feed.page(Trace::of_call(&context), context.deadline, feed);
+        let page = page.instrument(self.span("feed", &context)).await;
+        let page = page.and_then(|page| self.check_room_for(page.events.iter().map(event_bytes).sum()).map(|()| page));
         page.map_err(|error| self.with_retry_time(error))
     }
 

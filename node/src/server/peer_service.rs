@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use starling_core::feed::{LogGap, LogPage};
 use starling_core::ids::{ClusterId, NodeId};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
@@ -25,6 +26,7 @@ use starling_proto::calls::server::serve;
 use starling_proto::compat::PROTOCOL;
 use starling_proto::connection::{ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{PutReply, PutRequest, RequestError, WithOptions};
+use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::Class;
 use starling_proto::network::BoxedStream;
 use starling_proto::peer::{
@@ -108,6 +110,9 @@ impl Peer {
             Request::ForwardMany { request } => {
                 respond(Response::ForwardMany, self.forward_many(context, request.body))
             }
+            Request::LogEnd { request } => respond(Response::LogEnd, self.log_end(request.body)),
+            Request::ReadLog { request } => respond(Response::ReadLog, self.read_log(request.body)),
+            Request::AwaitLog { request } => respond(Response::AwaitLog, self.await_log(request.body)),
         }
     }
 
@@ -295,6 +300,21 @@ impl Peer {
         let ring = self.ring(epoch_of(&request)).await?;
         let span = self.span("gc_step", &context);
         self.node.tombstone_gc.take_part(&ring, request).instrument(span).await.map_err(peer_error)
+    }
+
+    async fn log_end(self, request: LogEnd) -> Result<LogEndReply, PeerError> {
+        self.ring(request.epoch).await?;
+        self.node.cluster.store.answer_log_end(request).await.map_err(peer_error)
+    }
+
+    async fn read_log(self, request: ReadLog) -> Result<Result<LogPage, LogGap>, PeerError> {
+        self.ring(request.epoch).await?;
+        self.node.cluster.store.read_log(request).await.map_err(peer_error)
+    }
+
+    async fn await_log(self, request: ReadLog) -> Result<(), PeerError> {
+        self.ring(request.epoch).await?;
+        self.node.cluster.store.await_log(request).await.map_err(peer_error)
     }
 
     /// The ring, if this node serves in the caller's epoch. If this node is behind, it first fetches the newer entries from

@@ -38,8 +38,18 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Keys { request } => list(&request.bucket),
         Data::Scan { request } if request.contents == ScanContents::default() => list(&request.bucket),
         Data::Scan { request } => list(&request.bucket).and_then(|()| read(&request.bucket)),
+        Data::Feed { request } => authorize_feed(security, caller, &request.bucket),
         // Any user may make these calls, because the answers are filtered by the user's permissions.
         Data::Buckets { .. } => check(Need::Login, "list buckets"),
         Data::Layout { .. } => check(Need::Login, "read the layout"),
     }
+}
+
+/// A page of the feed can take a minute. So this is checked again before the answer, in case a permission was revoked.
+pub fn authorize_feed(security: &Security, caller: &Caller, bucket: &BucketName) -> Result<(), Denied> {
+    if security.mode() == TlsMode::Off {
+        return Ok(());
+    }
+    security.authorize(caller, &Need::List(bucket.clone()), "watch")?;
+    security.authorize(caller, &Need::Read(bucket.clone()), "watch")
 }

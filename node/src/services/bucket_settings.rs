@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use starling_core::ids::{ClusterId, NodeId};
-use starling_core::settings::{Registers, SettingsChecksum};
+use starling_core::settings::{AnySetting, Registers, SettingsChecksum};
 use starling_proto::call_within;
 use starling_proto::control::{ControlError, NodeStanding, SettingsChange, call};
+use starling_proto::hello::Features;
 use starling_storage::SetError;
 
 use crate::cluster::Cluster;
@@ -63,6 +64,10 @@ impl SettingsSync {
     /// they may not be durable.
     pub async fn set(&self, SettingsChange { bucket, changes }: SettingsChange) -> Result<Registers, ControlError> {
         self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
+        if let Some(member) = self.cluster.member_without(Features::FEED).filter(|_| turns_feed_on) {
+            return Err(ControlError::Invalid(format!("{member} runs a release without a change feed: upgrade it first")));
+        }
         let names: Vec<String> = changes.keys().cloned().collect();
         let (named, now) = (bucket.clone(), self.cluster.store.wall());
         let settings = self.cluster.store.change(move |store| store.set(&named, &changes, now)).await;

@@ -5,6 +5,7 @@ pub(crate) mod bucket_settings;
 pub mod coordinator;
 pub(crate) mod disk_check;
 pub mod disk_recovery;
+pub mod feed;
 pub mod health;
 pub(crate) mod hinted_handoff;
 pub(crate) mod joining;

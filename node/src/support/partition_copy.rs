@@ -3,27 +3,33 @@
 //! - [`PartitionCopy::copy_pages`] copies all objects in key order. It fetches the next page while it stores the last.
 //! - [`PartitionCopy::copy_differences`] compares the hash trees, and fetches the objects that differ by their keys.
 //!   This costs much more for each object, so it is for a partition that is mostly present.
+//!
+//! The change log does not name the copied keys. It names their source instead, before the objects are stored (R19).
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join;
+use starling_core::feed::LogPosition;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::report::Failure;
+use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
+use starling_core::settings::Settings;
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Pull;
 use starling_core::tree::{Comparison, ReplicationClass};
-use starling_proto::hello::Class;
+use starling_proto::feed::LogEnd;
+use starling_proto::hello::{Class, Features};
 use starling_proto::peer::{PeerClient, PullPage};
 use starling_proto::trace::Trace;
 use tokio::sync::Mutex;
 
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
+use crate::local_store::store_failure;
 use crate::support::tree_sync::{CALL_TIMEOUT, KEYS_PER_FETCH, PartitionSync, SyncError, TreeSync};
 
 /// Progress is noted at most this often, because a note can cost a sync.
@@ -120,7 +126,8 @@ impl PartitionCopy {
         while !wanted.is_empty() {
             self.copy_first(to, pull, &mut wanted).await?;
         }
-        Ok(())
+        // Even if nothing differs, the source may have logged deletes whose tombstones are gone.
+        self.note_source(&*to.ring().map_err(SyncError::Local)?, pull).await
     }
 
     /// # Errors
@@ -146,17 +153,37 @@ impl PartitionCopy {
         let bytes = page.objects.len();
         let mut objects = self.sync.decode(page.objects, page.checksum).await.map_err(SyncError::Remote)?;
         objects.retain(|(key, _)| to.wants(&ring, key));
+        self.note_source(&ring, pull).await?;
         Ok((Copies { epoch, gc_fence, objects, bytes }, page.next))
     }
 
     /// Copies as many of the keys as fit into one page, and removes them from the list.
     async fn copy_first(&self, to: &impl Destination, pull: Pull, keys: &mut Vec<ObjectKey>) -> Result<(), SyncError> {
-        let (epoch, link) = (to.ring().map_err(SyncError::Local)?.epoch(), self.link_to(pull)?);
+        let (ring, link) = (to.ring().map_err(SyncError::Local)?, self.link_to(pull)?);
+        let epoch = ring.epoch();
         let gc_fence = self.cluster.store.rounds_over(epoch, pull.partition);
         let found = self.sync.fetch(&link, epoch, keys).await.map_err(SyncError::Remote)?;
         keys.drain(..found.looked_at);
+        self.note_source(&ring, pull).await?;
         let copies = Copies { epoch, gc_fence, objects: found.objects, bytes: found.bytes };
         to.store(copies).await.map_err(SyncError::Local)
+    }
+
+    /// Logs how far the source's log reaches now. That includes the changes of all objects that the source has sent so far.
+    async fn note_source(&self, ring: &Ring, pull: Pull) -> Result<(), SyncError> {
+        let (store, link) = (&self.cluster.store, self.link_to(pull)?);
+        if !store.has_feeds() {
+            return Ok(());
+        }
+        let source = ring.directory_of(pull.source).ok_or(SyncError::Remote(Failure::Refused(Refusal::NotAMember)))?;
+        let up_to = if link.features().include(Features::FEED) {
+            let ask = LogEnd { epoch: ring.epoch(), settings: Settings::default(), bucket: None };
+            link.log_end(ask, Trace::random(), CALL_TIMEOUT).await.map_err(SyncError::Remote)?.end
+        } else {
+            LogPosition::NEVER
+        };
+        let noted = store.change(move |store| store.note_copy(pull.partition, source, up_to)).await;
+        noted.map_err(|error| SyncError::Local(store_failure(error)))
     }
 }
 

@@ -17,6 +17,7 @@ use starling_core::tree::{Answer, Branch, Comparison, Difference, ReplicationCla
 use starling_proto::connection::MAX_LARGE_BYTES;
 use starling_proto::peer::{BranchSum, Compare, Fetch, Fetched, MAX_BRANCHES, PeerClient, PeerError};
 use starling_proto::trace::Trace;
+use starling_storage::Arrival;
 use starling_storage::store::pages::Lookup;
 use starling_storage::{Store, StoreError};
 use tokio::sync::Semaphore;
@@ -175,9 +176,10 @@ impl TreeSync {
         epoch: Epoch,
         gc_fence: GcFence,
         objects: Vec<(ObjectKey, Object)>,
+        arrival: Arrival,
     ) -> Result<usize, Failure> {
         let store = &self.cluster.store;
-        let results = store.in_batches(objects, |batch| store.merge_many(epoch, gc_fence, batch)).await;
+        let results = store.in_batches(objects, |batch| store.merge_many(epoch, gc_fence, batch, arrival)).await;
         let mut unmerged = 0;
         for error in results.into_iter().filter_map(Result::err) {
             match error {

@@ -128,6 +128,9 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
         Request::Fetch { request } => Response::Fetch(node.fetch(context, body(request)?).await?.into()),
         Request::GcFences { request } => Response::GcFences(node.rounds_over(context, body(request)?).await?.into()),
         Request::GcStep { request } => Response::GcStep(node.reap(context, body(request)?).await?.into()),
+        Request::LogEnd { .. } | Request::ReadLog { .. } | Request::AwaitLog { .. } => {
+            return Err(refusal("release 5c3b54d", "it has no change feed").into());
+        }
         Request::ReadMany { .. } | Request::StoreMany { .. } | Request::ForwardMany { .. } => {
             return Err(refusal("release 5c3b54d", "it has no bulk calls").into());
         }

@@ -13,6 +13,7 @@ use starling_core::ring::Ring;
 use tokio::sync::watch;
 
 use super::{CurrentSettings, GcState, Health, Store, StoreLimits, read_ring};
+use crate::change_log::{ChangeLog, Feeds};
 use crate::damage_detector::DamageDetector;
 use crate::directory::{DataDirectory, DirectoryError, Identity};
 use crate::engine::{Batch, Engine, EngineError};
@@ -112,6 +113,7 @@ impl Store {
             (Err(EngineError::DiskFull | EngineError::OutOfSpace(_)), Some(last)) => (last, true),
             (run, _) => (run?, false),
         };
+        let change_log = ChangeLog::open(&*engine, run.counter, is_read_only)?;
         let writers = limits.writers.max(1);
         let shared = Arc::new(Shared {
             trusted: Mutex::new(TrustedCounters::OfThisRun),
@@ -127,6 +129,7 @@ impl Store {
             copied: Mutex::new(meta::read_copied(&*engine)?),
             rebuild: Mutex::new(meta::read_rebuild(&*engine)?),
             settings: ArcSwap::from_pointee(CurrentSettings::new(meta::read_settings(&*engine)?)),
+            change_log,
             peer_runs: Mutex::new(PeerRuns {
                 last: meta::read_peer_runs(&*engine)?,
                 forked: meta::read_forked(&*engine)?,
@@ -217,6 +220,7 @@ fn begin_run(
     meta::write_identity(&mut batch, meta::read_store_format(engine)?, identity);
     meta::write_run(&mut batch, &run);
     meta::write_sums_outdated(&mut batch);
+    Feeds::begin_run(engine, &mut batch, run.counter)?;
     if let Some(reason) = retired {
         meta::write_retired(&mut batch, reason);
     }

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::Store;
 use crate::error::StoreError;
 use crate::shared::lock;
-use crate::writer::{BulkKind, Change, Job};
+use crate::writer::{Arrival, BulkKind, Change, Job};
 
 /// The arguments of [`Store::merge`], for one object of a bulk.
 #[derive(Debug)]
@@ -101,7 +101,8 @@ impl Store {
         role: Role,
     ) -> Result<(), StoreError> {
         self.learn_fence(&*self.serving_layout()?, epoch, &key, gc_fence);
-        self.submit(epoch, key, |reply| Change::Merge { gc_fence, object, role, reply }).await
+        let arrival = Arrival::Replicated;
+        self.submit(epoch, key, |reply| Change::Merge { gc_fence, object, role, arrival, reply }).await
     }
 
     /// Notes that the primary `by` has stored everything up to `clock`. If `clock` covers this node's copy, the hint
@@ -129,13 +130,17 @@ impl Store {
 
     /// [`Store::merge`] for many objects, as one bulk. Returns the result of each object.
     pub async fn merge_all(&self, merges: Vec<Merge>) -> Vec<Result<(), StoreError>> {
+        self.merge_bulk(merges, Arrival::Replicated).await
+    }
+
+    async fn merge_bulk(&self, merges: Vec<Merge>, arrival: Arrival) -> Vec<Result<(), StoreError>> {
         if let Some(layout) = self.layout() {
             merges.iter().for_each(|merge| self.learn_fence(&layout, merge.epoch, &merge.key, merge.gc_fence));
         }
         let job = |Merge { epoch, gc_fence, key, object, role }, reply| Job {
             epoch,
             key,
-            change: Change::Merge { gc_fence, object, role, reply },
+            change: Change::Merge { gc_fence, object, role, arrival, reply },
         };
         receive_all(self.enqueue_bulk(BulkKind::Copies, merges, job), or_unknown).await
     }
@@ -146,9 +151,10 @@ impl Store {
         epoch: Epoch,
         gc_fence: GcFence,
         objects: Vec<(ObjectKey, Object)>,
+        arrival: Arrival,
     ) -> Vec<Result<(), StoreError>> {
         let merge = |(key, object)| Merge { epoch, gc_fence, key, object, role: Role::Primary };
-        self.merge_all(objects.into_iter().map(merge).collect()).await
+        self.merge_bulk(objects.into_iter().map(merge).collect(), arrival).await
     }
 
     /// [`Store::copy`] for many objects, as one bulk. Returns the result of each object.

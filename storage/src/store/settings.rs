@@ -74,10 +74,13 @@ impl Store {
         if after == *before {
             return Ok(before);
         }
+        let feeds = self.shared.change_log.feeds_for(&after, self.ring().is_some());
         self.write_meta(|batch| {
+            feeds.iter().for_each(|feeds| feeds.write(batch));
             let changed = after.buckets().filter(|(bucket, registers)| before.registers(bucket) != Some(registers));
             changed.for_each(|(bucket, registers)| meta::write_settings(batch, bucket, registers));
         })?;
+        feeds.into_iter().for_each(|feeds| self.shared.change_log.set_feeds(feeds));
         self.shared.settings.store(Arc::new(CurrentSettings::new(after)));
         Ok(self.settings())
     }

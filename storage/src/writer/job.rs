@@ -7,7 +7,7 @@ use starling_core::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefuse
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
-use starling_core::replica::{Confirmed, GcStep, Minted, Replica};
+use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
 use starling_core::tombstone_gc::GcFence;
@@ -37,6 +37,7 @@ pub(crate) enum Change {
         gc_fence: GcFence,
         object: Object,
         role: Role,
+        arrival: Arrival,
         reply: Reply<()>,
     },
     Confirm {
@@ -55,6 +56,15 @@ pub(crate) enum Change {
         step: GcStep,
         reply: Reply<bool>,
     },
+}
+
+/// How an object has come to this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// By replication, handoff or repair. The change log names its key.
+    Replicated,
+    /// With its whole partition. The change log names only the source ([`Store::note_copy`](crate::Store::note_copy)).
+    BulkCopy,
 }
 
 impl Job {
@@ -101,7 +111,7 @@ impl Job {
         match self.change {
             Change::Coordinate { write, early, reply, .. } => {
                 let limits = limits(self.key.bucket());
-                let minted = records.apply(at, |replica, batch| {
+                let minted = records.write(at, |replica, batch| {
                     let early = early.filter(|_| replica.may_send_before_sync(&write));
                     let minted = replica.coordinate(batch, write, &limits)?;
                     let early = early.filter(|_| minted.how == Coordinated::Minted);
@@ -112,10 +122,14 @@ impl Job {
                 });
                 Outcome::Minted(minted, reply)
             }
-            Change::Merge { gc_fence, object, role, reply } => Outcome::Merged(
-                records.apply(at, |replica, batch| replica.merge(batch, gc_fence, &object, role)),
-                reply,
-            ),
+            Change::Merge { gc_fence, object, role, arrival, reply } => {
+                let merge = |replica: &mut Replica, batch: &mut BatchContext| replica.merge(batch, gc_fence, &object, role);
+                let merged = match arrival {
+                    Arrival::Replicated => records.write(at, merge),
+                    Arrival::BulkCopy => records.apply(at, merge),
+                };
+                Outcome::Merged(merged, reply)
+            }
             Change::Confirm { by, clock, reply } => {
                 Outcome::Confirmed(records.maintain(at, |replica, batch| replica.confirm(batch, by, &clock)), reply)
             }

@@ -27,6 +27,7 @@ use starling_proto::hello::Class;
 use starling_proto::peer::{BranchSum, MAX_BRANCHES, Store};
 use starling_proto::trace::Trace;
 use starling_storage::StoreError;
+use starling_storage::Arrival;
 
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;
@@ -263,7 +264,7 @@ impl AntiEntropy {
             };
             wanted.drain(..page.looked_at);
             let fetched = page.objects.len();
-            let unmerged = self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects).await?;
+            let unmerged = self.sync.merge_fetched(ring.epoch(), gc_fence, page.objects, Arrival::Replicated).await?;
             self.counters.objects_repaired.add((fetched - unmerged) as u64);
             scope.skipped.fetch_add(unmerged as u64, Ordering::Relaxed);
         }

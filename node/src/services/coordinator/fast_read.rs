@@ -32,7 +32,7 @@ enum Abandoned {
 }
 
 /// Whether the fast path cannot answer this read, even if all replicas agree.
-pub(super) fn needs_full_read(request: &Request, get: &GetRequest) -> bool {
+fn needs_full_read(request: &Request, get: &GetRequest) -> bool {
     get.wait_for_repair || request.ring.phase() != Phase::Settled
 }
 

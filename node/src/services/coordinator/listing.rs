@@ -326,7 +326,7 @@ fn covers_ring(layout: &Layout, copies: ReplicaCount, nodes: &BTreeSet<NodeId>) 
 }
 
 /// Whether these nodes are a majority of the primaries of a partition.
-pub(super) fn covers(layout: &Layout, copies: ReplicaCount, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn covers(layout: &Layout, copies: ReplicaCount, partition: Partition, nodes: &BTreeSet<NodeId>) -> bool {
     layout.primaries(partition, copies).filter(|node| nodes.contains(node)).count() >= usize::from(copies.majority())
 }
 

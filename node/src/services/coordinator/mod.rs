@@ -42,6 +42,7 @@ use starling_proto::data::RequestError;
 use starling_proto::hello::Class;
 use starling_proto::trace::Trace;
 
+pub(crate) use self::listing::covers;
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;
 use crate::cluster::standing::NotServing;

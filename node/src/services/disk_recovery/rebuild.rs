@@ -19,6 +19,7 @@ use starling_core::transition::Pull;
 use starling_core::tree::{Branch, ReplicationClass};
 use starling_proto::control::RebuildProgress;
 use starling_proto::hello::Features;
+use starling_storage::Arrival;
 
 use crate::cluster::Cluster;
 use crate::local_store::store_failure;
@@ -175,7 +176,7 @@ impl Destination for Rebuild {
     async fn store(&self, Copies { epoch, gc_fence, objects, .. }: Copies) -> Result<(), Failure> {
         self.counters.objects_filled.add(objects.len() as u64);
         // If this disk cannot merge an object, the disk has to be replaced. Until then the partition stays incomplete.
-        let unmerged = self.sync.merge_fetched(epoch, gc_fence, objects).await?;
+        let unmerged = self.sync.merge_fetched(epoch, gc_fence, objects, Arrival::BulkCopy).await?;
         if unmerged == 0 { Ok(()) } else { Err(Failure::Refused(Refusal::Damaged)) }
     }
 

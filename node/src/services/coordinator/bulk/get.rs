@@ -19,6 +19,7 @@ use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::quorum::Quorum;
 use starling_core::report::Failure;
+use starling_core::ring::Phase;
 use starling_core::wall::WallTime;
 use starling_proto::bulk::{MAX_BULK_BYTES, Results};
 use starling_proto::data::{GetRequest, RequestError};
@@ -27,7 +28,6 @@ use starling_proto::peer::{Content, Read, ReadReply};
 
 use super::{KEY_OVERHEAD, SINGLES_AT_ONCE, check_count, extra_time_for};
 use crate::local_store::{ReplicaCopy, store_failure};
-use crate::services::coordinator::fast_read::needs_full_read;
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::{Coordinator, Request, invalid};
 use crate::support::admission::AdmittedBulk;
@@ -111,7 +111,8 @@ impl Coordinator {
                 return Err(invalid("a bulk get cannot read a node's own copy; use a single get"));
             }
             let (_, _, quorum) = self.read_quorum(request, get)?;
-            if !takes_bulks || needs_full_read(request, get) {
+            // A read that waits for its repair takes this path too: a quorum that agrees already holds the result.
+            if !takes_bulks || request.ring.phase() != Phase::Settled {
                 return Ok(None);
             }
             let primaries = request.ring.read().primaries_of(&get.key);
@@ -137,8 +138,9 @@ impl Coordinator {
         Some(Arc::new(ReadPlan { primaries: primaries.to_vec(), quorum, source, others: nodes.collect() }))
     }
 
-    /// Waits for at most a third of the remaining time, because two further steps may follow.
-    async fn read_many_from(
+    /// One node's own copies of the first keys. Waits for at most a third of the remaining time, because two further steps
+    /// may follow.
+    pub(crate) async fn read_many_from(
         &self,
         request: &Request,
         node: NodeId,

@@ -1,0 +1,188 @@
+//! Where a consumer is in the logs of all members. No node keeps any state that a cursor needs.
+//!
+//! A cursor is encoded as a version byte, its body, and the low 32 bits of XXH3-64 over both, little-endian.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{LogGap, LogPosition, Selection};
+use crate::codec;
+use crate::fault::{self, Fault};
+use crate::ids::{ClusterId, DirectoryId};
+use crate::ring::{Epoch, Phase, Ring};
+use crate::token::Partition;
+
+/// The longest encoded cursor. It has room for a key and for more than 500 members.
+pub const MAX_CURSOR_BYTES: usize = 24 << 10;
+const VERSION: u8 = 1;
+/// Every ring is later than this epoch.
+const BEFORE_ALL_RINGS: Epoch = Epoch(0);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cursor {
+    cluster: ClusterId,
+    /// A hash of the [`Selection`].
+    selection: u64,
+    /// The newest ring that the cursor has seen.
+    epoch: Epoch,
+    logs: BTreeMap<DirectoryId, Reader>,
+    /// The cursor begins again with a scan once the ring has settled in a later epoch than this.
+    rescan_after: Option<Epoch>,
+    /// The partition and the key at which the scan continues. None while the cursor follows the logs.
+    pub scan: Option<(Partition, Bytes)>,
+    /// The serving node remembers under this number what the consumer has got. The number only saves duplicates.
+    pub session: u64,
+}
+
+/// The cursor's place in one log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Reader {
+    /// None if the reader begins at the end of the log, as soon as the member answers.
+    position: Option<LogPosition>,
+    /// Other nodes have copied changes that only this log names, up to this position.
+    needed: LogPosition,
+}
+
+/// Why a cursor was rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidCursor {
+    #[error("this is not a cursor of a feed, or it is damaged: use `now`, `start`, or a whole cursor that the feed has returned")]
+    Damaged,
+    #[error("the cursor has version {0}, which this build does not know: upgrade the node")]
+    UnknownVersion(u8),
+    #[error("the cursor comes from another cluster: watch from `start`")]
+    OtherCluster,
+    #[error("the cursor belongs to another bucket, prefix or range of partitions: use the same ones, or watch from `start`")]
+    OtherSelection,
+}
+
+impl Cursor {
+    /// A cursor at the ends of the logs of the members that have answered.
+    ///
+    /// The log of any other member is later read from its end. Writes in the skipped part reach the other primaries, which
+    /// log them. But a bulk copy could spread these writes without a trace, so such a cursor scans after the next ring change.
+    pub fn at_ends(ring: &Ring, selection: &Selection, ends: &BTreeMap<DirectoryId, LogPosition>) -> Cursor {
+        let reader = |directory| Reader { position: ends.get(&directory).copied(), needed: LogPosition::START };
+        let logs: BTreeMap<DirectoryId, Reader> = directories(ring).map(|of| (of, reader(of))).collect();
+        Cursor {
+            cluster: ring.origin(),
+            selection: hash(selection),
+            epoch: ring.epoch(),
+            rescan_after: logs.values().any(|reader| reader.position.is_none()).then_some(ring.epoch()),
+            logs,
+            scan: None,
+            session: 0,
+        }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = codec::encode(&(VERSION, self));
+        bytes.extend(checksum(&bytes));
+        bytes
+    }
+
+    /// # Errors
+    /// [`InvalidCursor`] unless the bytes are a cursor of this cluster and this selection.
+    pub fn decode(bytes: &[u8], ring: &Ring, selection: &Selection) -> Result<Cursor, InvalidCursor> {
+        let checked = bytes.split_last_chunk().filter(|(versioned, sum)| checksum(versioned) == **sum);
+        let cursor: Cursor = match checked.and_then(|(versioned, _)| versioned.split_first()) {
+            Some((&VERSION, body)) => {
+                codec::decode(body, MAX_CURSOR_BYTES, "a cursor").map_err(|_| InvalidCursor::Damaged)?
+            }
+            Some((&other, _)) => return Err(InvalidCursor::UnknownVersion(other)),
+            None => return Err(InvalidCursor::Damaged),
+        };
+        if cursor.cluster != ring.origin() {
+            return Err(InvalidCursor::OtherCluster);
+        }
+        if cursor.selection != hash(selection) {
+            return Err(InvalidCursor::OtherSelection);
+        }
+        Ok(cursor)
+    }
+
+    /// Takes note of the members of a ring. The log of a new member is read from its start. Returns false, and changes
+    /// nothing, if the cursor has seen a newer ring.
+    #[must_use]
+    pub fn adopt(&mut self, ring: &Ring) -> bool {
+        if ring.epoch() < self.epoch {
+            return false;
+        }
+        self.epoch = ring.epoch();
+        let members: BTreeSet<DirectoryId> = directories(ring).collect();
+        for directory in &members {
+            self.reader(*directory);
+        }
+        let is_lost = |(directory, reader): (&DirectoryId, &Reader)| {
+            !members.contains(directory) && reader.position.unwrap_or_default() < reader.needed
+        };
+        if self.logs.iter().any(is_lost) && !fault::is_on(Fault::FeedForgetsDeparted) {
+            self.rescan_after = Some(BEFORE_ALL_RINGS);
+        }
+        true
+    }
+
+    /// Whether the logs may lack changes, so that the consumer has to begin again with a scan (R19). The scan waits until
+    /// the ring has settled, because only then do reads use the nodes that have the copies.
+    pub fn needs_rescan(&self, ring: &Ring) -> bool {
+        ring.phase() == Phase::Settled && self.rescan_after.is_some_and(|epoch| epoch < ring.epoch())
+    }
+
+    /// Where the log of a member is read next. None if the cursor needs the end of that log first.
+    pub fn position(&self, directory: DirectoryId) -> Option<LogPosition> {
+        self.logs.get(&directory)?.position
+    }
+
+    pub fn move_to(&mut self, directory: DirectoryId, position: LogPosition) {
+        self.reader(directory).position = Some(position);
+    }
+
+    /// Handles a log that cannot be read from the cursor's position.
+    ///
+    /// # Errors
+    /// The cursor has expired.
+    pub fn note_gap(&mut self, directory: DirectoryId, gap: LogGap) -> Result<(), LogGap> {
+        // A new directory was salvaged from another one, or has taken writes before it knew of the feed.
+        let is_new = self.position(directory) == Some(LogPosition::START);
+        if is_new && gap == LogGap::NotLogged {
+            self.rescan_after = Some(BEFORE_ALL_RINGS);
+        } else if !fault::is_on(Fault::FeedSkipsTrimmed) {
+            return Err(gap);
+        }
+        self.reader(directory).position = None;
+        Ok(())
+    }
+
+    pub(super) fn note_copy(&mut self, source: DirectoryId, up_to: LogPosition) {
+        let reader = self.reader(source);
+        reader.needed = reader.needed.max(up_to);
+    }
+
+    /// Forgets the directories that have left the ring, if the logs of all members were read to their ends. Until then, a log
+    /// may still name one of these directories as the source of a copy.
+    pub(super) fn forget_departed(&mut self, ring: &Ring, read_to_end: &BTreeSet<DirectoryId>) {
+        if self.adopt(ring) && directories(ring).all(|directory| read_to_end.contains(&directory)) {
+            self.logs.retain(|directory, _| read_to_end.contains(directory));
+        }
+    }
+
+    fn reader(&mut self, directory: DirectoryId) -> &mut Reader {
+        self.logs.entry(directory).or_insert(Reader { position: Some(LogPosition::START), needed: LogPosition::START })
+    }
+}
+
+fn directories(ring: &Ring) -> impl Iterator<Item = DirectoryId> {
+    ring.members().into_keys().filter_map(|node| ring.directory_of(node))
+}
+
+fn hash(selection: &Selection) -> u64 {
+    xxh3_64(&codec::encode(selection))
+}
+
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    let [a, b, c, d, ..] = xxh3_64(bytes).to_le_bytes();
+    [a, b, c, d]
+}

@@ -1,0 +1,115 @@
+//! Reads the keys that the logs name.
+//!
+//! Each read needs a majority of the key's primaries, and waits until that majority holds the result. So a later event of
+//! the key never shows an older state, whichever nodes fail or leave in between.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::feed::Round;
+use starling_core::ids::DirectoryId;
+use starling_core::name::ObjectKey;
+use starling_core::options::NoOptions;
+use starling_core::quorum::Level;
+use starling_proto::bulk::MAX_BULK_BYTES;
+use starling_proto::connection::MAX_LARGE_BYTES;
+use starling_proto::data::{GetRequest, RequestError};
+use starling_proto::peer::Content;
+use starling_proto::scan::ScanEntry;
+
+use super::Feed;
+use crate::services::coordinator::Request;
+use crate::services::coordinator::get::Found;
+
+/// The keys that are read one by one at the same time.
+const FULL_READS_AT_ONCE: usize = 8;
+
+#[derive(Default)]
+pub(super) struct KeyStates {
+    /// The latest read of each key.
+    pub entries: BTreeMap<ObjectKey, ScanEntry>,
+    /// The first read that has failed.
+    pub failure: Option<RequestError>,
+}
+
+impl Feed {
+    /// Reads as many of the round's keys as fit into a page, and tells the round their clocks.
+    pub(super) async fn read_states(&self, request: &Request, round: &mut Round<'_>, limit: usize) -> KeyStates {
+        let (mut states, keys) = (KeyStates::default(), round.keys_to_read(limit));
+        self.read_together(request, keys.clone(), round, &mut states).await;
+        let missed = self.ask_own_copies(request, round).await;
+        let those = |is_ahead| keys.iter().filter(|key| missed.get(*key) == Some(&is_ahead)).cloned().collect::<Vec<_>>();
+        self.read_together(request, those(false), round, &mut states).await;
+        self.read_fully(request, those(true), round, &mut states).await;
+        states
+    }
+
+    async fn read_together(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
+        if keys.is_empty() {
+            return;
+        }
+        let gets = keys.iter().cloned().map(strict_get).collect();
+        match Arc::clone(&self.coordinator).get_many(request.clone(), gets).await {
+            Ok(found) => keys.into_iter().zip(found).for_each(|(key, found)| self.note_state(key, found, round, states)),
+            Err(error) => drop(states.failure.get_or_insert(error)),
+        }
+    }
+
+    /// Asks the members whose changes the reads have missed for their own copies. Returns the keys that have to be read again,
+    /// each with whether some member is ahead of the read.
+    async fn ask_own_copies(&self, request: &Request, round: &mut Round<'_>) -> BTreeMap<ObjectKey, bool> {
+        let ask = |(directory, keys): (DirectoryId, BTreeSet<ObjectKey>)| async move {
+            let keys = Vec::from_iter(keys);
+            let node = request.ring.members().into_keys().find(|node| request.ring.directory_of(*node) == Some(directory));
+            let replies = self.coordinator.read_many_from(request, node?, keys.clone(), true).await.ok()?;
+            Some((directory, keys, replies))
+        };
+        let mut missed = BTreeMap::new();
+        for (directory, keys, replies) in join_all(round.missed().into_iter().map(ask)).await.into_iter().flatten() {
+            for (key, reply) in keys.into_iter().zip(replies) {
+                let Ok(reply) = reply else { continue };
+                let clock = reply.content.map(Content::into_clock).unwrap_or_default();
+                *missed.entry(key.clone()).or_insert(false) |= round.note_held(directory, key, clock);
+            }
+        }
+        missed
+    }
+
+    /// A full read asks every replica, and repairs the others. Even if its answer misses the write, the next round finds it.
+    async fn read_fully(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
+        let read = |key: ObjectKey| {
+            Arc::clone(&self.coordinator).read(request.clone(), strict_get(key.clone())).map(|found| (key, found)).boxed()
+        };
+        let (mut reads, mut bytes) = (stream::iter(keys).map(read).buffered(FULL_READS_AT_ONCE), 0);
+        while bytes < MAX_BULK_BYTES
+            && let Some((key, found)) = reads.next().await
+        {
+            bytes += found.as_ref().map_or(0, |found| found.answer.object.value_bytes());
+            self.note_state(key, found, round, states);
+        }
+    }
+
+    fn note_state(&self, key: ObjectKey, found: Result<Found, RequestError>, round: &mut Round<'_>, states: &mut KeyStates) {
+        match found.and_then(|found| found.into_reply(&key, &self.cluster.expiry_time(), MAX_LARGE_BYTES)) {
+            Ok(reply) => {
+                round.note_read(key.clone(), reply.clock.clone());
+                let entry = ScanEntry {
+                    key: key.key().clone(),
+                    deleted: reply.siblings.is_empty(),
+                    siblings: reply.siblings,
+                    context: reply.context,
+                    clock: Some(reply.clock),
+                    options: NoOptions {},
+                };
+                states.entries.insert(key, entry);
+            }
+            Err(error) => drop(states.failure.get_or_insert(error)),
+        }
+    }
+}
+
+fn strict_get(key: ObjectKey) -> GetRequest {
+    GetRequest { r: Level::Quorum, pr: Level::Quorum, wait_for_repair: true, ..GetRequest::new(key) }
+}

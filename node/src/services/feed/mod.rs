@@ -1,0 +1,268 @@
+//! Serves the change feed. [`starling_core::feed`] explains the protocol, and makes its decisions.
+//!
+//! [`Feed::page`] begins a cursor, continues its scan, or follows the logs. Following repeats rounds until there is an event
+//! or the consumer's wait is over. A round reads the logs (`member_logs.rs`), and then the keys that they name
+//! (`key_states.rs`).
+
+mod key_states;
+mod member_logs;
+mod metrics;
+mod retention;
+mod sessions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use starling_core::feed::{Advanced, Cursor, Delivered, InvalidCursor, LogGap, Round, Selection};
+use starling_core::name::MAX_KEY_BYTES;
+use starling_core::options::NoOptions;
+use starling_core::report::Refusal;
+use starling_core::ring::Ring;
+use starling_proto::data::{Effect, OtherError, RequestError};
+use starling_proto::feed::{
+    CURSOR_EXPIRED, FEED_OFF, FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT,
+};
+use starling_proto::scan::{ScanContents, ScanEntry, ScanPosition, ScanRequest};
+use starling_proto::trace::Trace;
+use tokio::sync::Semaphore;
+
+use self::member_logs::Answers;
+use self::metrics::FeedMetrics;
+use self::sessions::Sessions;
+use crate::cluster::Cluster;
+use crate::services::coordinator::{Coordinator, Request};
+use crate::support::admission::Admission;
+
+/// The most pages that a node works on or waits for at once. Further consumers are refused as overload.
+const MAX_CONSUMERS: usize = 256;
+/// A waiting consumer begins a round at least this often. The round notices members that have come back.
+const MAX_QUIET: Duration = Duration::from_secs(2);
+/// The pauses between rounds that make no progress begin with the first time, and double up to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
+/// Rounds may fail for this long before the consumer gets the error. That covers the moment of a ring change.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A wait ends this long before the caller's deadline, to leave time for the last round.
+const LAST_ROUND: Duration = Duration::from_secs(1);
+
+pub struct Feed {
+    cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
+    admission: Arc<Admission>,
+    consumers: Semaphore,
+    sessions: Sessions,
+    pub metrics: FeedMetrics,
+}
+
+/// What a consumer has asked for, after validation.
+struct Query {
+    selection: Selection,
+    limit: usize,
+    trace: Trace,
+    /// An empty page is returned only after this time.
+    wait_until: Instant,
+    deadline: Instant,
+}
+
+/// What a round has found.
+struct Progress {
+    changes: Vec<ScanEntry>,
+    /// Whether another round would get further at once.
+    has_more: bool,
+    is_caught_up: bool,
+    /// Why some changes cannot be delivered now.
+    failure: Option<RequestError>,
+}
+
+impl Feed {
+    pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>, admission: Arc<Admission>) -> Arc<Feed> {
+        let (consumers, sessions, metrics) = (Semaphore::new(MAX_CONSUMERS), Sessions::default(), FeedMetrics::default());
+        Arc::new(Feed { cluster, coordinator, admission, consumers, sessions, metrics })
+    }
+
+    /// The next page for a consumer. The deadline includes the consumer's wait.
+    ///
+    /// # Errors
+    /// [`RequestError::Other`] if the feed is off or the cursor has expired, and [`RequestError::Incomplete`] or
+    /// [`RequestError::ReadQuorumNotMet`] without a majority of some partition's primaries.
+    pub async fn page(&self, trace: Trace, deadline: Instant, feed: FeedRequest) -> Result<FeedPage, RequestError> {
+        let _consumer = self.consumers.try_acquire().map_err(|_| self.admission.overloaded())?;
+        let request = self.coordinator.request(trace, deadline)?;
+        let query = Query::of(&feed, &request.ring, trace, deadline)?;
+        let page = match &feed.from {
+            FeedStart::Now => page_of(Vec::new(), &self.begin(&request, &query.selection).await?, true),
+            FeedStart::Start => self.begin_scan(&request, &query.selection).await?,
+            FeedStart::After(text) => {
+                let mut cursor = decode(text, &request.ring, &query.selection)?;
+                match cursor.scan.take() {
+                    Some((partition, key)) => self.scan(request, &query, cursor, ScanPosition { partition, key }).await?,
+                    None => self.follow(&query, cursor).await?,
+                }
+            }
+        };
+        self.metrics.events.inc_by(page.events.len() as u64);
+        Ok(page)
+    }
+
+    /// The number of consumers whose page this node works on or waits for.
+    pub fn consumers(&self) -> usize {
+        MAX_CONSUMERS - self.consumers.available_permits()
+    }
+
+    /// A cursor at the ends of all logs.
+    async fn begin(&self, request: &Request, selection: &Selection) -> Result<Cursor, RequestError> {
+        let has_feed = || self.cluster.store.settings().has_feed(&selection.bucket);
+        if !has_feed() {
+            // Another node may have turned the feed on a moment ago. Its answer brings that setting.
+            self.log_ends(request, selection).await.check_coverage(&self.cluster, request, selection)?;
+        }
+        if !has_feed() {
+            let bucket = &selection.bucket;
+            let message = format!("the feed of bucket {bucket} is off: turn it on with `starling bucket set {bucket} --feed on`");
+            return Err(refusal(FEED_OFF, message));
+        }
+        let ends = self.log_ends(request, selection).await;
+        ends.check_coverage(&self.cluster, request, selection)?;
+        Ok(Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies)))
+    }
+
+    /// The logs are read from before the scan, so they have every write that the scan misses.
+    async fn begin_scan(&self, request: &Request, selection: &Selection) -> Result<FeedPage, RequestError> {
+        let mut cursor = self.begin(request, selection).await?;
+        cursor.scan = Some((selection.first, Bytes::new()));
+        Ok(page_of(vec![FeedEvent::Reset], &cursor, false))
+    }
+
+    async fn scan(
+        &self,
+        request: Request,
+        Query { selection, limit, .. }: &Query,
+        mut cursor: Cursor,
+        from: ScanPosition,
+    ) -> Result<FeedPage, RequestError> {
+        let scan = ScanRequest {
+            prefix: selection.prefix.clone(),
+            from,
+            last: Some(selection.last),
+            limit: *limit,
+            contents: ScanContents { values: true, clocks: true, tombstones: false },
+            ..ScanRequest::new(selection.bucket.clone())
+        };
+        let page = Arc::clone(&self.coordinator).scan(request, scan).await?;
+        cursor.scan = page.next.map(|next| (next.partition, next.key));
+        let end = cursor.scan.is_none().then_some(FeedEvent::Scanned);
+        Ok(page_of(page.entries.into_iter().map(FeedEvent::Change).chain(end).collect(), &cursor, false))
+    }
+
+    async fn follow(&self, query: &Query, mut cursor: Cursor) -> Result<FeedPage, RequestError> {
+        let mut delivered = self.sessions.take(cursor.session);
+        let (mut pause, mut last_success) = (PAUSES.0, Instant::now());
+        loop {
+            let request = self.coordinator.request(query.trace, query.deadline)?;
+            if !cursor.adopt(&request.ring) {
+                return Err(RequestError::Refused(Refusal::OtherLayout));
+            }
+            if cursor.needs_rescan(&request.ring) {
+                self.metrics.rescans.inc();
+                return self.begin_scan(&request, &query.selection).await;
+            }
+            let Progress { changes, has_more, is_caught_up, failure } =
+                self.round(&request, query, &mut cursor, &mut delivered).await?;
+            let time_left = query.wait_until.saturating_duration_since(Instant::now());
+            match failure.filter(|_| changes.is_empty() && !has_more) {
+                Some(failure) if time_left.is_zero() || last_success.elapsed() > PATIENCE => return Err(failure),
+                Some(_) => {}
+                None if time_left.is_zero() || !changes.is_empty() => {
+                    cursor.session = self.sessions.keep(delivered, self.consumers());
+                    return Ok(page_of(changes.into_iter().map(FeedEvent::Change).collect(), &cursor, is_caught_up));
+                }
+                None => last_success = Instant::now(),
+            }
+            if is_caught_up {
+                self.await_change(&request, &query.selection, &cursor, time_left.min(MAX_QUIET)).await;
+                (pause, last_success) = (PAUSES.0, Instant::now());
+            } else if !has_more {
+                tokio::time::sleep(pause.min(time_left)).await;
+                pause = PAUSES.1.min(2 * pause);
+            }
+        }
+    }
+
+    /// # Errors
+    /// The cursor has expired.
+    async fn round(
+        &self,
+        request: &Request,
+        Query { selection, limit, .. }: &Query,
+        cursor: &mut Cursor,
+        delivered: &mut Delivered,
+    ) -> Result<Progress, RequestError> {
+        let logs = self.read_logs(request, selection, cursor, *limit).await;
+        let uncovered = logs.check_coverage(&self.cluster, request, selection).err();
+        let Answers { replies, .. } = logs;
+        let (answered, mut pages) = (replies.iter().map(|(directory, _)| *directory).collect::<BTreeSet<_>>(), Vec::new());
+        for (directory, page) in replies {
+            match page {
+                Ok(page) => pages.push((directory, page)),
+                Err(gap) => cursor.note_gap(directory, gap).map_err(|gap| self.expired(gap))?,
+            }
+        }
+        let mut round = Round::new(pages, delivered);
+        let mut states = self.read_states(request, &mut round, *limit).await;
+        let Advanced { events, read_to_end, has_more, lag } = round.finish(cursor, &request.ring);
+        let changes: Vec<ScanEntry> = events.iter().filter_map(|key| states.entries.remove(key)).collect();
+        if !changes.is_empty() {
+            self.metrics.lag.observe(lag.as_secs_f64());
+        }
+        let has_more = has_more || cursor.needs_rescan(&request.ring);
+        let is_caught_up = !has_more && uncovered.is_none() && read_to_end == answered;
+        Ok(Progress { changes, has_more, is_caught_up, failure: uncovered.or(states.failure).filter(|_| !is_caught_up) })
+    }
+
+    fn expired(&self, gap: LogGap) -> RequestError {
+        self.metrics.expired.inc();
+        refusal(CURSOR_EXPIRED, format!("the cursor is too old, because {gap}: scan again by watching from `start`"))
+    }
+}
+
+impl Query {
+    fn of(feed: &FeedRequest, ring: &Ring, trace: Trace, deadline: Instant) -> Result<Query, RequestError> {
+        let of_ring = ring.read().partitions().all().last().expect("a ring has partitions");
+        let (first, last) = (feed.first, feed.last.unwrap_or(of_ring));
+        if first > last || last > of_ring {
+            let message = format!("cannot watch the partitions {first} to {last}: the ring has 0 to {of_ring}");
+            return Err(RequestError::Invalid(message));
+        }
+        if feed.prefix.len() > MAX_KEY_BYTES {
+            let message = format!("the prefix is longer than a key, which has {MAX_KEY_BYTES} bytes at most");
+            return Err(RequestError::Invalid(message));
+        }
+        let now = Instant::now();
+        let longest_wait = deadline.saturating_duration_since(now).saturating_sub(LAST_ROUND).min(MAX_FEED_WAIT);
+        Ok(Query {
+            selection: Selection { bucket: feed.bucket.clone(), prefix: feed.prefix.clone(), first, last },
+            limit: feed.limit.clamp(1, MAX_FEED_KEYS),
+            trace,
+            wait_until: now + feed.wait.min(longest_wait),
+            deadline,
+        })
+    }
+}
+
+fn page_of(events: Vec<FeedEvent>, cursor: &Cursor, is_caught_up: bool) -> FeedPage {
+    FeedPage { events, cursor: URL_SAFE_NO_PAD.encode(cursor.encode()), is_caught_up, options: NoOptions {} }
+}
+
+fn decode(text: &str, ring: &Ring, selection: &Selection) -> Result<Cursor, RequestError> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidCursor::Damaged);
+    let cursor = bytes.and_then(|bytes| Cursor::decode(&bytes, ring, selection));
+    cursor.map_err(|error| RequestError::Invalid(error.to_string()))
+}
+
+fn refusal(kind: &str, message: String) -> RequestError {
+    let (kind, effect) = (kind.to_owned(), Effect::NothingDone);
+    RequestError::Other(Box::new(OtherError { kind, message, effect, options: NoOptions {} }))
+}

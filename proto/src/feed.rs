@@ -1,0 +1,113 @@
+//! The messages of the [change feed](starling_core::feed): a page for a consumer, and the calls that read a member's log.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use starling_core::feed::{LogPosition, Selection};
+use starling_core::name::{BucketName, BucketType};
+use starling_core::options::NoOptions;
+use starling_core::ring::Epoch;
+use starling_core::settings::Settings;
+use starling_core::token::Partition;
+
+use crate::bulk::MAX_BULK_KEYS;
+use crate::scan::ScanEntry;
+
+/// The most changes in a page.
+pub const MAX_FEED_KEYS: usize = MAX_BULK_KEYS;
+/// The longest time for which a node waits for a change.
+pub const MAX_FEED_WAIT: Duration = Duration::from_secs(60);
+/// The [kind](crate::data::OtherError::kind) of the error for a cursor whose changes are no longer in the logs.
+pub const CURSOR_EXPIRED: &str = "cursor_expired";
+/// The [kind](crate::data::OtherError::kind) of the error for a bucket whose feed is off.
+pub const FEED_OFF: &str = "feed_off";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedRequest {
+    pub bucket_type: BucketType,
+    pub bucket: BucketName,
+    pub prefix: Bytes,
+    pub first: Partition,
+    /// None for the last partition of the ring.
+    pub last: Option<Partition>,
+    pub from: FeedStart,
+    /// At most [`MAX_FEED_KEYS`].
+    pub limit: usize,
+    /// How long the node waits if nothing has changed. At most [`MAX_FEED_WAIT`].
+    pub wait: Duration,
+    pub options: NoOptions,
+}
+
+/// Where a feed begins. Without a cursor, the first page comes at once and has no changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FeedStart {
+    /// With the writes that begin after the first page.
+    Now,
+    /// With a scan of the present keys.
+    Start,
+    /// After the page that had this cursor.
+    After(String),
+}
+
+impl FeedRequest {
+    /// Takes a cursor for all future changes of a bucket.
+    pub fn new(bucket: BucketName) -> FeedRequest {
+        FeedRequest {
+            bucket_type: BucketType::Default,
+            bucket,
+            prefix: Bytes::new(),
+            first: Partition(0),
+            last: None,
+            from: FeedStart::Now,
+            limit: MAX_FEED_KEYS,
+            wait: Duration::ZERO,
+            options: NoOptions {},
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FeedPage {
+    pub events: Vec<FeedEvent>,
+    /// Continues after this page. Even an empty page has a newer cursor.
+    pub cursor: String,
+    /// Whether the logs of the members that have answered were read to their ends.
+    pub is_caught_up: bool,
+    pub options: NoOptions,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FeedEvent {
+    /// A scan begins. Keys that get no event until [`FeedEvent::Scanned`] do not exist.
+    Reset,
+    /// The state of a key, with its values, its context and its clock.
+    Change(ScanEntry),
+    /// The scan has ended.
+    Scanned,
+}
+
+/// Asks for the end of a node's change log. All changes that the node has begun so far lie before that position.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEnd {
+    pub epoch: Epoch,
+    /// The node merges these settings first. So it logs a bucket whose feed was turned on only a moment ago.
+    pub settings: Settings,
+    /// The node returns its own settings of this bucket.
+    pub bucket: Option<BucketName>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEndReply {
+    pub end: LogPosition,
+    pub settings: Settings,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLog {
+    pub epoch: Epoch,
+    pub selection: Selection,
+    pub from: LogPosition,
+    /// At most [`MAX_FEED_KEYS`].
+    pub limit: usize,
+}
