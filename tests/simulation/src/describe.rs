@@ -90,6 +90,9 @@ impl MessageDescriber<'_> {
             | PeerServiceRequest::ReadMany { .. }
             | PeerServiceRequest::StoreMany { .. }
             | PeerServiceRequest::ForwardMany { .. }
+            | PeerServiceRequest::LogEnd { .. }
+            | PeerServiceRequest::ReadLog { .. }
+            | PeerServiceRequest::AwaitLog { .. }
             | PeerServiceRequest::GcFences { .. } => None,
         }
     }
@@ -142,6 +145,9 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::ReadMany(_)
             | PeerServiceResponse::StoreMany(_)
             | PeerServiceResponse::ForwardMany(_)
+            | PeerServiceResponse::LogEnd(_)
+            | PeerServiceResponse::ReadLog(_)
+            | PeerServiceResponse::AwaitLog(_)
             | PeerServiceResponse::GcFences(_) => return None,
         })
     }
@@ -165,6 +171,7 @@ impl MessageDescriber<'_> {
             | DataServiceResponse::Locate(_)
             | DataServiceResponse::GetMany(_)
             | DataServiceResponse::PutMany(_)
+            | DataServiceResponse::Feed(_)
             | DataServiceResponse::Layout(_) => None,
         }
     }
@@ -239,6 +246,7 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
         | DataServiceRequest::Locate { .. }
         | DataServiceRequest::GetMany { .. }
         | DataServiceRequest::PutMany { .. }
+        | DataServiceRequest::Feed { .. }
         | DataServiceRequest::Layout { .. } => None,
     }
 }

@@ -2,6 +2,7 @@
 //! [`Simulation::run`] has these steps in order.
 
 mod cluster_setup;
+mod consumers;
 mod convergence;
 mod faults;
 mod final_checks;
@@ -32,7 +33,7 @@ use crate::server::Server;
 use crate::transcript::Transcript;
 use crate::verdict::{RunOutcome, Verdict};
 use crate::witness::{Invariant, RollbackDetection, Witness};
-use crate::workload::{OperationLog, WorkloadClient};
+use crate::workload::{ConsumerCopy, OperationLog, WorkloadClient};
 
 pub use cluster_setup::buckets;
 use supervision::Supervision;
@@ -50,6 +51,8 @@ pub struct Simulation {
     servers: Vec<Server>,
     supervision: Vec<Supervision>,
     clients: Vec<Process>,
+    /// The copy of each bucket's consumer.
+    consumers: BTreeMap<&'static str, ConsumerCopy>,
     operator: Option<Process>,
     shared: Arc<Mutex<SharedState>>,
     operations: OperationLog,
@@ -122,6 +125,7 @@ impl Simulation {
             servers: (0..scenario.nodes).map(server).collect(),
             supervision: vec![Supervision::default(); scenario.nodes],
             clients: Vec::new(),
+            consumers: BTreeMap::new(),
             operator: None,
             shared: Arc::default(),
             operations: OperationLog::default(),
@@ -160,7 +164,8 @@ impl Simulation {
             .or_else(|| self.wait_for_convergence())
             .or_else(|| self.read_until_converged())
             .or_else(|| self.run_final_checks())
-            .or_else(|| self.wait_for_handoff());
+            .or_else(|| self.wait_for_handoff())
+            .or_else(|| self.check_consumers());
         self.finish(failure)
     }
 
@@ -170,6 +175,9 @@ impl Simulation {
             let (scenario, operations) = (Arc::clone(&self.scenario), self.operations.clone());
             let (transcript, shared) = (self.transcript.clone(), Arc::clone(&self.shared));
             let process = Process::start(format!("c{}", client + 1));
+            if client == 0 && self.scenario.has_consumers() {
+                self.start_consumers(&process, &network);
+            }
             process.spawn(async move {
                 if let Some(client) = WorkloadClient::connect(client, scenario, network, operations, transcript).await {
                     client.run().await;

@@ -11,11 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rand::RngExt as _;
 use starling_core::expiry::CLOCK_PRECISION;
 use starling_core::name::ObjectKey;
 use starling_core::settings::Setting;
 
 use crate::kernel::network::{HostId, Link, LinkQuality};
+use crate::kernel::rng::rng_for;
 use crate::kernel::time::SimTime;
 use crate::name_service::NameOutage;
 use crate::witness::ClockErrors;
@@ -279,6 +281,17 @@ impl Scenario {
         });
         let initial = usize::from(workload::initial_replicas(bucket));
         changes.fold(initial..=initial, |range, count| *range.start().min(&count)..=*range.end().max(&count))
+    }
+
+    /// Whether the buckets have feeds. Some runs have none, because the reads of a feed repair replicas, and would hide bugs
+    /// in handoff and anti-entropy.
+    pub fn has_consumers(&self) -> bool {
+        rng_for(self.seed, "consumers").random_bool(0.7)
+    }
+
+    /// Whether the change logs are trimmed within seconds, so that cursors expire.
+    pub fn has_short_logs(&self) -> bool {
+        rng_for(self.seed, "short logs").random_bool(0.15)
     }
 
     pub fn changes_ring(&self) -> bool {

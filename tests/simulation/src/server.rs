@@ -197,6 +197,7 @@ struct NodeOptions {
     max_siblings: usize,
     ring_changes: bool,
     has_names: bool,
+    has_short_logs: bool,
 }
 
 struct Running {
@@ -213,6 +214,7 @@ impl Server {
             max_siblings: scenario.max_siblings,
             ring_changes: scenario.changes_ring(),
             has_names: scenario.has_names,
+            has_short_logs: scenario.has_short_logs(),
         };
         let (clock, name_service) = (SkewedClock::default(), name_service.clone());
         Server { host, identity, disk, clock, name_service, options, disks: 1, running: None }
@@ -357,7 +359,7 @@ impl NodeProcess {
     }
 
     fn config(&self) -> Config {
-        let NodeOptions { nodes, max_siblings, ring_changes, has_names } = self.options;
+        let NodeOptions { nodes, max_siblings, ring_changes, has_names, has_short_logs } = self.options;
         let address = |host: HostId| if has_names { host.named_address() } else { host.address().to_string() };
         let seeds: Vec<String> = (0..nodes.min(3)).map(|node| address(HostId(node))).collect();
         let flags = [
@@ -375,6 +377,7 @@ impl NodeProcess {
             ("replace_disk_after", "0s".to_owned()),
             ("reap_after", "1s".to_owned()),
             ("expiry_margin", "2s".to_owned()),
+            ("feed_retention", if has_short_logs { "4s" } else { "1day" }.to_owned()),
             ("max_siblings", max_siblings.to_string()),
             ("max_object_size", MAX_OBJECT_BYTES.to_string()),
         ];

@@ -195,6 +195,11 @@ impl Witness {
         live.filter_map(|sibling| sibling.value.bytes().cloned()).collect()
     }
 
+    /// Whether an undetected old copy of a disk may have brought back deleted values of the key.
+    pub fn may_return(&self, key: &ObjectKey) -> bool {
+        self.undetected_copies.contains_key(key)
+    }
+
     pub fn set_identity(&mut self, host: HostId, identity: &Identity) {
         self.rolled_back.remove(&host.0);
         self.identities[host.0] = identity.clone();
@@ -325,7 +330,7 @@ impl Witness {
         self.ring().map(|ring| ring.read().rules(key.bucket()).mode).unwrap_or_default()
     }
 
-    fn count_check(&mut self, invariant: Invariant) {
+    pub fn count_check(&mut self, invariant: Invariant) {
         *self.check_counts.entry(invariant).or_default() += 1;
     }
 

@@ -3,6 +3,7 @@
 //! Each operation of each client has its own random stream. So the operations that remain in a reduced run stay the same.
 
 mod bulk;
+mod consumer;
 mod direct;
 mod operation;
 mod scan;
@@ -28,6 +29,7 @@ use crate::names;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
 
+pub use consumer::{Consumer, ConsumerCopy, CopyState};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use scan::ScanOrder;
 

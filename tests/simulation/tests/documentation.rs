@@ -4,7 +4,7 @@ use std::process::Command;
 use std::{env, fs, iter};
 
 use starling_core::fault::Fault;
-use starling_core::settings::Setting;
+use starling_core::settings::{AnySetting, Setting};
 use starling_node::config::{KEYS, Key, Settings};
 
 const SIMULATOR: &str = include_str!("../../../docs/reference/simulator.md");
@@ -73,7 +73,7 @@ fn row_of(key: &Key) -> String {
 #[test]
 fn the_table_of_bucket_settings_is_complete() {
     let documented = names_in_table("Buckets");
-    let mut expected = Setting::ALL.map(Setting::name);
+    let mut expected = [&Setting::ALL.map(Setting::name)[..], &[AnySetting::FEED]].concat();
     expected.sort_unstable();
     assert_eq!(documented, expected);
 }

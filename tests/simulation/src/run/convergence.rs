@@ -36,7 +36,7 @@ impl Simulation {
 
     /// Runs the simulation until `find` reports no problem. Returns the problem if it persists until
     /// [`CONVERGENCE_LIMIT`].
-    fn wait_until_none(&mut self, find: fn(&Simulation) -> Option<String>) -> Option<String> {
+    pub(super) fn wait_until_none(&mut self, find: fn(&Simulation) -> Option<String>) -> Option<String> {
         let limit = self.now + CONVERGENCE_LIMIT;
         while self.now < limit {
             self.run_until(self.now + CHECK_INTERVAL);

@@ -18,11 +18,12 @@ pub enum Invariant {
     /// The witness cannot check this from disks and messages. It is checked by the deadlines of operations and at the
     /// end of the run.
     Liveness,
+    FeedComplete,
 }
 
 impl Invariant {
     /// The invariants that the witness checks on disks and in messages.
-    pub const CHECKED_BY_WITNESS: [Invariant; 12] = [
+    pub const CHECKED_BY_WITNESS: [Invariant; 13] = [
         Invariant::OneValuePerDot,
         Invariant::NoSiblingLost,
         Invariant::AcknowledgedWritesKept,
@@ -35,6 +36,7 @@ impl Invariant {
         Invariant::NewPrimariesComplete,
         Invariant::RebuiltDisksComplete,
         Invariant::NoResurrection,
+        Invariant::FeedComplete,
     ];
 
     pub fn number(self) -> u8 {
@@ -51,6 +53,7 @@ impl Invariant {
             | Invariant::RebuiltDisksComplete => 8,
             Invariant::NoResurrection => 9,
             Invariant::Liveness => 10,
+            Invariant::FeedComplete => 11,
         }
     }
 
@@ -68,6 +71,7 @@ impl Invariant {
             Invariant::NewPrimariesComplete => "reads use a layout only after its new primaries have copied their data",
             Invariant::RebuiltDisksComplete => "a replaced disk counts only after it has what the other primaries held",
             Invariant::NoResurrection => "a deleted or expired value does not return after its tombstone is gone",
+            Invariant::FeedComplete => "a consumer's copy of a bucket equals the cluster in the end",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

@@ -1,0 +1,203 @@
+//! Consumers of the change feed. Each keeps a copy of one bucket, which has to equal the cluster at the end of the run.
+//!
+//! A consumer turns the feed on while the clients write. It then loses answers, changes nodes and pauses at random.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+use starling_client::scan::Entry;
+use starling_client::watch::{Cursor, Event, Page, Watch};
+use starling_client::{Bucket, Client, ClientOptions, ControlClient, ErrorKind};
+use starling_core::name::ObjectKey;
+use starling_core::settings::AnySetting;
+use starling_core::wall::WallTime;
+use starling_proto::control::SettingsChange;
+use starling_proto::feed::FEED_OFF;
+
+use crate::kernel::network::{HostId, NetworkHandle};
+use crate::kernel::rng::{SimRng, rng_for};
+use crate::scenario::Scenario;
+use crate::transcript::Transcript;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A consumer's copy of its bucket. Clones share the copy.
+#[derive(Clone, Default)]
+pub struct ConsumerCopy(Arc<Mutex<CopyState>>);
+
+#[derive(Default)]
+pub struct CopyState {
+    keys: BTreeMap<Bytes, Entry>,
+    /// The keys whose latest event is from a scan. A scan may show a write that only one disk has.
+    scanned: BTreeSet<Bytes>,
+    is_scanning: bool,
+    /// Set by the simulation once the cluster has converged.
+    pub must_finish: bool,
+    /// Whether a page that was requested after `must_finish` has caught up.
+    pub has_finished: bool,
+    /// Expired cursors, and events that went back in time. Only some faults excuse them.
+    pub expiries: Vec<String>,
+    pub regressions: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// Asks for the next page at once.
+    Eager,
+    /// Pauses for seconds, so that tombstones are removed and rings change between two pages.
+    Lazy,
+    /// Stays away from the end of its scan until the end of the run.
+    Absent,
+}
+
+pub struct Consumer {
+    bucket: &'static str,
+    scenario: Arc<Scenario>,
+    network: NetworkHandle,
+    transcript: Transcript,
+    rng: SimRng,
+    pub copy: ConsumerCopy,
+}
+
+impl Consumer {
+    pub fn new(bucket: &'static str, scenario: Arc<Scenario>, network: NetworkHandle, transcript: Transcript) -> Consumer {
+        let rng = rng_for(scenario.seed, &format!("consumer of {bucket}"));
+        Consumer { bucket, scenario, network, transcript, rng, copy: ConsumerCopy::default() }
+    }
+
+    /// Runs until the simulation ends.
+    pub async fn run(mut self) {
+        let habit = *[Habit::Eager, Habit::Lazy, Habit::Absent].choose(&mut self.rng).expect("not empty");
+        if self.rng.random_bool(0.4) {
+            tokio::time::sleep(self.scenario.load.mul_f64(self.rng.random_range(0.0..1.0))).await;
+        }
+        let bucket = self.connect().await;
+        let (mut watch, mut cursor) = (self.watch(&bucket), None::<Cursor>);
+        while !self.copy.lock().has_finished {
+            if self.rng.random_bool(0.1) {
+                watch = self.watch(&bucket);
+            }
+            let is_final = self.copy.lock().must_finish;
+            let mut next = cursor.clone().map_or_else(|| watch.clone().with_scan(), |cursor| watch.clone().after(cursor));
+            match next.page().await {
+                Ok(_) if self.rng.random_bool(0.1) => self.note("loses a page"),
+                Ok(page) => {
+                    self.copy.lock().has_finished = is_final && page.is_caught_up;
+                    cursor = Some(self.apply(page));
+                    self.pause(habit).await;
+                }
+                Err(error) => {
+                    self.note(&error.to_string());
+                    if error.kind() == ErrorKind::CursorExpired {
+                        self.copy.lock().expiries.push(error.to_string());
+                        cursor = None;
+                    } else if error.code() == Some(FEED_OFF) {
+                        self.turn_feed_on(&bucket).await;
+                    } else {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn connect(&self) -> Bucket {
+        let options = ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() };
+        loop {
+            match Client::connect_over(Arc::new(self.network.clone()), self.scenario.seed_addresses(), options).await {
+                Ok(client) => return client.bucket(self.bucket).expect("a valid name"),
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Each watch prefers another node.
+    fn watch(&mut self, bucket: &Bucket) -> Watch {
+        bucket.watch().limit(*[1, 2, 100, 100].choose(&mut self.rng).expect("not empty")).wait(Duration::from_secs(2))
+    }
+
+    async fn turn_feed_on(&mut self, bucket: &Bucket) {
+        let address = HostId(self.rng.random_range(0..self.scenario.members)).address().to_string();
+        let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
+        let change = SettingsChange { bucket: bucket.name().clone(), changes };
+        let set = async { ControlClient::connect_over(&self.network, &address).await?.change_settings(change, TIMEOUT).await };
+        if set.await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    fn apply(&self, Page { events, cursor, .. }: Page) -> Cursor {
+        for event in events {
+            self.note(&describe(self.bucket, &event));
+            self.copy.lock().apply(event);
+        }
+        cursor
+    }
+
+    async fn pause(&mut self, habit: Habit) {
+        let mut pauses = match habit {
+            _ if self.copy.lock().is_scanning => 0,
+            Habit::Eager => 0,
+            Habit::Lazy => self.rng.random_range(0..30),
+            Habit::Absent => u32::MAX,
+        };
+        while pauses > 0 && !self.copy.lock().must_finish {
+            tokio::time::sleep(PAUSE).await;
+            pauses -= 1;
+        }
+    }
+
+    fn note(&self, text: &str) {
+        self.transcript.note("c1", format!("feed of {}: {text}", self.bucket));
+    }
+}
+
+impl ConsumerCopy {
+    pub fn lock(&self) -> MutexGuard<'_, CopyState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl CopyState {
+    /// The values that have not expired. Expiry causes no event.
+    pub fn values(&self, key: &ObjectKey, now: WallTime) -> BTreeSet<Bytes> {
+        let siblings = self.keys.get(key.key()).into_iter().flat_map(Entry::siblings);
+        siblings.filter(|sibling| sibling.expires.is_none_or(|at| now < at)).map(|sibling| sibling.value.clone()).collect()
+    }
+
+    pub fn is_from_scan(&self, key: &ObjectKey) -> bool {
+        self.scanned.contains(key.key())
+    }
+
+    fn apply(&mut self, event: Event) {
+        match event {
+            Event::Reset => (self.keys, self.scanned, self.is_scanning) = (BTreeMap::new(), BTreeSet::new(), true),
+            Event::Scanned => self.is_scanning = false,
+            Event::Change(entry) => {
+                let key = entry.key().clone();
+                let was_scanned = if self.is_scanning { !self.scanned.insert(key.clone()) } else { self.scanned.remove(&key) };
+                if !was_scanned && self.keys.get(&key).is_some_and(|before| is_older(&entry, before)) {
+                    self.regressions.push(format!("an event of {} is older than the previous one", key.escape_ascii()));
+                }
+                self.keys.insert(key, entry);
+            }
+            other => panic!("the consumer does not know the event {other:?}"),
+        }
+    }
+}
+
+/// The clock of a key that tombstone GC has removed is empty, and is not older.
+fn is_older(entry: &Entry, before: &Entry) -> bool {
+    entry.clock().zip(before.clock()).is_some_and(|(now, before)| !now.is_empty() && now != before && before.covers_all(now))
+}
+
+fn describe(bucket: &str, event: &Event) -> String {
+    let Event::Change(entry) = event else { return format!("{event:?}").to_lowercase() };
+    let values: Vec<_> = entry.values().map(|value| String::from_utf8_lossy(value)).collect();
+    format!("{bucket}/{} = [{}]", entry.key().escape_ascii(), values.join(", "))
+}
