@@ -35,6 +35,9 @@ def use(bucket: starling.Bucket) -> str | None:
 
 async def use_async(bucket: starling.AsyncBucket) -> bool:
     await bucket.update("k", lambda value: value + b"v")  # type: ignore[operator]
+    async for page in bucket.watch(start="start"):
+        page.events[0].key  # type: ignore[union-attr]
+        await bucket.get_many(event.key for event in page.events if event.type == "change")
     return await bucket.delete("k")
 """
 

@@ -23,6 +23,10 @@ def test_the_client_copes_with_slow_links_and_bursts_and_renews_its_credentials(
     run("node", "--test", "--test-reporter=spec", "test/transport.test.js", "test/credentials.test.js")
 
 
+def test_a_watch_reconnects_and_waits_without_disturbing_other_requests():
+    run("node", "--test", "--test-reporter=spec", "test/watch.test.js")
+
+
 def test_the_client_reads_zstd_values():
     run("node", "--test", "--test-reporter=spec", "test/compression.test.js")
 
@@ -39,9 +43,10 @@ def test_the_client_works_with_a_cluster_in_which_nodes_fail():
         run("node", "--test", "--test-reporter=spec", "test/operations.test.js", env=env)
 
 
-def test_the_client_scans_and_sends_bulk_requests():
+def test_the_client_watches_scans_and_sends_bulk_requests():
     with Cluster(3) as cluster:
-        env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}
+        env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls), "TEST_CLUSTER_ADDRESS": cluster.addresses[0]}
+        run("node", "--test", "--test-reporter=spec", "test/feed.test.js", env=env)
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
 
 

@@ -29,6 +29,18 @@ export function secondsOf(ttl) {
   return typeof ttl === "number" ? ttl / 1000 : ttl;
 }
 
+/**
+ * The query parameters for a range of partitions.
+ * @param {unknown} pair
+ */
+export function partitionParameters(pair) {
+  if (pair === undefined) return {};
+  if (!(Array.isArray(pair) && pair.length === 2 && Number.isInteger(pair[0]) && Number.isInteger(pair[1]))) {
+    throw new TypeError("`partitions` is an inclusive pair [first, last] of integers");
+  }
+  return { first_partition: pair[0], last_partition: pair[1] };
+}
+
 /** @param {string | Uint8Array} name */
 export function nameBytes(name) {
   // All lone surrogates have the same UTF-8, so different keys would become one.

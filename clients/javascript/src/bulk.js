@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
-import { nameBytes, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { nameBytes, partitionParameters, refuse, secondsOf, valueHeaders } from "./arguments.js";
 import { sendInBatches } from "./batches.js";
 import { Misunderstood } from "./check.js";
 import { InvalidRequest } from "./errors.js";
@@ -26,15 +26,11 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
 export async function* scan({ router, name, resolve }, options) {
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
   refuse(unknown);
-  if (partitions !== undefined && !isPairOfIntegers(partitions)) {
-    throw new TypeError("`partitions` is an inclusive pair [first, last] of integers");
-  }
   const query = {
     bucket: name,
     prefix: nameBytes(prefix),
     ...Object.fromEntries(Object.entries({ values, clocks, tombstones }).map(([flag, on]) => [flag, `${Boolean(on)}`])),
-    first_partition: partitions?.[0],
-    last_partition: partitions?.[1],
+    ...partitionParameters(partitions),
     limit: pageSize,
   };
   /** @type {(from: string | undefined) => Promise<{ entries: object[], next: string | null }>} */
@@ -81,11 +77,6 @@ export function putMany({ router, name, bucket }, writes, { w, pw, timeout, ...u
   const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }));
   const route = { path: "/v1/put-many", listName: "writes", query: { bucket: name, w, pw }, timeout };
   return sendInBatches(router, route, items);
-}
-
-/** @param {unknown} pair */
-function isPairOfIntegers(pair) {
-  return Array.isArray(pair) && pair.length === 2 && Number.isInteger(pair[0]) && Number.isInteger(pair[1]);
 }
 
 /**

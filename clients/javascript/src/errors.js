@@ -16,6 +16,10 @@ export class ConditionNotMet extends StarlingError {
   name = "ConditionNotMet";
 }
 
+export class CursorExpired extends StarlingError {
+  name = "CursorExpired";
+}
+
 export class UnresolvedSiblings extends StarlingError {
   name = "UnresolvedSiblings";
 }

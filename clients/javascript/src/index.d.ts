@@ -73,6 +73,12 @@ export interface Bucket {
   keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): AsyncGenerator<Key, void>;
   /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
   scan(options?: ScanOptions): AsyncGenerator<Scanned, void>;
+  /**
+   * The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
+   *
+   * The watch reconnects by itself. It requests a page only when the caller asks for that page.
+   */
+  watch(options?: WatchOptions): AsyncGenerator<FeedPage, void>;
   /** Reads any number of keys. Returns the result or the error of each key, in order. `timeout` is for each batch. */
   getMany(keys: Iterable<Key>, options?: GetOptions): Promise<(Fetched | StarlingError)[]>;
   /**
@@ -107,6 +113,46 @@ export interface Scanned extends Fetched {
   readonly clock: readonly string[] | undefined;
   /** A scan with this cursor and the same options continues after this key. */
   readonly cursor: string;
+}
+
+export interface WatchOptions {
+  prefix?: Key;
+  /** `now` (default), `start` to scan the present keys first, or the cursor of a page to continue after that page. */
+  start?: string | undefined;
+  /** The first and the last partition to follow, both inclusive. */
+  partitions?: readonly [number, number];
+  /** The most changes in a page, from 1 to 1000. Default: 1000. */
+  limit?: number;
+  /** The milliseconds until a node returns an empty page if nothing changes, from 0 to 60000. Default: 10000. */
+  wait?: number;
+  /** The milliseconds of unbroken failure after which the watch throws {@link Unavailable}. Default: 5 minutes. */
+  retryFor?: number;
+  /** Ends the request that is waiting. The watch then throws the signal's reason. */
+  signal?: AbortSignal | undefined;
+}
+
+/** The next events of a watch. A page is empty if nothing has changed, and then still has a newer cursor. */
+export interface FeedPage {
+  readonly events: readonly (Change | ScanBoundary)[];
+  /** Store it once all events are processed. A watch with this `start` and the same keys continues after this page. */
+  readonly cursor: string;
+  /** Whether the nodes that have answered knew of no further change. */
+  readonly caughtUp: boolean;
+}
+
+/** The state of a key after a write or a delete. It has no `context` once the key's tombstone is gone. */
+export interface Change extends Fetched {
+  readonly type: "change";
+  /** A string if the key is UTF-8. */
+  readonly key: Key;
+  readonly deleted: boolean;
+  /** The latest dot of each history. */
+  readonly clock: readonly string[];
+}
+
+/** A scan begins with `reset` and ends with `scanned`. A key that gets no change in between does not exist. */
+export interface ScanBoundary {
+  readonly type: "reset" | "scanned";
 }
 
 export type BulkWriteOptions = Pick<WriteOptions, "w" | "pw" | "timeout">;
@@ -210,6 +256,8 @@ export class InvalidRequest extends StarlingError {}
 export class Denied extends StarlingError {}
 /** The condition of a write was not met. Read the key again, and decide whether to retry. */
 export class ConditionNotMet extends StarlingError {}
+/** The changes after the cursor of a watch are no longer kept. Watch again with `start: "start"`. */
+export class CursorExpired extends StarlingError {}
 /** The key has several values. Give the bucket a `resolve` function, or merge {@link Fetched.siblings}. */
 export class UnresolvedSiblings extends StarlingError {}
 /** No node served the request before the deadline. Try again later. */

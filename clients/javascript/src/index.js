@@ -13,6 +13,7 @@ import { CONTEXT, bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
 import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
 import { Security } from "./security.js";
+import { watch } from "./watch.js";
 
 export * from "./errors.js";
 
@@ -128,6 +129,10 @@ class Bucket {
 
   scan(options = {}) {
     return scan(this.#target(), options);
+  }
+
+  watch(options = {}) {
+    return watch(this.#target(), options);
   }
 
   async getMany(keys, options = {}) {

@@ -8,14 +8,16 @@
 //   certificate may be one node's fault, so each is tried once.
 // - An answer that is not fully understood ends the request. The write behind such an answer may have been applied.
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
+// - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the
+//   patience nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { attempt } from "./attempt.js";
-import { ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
+import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { bytesOf } from "./objects.js";
-import { QUEUED, Slots } from "./slots.js";
+import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
@@ -33,6 +35,8 @@ const REFUSALS = [
   ["invalid", InvalidRequest],
   ["condition_not_met", ConditionNotMet],
   ["denied", Denied],
+  ["cursor_expired", CursorExpired],
+  ["feed_off", InvalidRequest],
 ];
 export const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
@@ -72,18 +76,26 @@ export class Router {
   /**
    * Returns what `interpret` makes of a success or of the 404 of a key, and throws for anything else. `onFailure` is
    * told the node and the failure of each attempt. `body` may be a function, which is called for each attempt.
+   *
+   * The requests of one watch share a `poll`, with their `wait`, their abort `signal`, and the `node` that answered
+   * the latest attempt. This method sets that node.
    */
-  async send({ method, path, query, headers, body }, deadline, interpret, onFailure) {
+  async send({ method, path, query, headers, body, poll = undefined }, deadline, interpret, onFailure) {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
-    const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret };
+    const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll };
     const [failures, pauses] = [[], backOff()];
     let authorization = await this.#security.authorization(deadline);
     for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
+      const wait = poll?.node ? poll.wait : 0;
+      const candidates = () => (poll?.node ? [poll.node] : this.#preferred(failures));
       // A request that begins just before its deadline would blame the node, or end with an unknown outcome.
-      const slot = await this.#slots.take(() => this.#preferred(failures), deadline.left() - deadline.patience);
+      const maxQueued = deadline.left() - deadline.patience;
+      const slot = wait > 0 ? uncountedSlot(poll.node) : await this.#slots.take(candidates, maxQueued);
       if (!slot) throw errorOf([...failures, QUEUED], headers?.[IDEMPOTENCY_KEY]);
-      const { result, failure } = await this.#attempt(slot, request, authorization, patience, deadline);
+      const { result, failure } = await this.#attempt(slot, { ...request, wait }, authorization, patience, deadline);
+      if (poll) poll.node = failure ? undefined : slot.node;
       if (!failure) return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
+      if (wait > 0) deadline = this.deadline();
       if (failure.status === 401 && mayRenew) {
         const refused = authorization;
         [authorization, mayRenew] = [await this.#security.authorization(deadline).catch(() => refused), false];
@@ -94,28 +106,37 @@ export class Router {
       if (failure.kind === "silent") patience *= 2;
       const pause = pauseAfter(failures, this.#nodes.length, pauses);
       if (pause >= deadline.left()) break;
-      if (pause > 0) await sleep(pause);
+      if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
     throw errorOf(failures, headers?.[IDEMPOTENCY_KEY]);
   }
 
   /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
-  async #attempt({ node, noteConnected, free }, { path, query, ...request }, authorization, patience, deadline) {
+  async #attempt(slot, { path, query, poll, wait, ...request }, authorization, patience, deadline) {
+    const { node, noteConnected, free } = slot;
     const left = Math.max(deadline.left(), 1);
-    const watchdog = new Watchdog(this.#nodes.length === 1 ? left : patience, left);
+    // The node of a poll waits for every member of the cluster, even a silent one, so the answer may be late.
+    if (poll) patience = Math.max(patience, (left * 2) / 3);
+    const watchdog = new Watchdog(this.#nodes.length === 1 ? left : patience, left, wait);
+    poll?.signal?.addEventListener("abort", watchdog.cancel);
     let outcome;
     try {
+      poll?.signal?.throwIfAborted();
       // The node gives up a little earlier, so that its answer can name the replicas that are to blame.
-      const url = `${node}${path}?${query}&timeout=${Math.ceil(left * 0.9)}`;
+      const timeLimit = poll ? `wait=${Math.round(wait)}` : `timeout=${Math.ceil(left * 0.9)}`;
+      const url = `${node}${path}?${query}&${timeLimit}`;
       const headers = authorization ? [...request.headers, ["authorization", authorization]] : request.headers;
       const body = typeof request.body === "function" ? request.body() : request.body;
       outcome = await attempt(this.#security.transport, url, { ...request, headers, body, noteConnected }, watchdog);
+      // The node is not to blame for an abort.
+      poll?.signal?.throwIfAborted();
       if (NODE_FAILURES.includes(outcome.failure?.kind)) {
         this.#avoidedUntil.set(node, performance.now() + (outcome.failure.retryAfter || PENALTY));
       }
       return outcome;
     } finally {
       watchdog.stop();
+      poll?.signal?.removeEventListener("abort", watchdog.cancel);
       free(!NODE_FAILURES.includes(outcome?.failure?.kind));
     }
   }

@@ -21,6 +21,15 @@ export const QUEUED = {
  * @property {(keepsConnection: boolean) => void} free
  */
 
+/**
+ * The slot of a long poll is not counted, or quiet watches would starve other requests. A watch sends one at a time.
+ * @param {string} node
+ * @returns {Slot}
+ */
+export function uncountedSlot(node) {
+  return { node, noteConnected() {}, free() {} };
+}
+
 /** The requests in progress at one node. */
 class Load {
   requests = 0;

@@ -14,6 +14,7 @@ export class Watchdog {
 
   #abort = new AbortController();
   #patience;
+  #wait;
   #deadline;
   #silentAt;
   /** @type {NodeJS.Timeout | undefined} */
@@ -24,12 +25,14 @@ export class Watchdog {
   /**
    * @param {number} patience
    * @param {number} left The time until the deadline.
+   * @param {number} wait How long the node may hold its answer back, in addition to both times.
    */
-  constructor(patience, left) {
+  constructor(patience, left, wait = 0) {
     const now = performance.now();
     this.#patience = Math.min(patience, left);
-    this.#deadline = now + left;
-    this.#silentAt = now + this.#patience;
+    this.#wait = wait;
+    this.#deadline = now + left + wait;
+    this.#silentAt = now + this.#patience + wait;
     this.#watch();
   }
 
@@ -39,10 +42,11 @@ export class Watchdog {
 
   /** Records progress in connecting. That does not prove that the node runs: a paused node's kernel accepts too. */
   noteConnection = () => {
-    this.#silentAt = performance.now() + this.#patience;
+    this.#silentAt = performance.now() + this.#patience + this.#wait;
   };
 
   noteTransfer() {
+    this.#wait = 0;
     this.noteConnection();
     this.#isTransferring = true;
   }
@@ -57,6 +61,9 @@ export class Watchdog {
     if (isConfirmed) this.noteTransfer();
     this.#silentAt += Math.min(bytes / MIN_UPLOAD_RATE, isConfirmed ? Infinity : (this.#deadline - this.#silentAt) / 2);
   }
+
+  /** Ends the attempt because the application has asked for that. */
+  cancel = () => this.#abort.abort();
 
   stop() {
     this.#isStopped = true;
@@ -77,7 +84,7 @@ export class Watchdog {
     this.failure =
       this.#isTransferring && this.#silentAt > this.#deadline
         ? { kind: "slow", reason: "the transfer had not ended at the deadline: raise the timeout" }
-        : { kind: "silent", reason: `no answer within ${Math.ceil(this.#patience)} ms` };
+        : { kind: "silent", reason: `no answer within ${Math.ceil(this.#patience + this.#wait)} ms` };
     this.#abort.abort();
   }
 }

@@ -1,6 +1,6 @@
 // This file is only type-checked, not run. It uses the declarations as an application would.
 
-import { Client, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
+import { Client, CursorExpired, Denied, OutcomeUnknown, type Key, type Resolve, type Written } from "starling-client";
 
 const longest: Resolve = (siblings) => siblings.reduce((a, b) => (a.value.length > b.value.length ? a : b)).text;
 const client = new Client(["127.0.0.1:7480"], { timeout: 1000, traceparent: () => undefined });
@@ -34,4 +34,20 @@ export async function use(): Promise<Key[]> {
     if (!(result instanceof Error)) keys.push(result.text ?? "");
   }
   return keys;
+}
+
+export async function follow(copy: Map<Key, string | undefined>, signal: AbortSignal, start?: string) {
+  try {
+    for await (const page of bucket.watch({ start, partitions: [0, 7], wait: 5000, retryFor: Infinity, signal })) {
+      for (const event of page.events) {
+        // @ts-expect-error Only a change has a key.
+        event.key;
+        if (event.type === "change") copy.set(event.key, event.text);
+      }
+      if (page.caughtUp) return page.cursor;
+    }
+  } catch (error) {
+    if (!(error instanceof CursorExpired)) throw error;
+  }
+  return "start";
 }

@@ -13,9 +13,14 @@ from cluster import Cluster
 
 
 @pytest.fixture(scope="session")
-def node():
+def cluster_of_node():
     with Cluster(1) as cluster:
-        yield cluster.urls[0]
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def node(cluster_of_node):
+    return cluster_of_node.urls[0]
 
 
 @pytest.fixture

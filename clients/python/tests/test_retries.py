@@ -9,7 +9,34 @@ import time
 import httpx
 import pytest
 
-from starling import Client, ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet, Unavailable
+from starling import (
+    Client,
+    ConditionNotMet,
+    CursorExpired,
+    Denied,
+    InvalidRequest,
+    OutcomeUnknown,
+    QuorumNotMet,
+    Unavailable,
+    UnexpectedAnswer,
+)
+
+STATUSES = {
+    "not_found": 404,
+    "condition_not_met": 409,
+    "invalid": 400,
+    "internal": 500,
+    "feed_off": 409,
+    "cursor_expired": 410,
+}
+
+
+def feed_page(cursor, *events):
+    return {"events": events, "cursor": cursor, "caught_up": True}
+
+
+def cursors(pages, count):
+    return [page.cursor for page in itertools.islice(pages, count)]
 
 
 def answer(status, headers=None, body=""):
@@ -47,17 +74,25 @@ class Nodes:
             case "silent":
                 self.sleep(request.extensions["timeout"]["read"])
                 raise httpx.ReadTimeout("silent")
+            case "quiet":
+                wait = int(request.url.params["wait"]) / 1000
+                assert request.extensions["timeout"]["read"] > wait
+                self.sleep(wait)
+                return answer(200, body=json.dumps(feed_page("quiet")))
             case int(status):
                 return answer(status, body="secret")
             case dict(page):
                 return answer(200, body=json.dumps(page))
             case kind:
-                status = {"not_found": 404, "condition_not_met": 409, "invalid": 400, "internal": 500}.get(kind, 503)
+                status = STATUSES.get(kind, 503)
                 return answer(status, {"x-starling-error": kind, "retry-after": "2" * (kind == "overloaded")}, kind)
 
     @property
     def hosts(self):
         return [request.url.host for request in self.requests]
+
+    def parameters(self, name):
+        return [request.url.params.get(name) for request in self.requests]
 
 
 @pytest.fixture
@@ -198,6 +233,71 @@ def test_an_empty_page_does_not_end_a_listing(nodes):
     bucket = nodes.bucket({"keys": [], "next": {"utf8": "a"}}, "resets", {"keys": [{"utf8": "b"}], "next": None})
     assert list(bucket.keys()) == ["b"]
     assert [request.url.params.get("after") for request in nodes.requests] == [None, "a", "a"]
+
+
+def test_a_watch_stays_with_its_node_and_may_wait_longer_than_the_timeout(nodes):
+    pages = nodes.bucket(feed_page("1"), "quiet").watch("p", start="0", partitions=(0, 7), limit=5, wait=60)
+    assert cursors(pages, 3) == ["1", "quiet", "quiet"]
+    assert len(set(nodes.hosts)) == 1 and nodes.now == 120
+    selection = {"bucket": "b", "prefix": "p", "first_partition": "0", "last_partition": "7", "limit": "5"}
+    assert dict(nodes.requests[1].url.params) == {**selection, "from": "1", "wait": "60000"}
+
+
+@pytest.mark.parametrize("failure", ["resets", "silent", "unavailable", 502])
+def test_a_watch_continues_from_its_cursor_at_another_node_and_stays_there(nodes, failure):
+    pages = nodes.bucket(feed_page("1"), failure, feed_page("2"), feed_page("3")).watch(retry_for=0)
+    assert cursors(pages, 3) == ["1", "2", "3"]
+    assert nodes.hosts[0] == nodes.hosts[1] != nodes.hosts[2] == nodes.hosts[3]
+    assert nodes.parameters("from") == ["now", "1", "1", "2"]
+    assert nodes.parameters("wait") == ["0", "10000", "0", "10000"]
+
+
+def test_a_watch_backs_off_and_gives_up_after_five_minutes(nodes):
+    with pytest.raises(Unavailable, match="a:1: cannot be reached"):
+        next(nodes.bucket("refuses", urls="a:1").watch())
+    assert 300 <= nodes.now < 310 and len(nodes.requests) < 1000
+
+
+def test_each_page_restarts_the_time_after_which_a_watch_gives_up(nodes):
+    outage = [*["silent"] * 4, feed_page("1")]
+    assert cursors(nodes.bucket(*outage * 5).watch(retry_for=10), 5) == ["1"] * 5
+
+
+def test_a_watch_gives_an_overloaded_node_the_time_that_it_asks_for(nodes):
+    next(nodes.bucket("overloaded", feed_page("1"), urls="a:1", timeout=1).watch())
+    assert nodes.times[1] >= 2
+
+
+def test_a_watch_outlives_a_token_that_expires_during_the_wait(nodes):
+    bucket = nodes.bucket(feed_page("1"), 401, feed_page("2"), token=lambda: f"token{len(nodes.requests)}")
+    assert cursors(bucket.watch(), 2) == ["1", "2"]
+    assert nodes.requests[-1].headers["authorization"] == "Bearer token2"
+
+
+@pytest.mark.parametrize(
+    ("failure", "error", "attempts"),
+    [
+        ("cursor_expired", CursorExpired, 1),
+        ("feed_off", InvalidRequest, 1),
+        ("invalid", InvalidRequest, 1),
+        (404, InvalidRequest, 1),
+        (401, Denied, 2),
+        (403, Denied, 1),
+        ({"events": []}, UnexpectedAnswer, 1),
+        (feed_page("2", {"type": "other"}), UnexpectedAnswer, 1),
+    ],
+)
+def test_a_watch_ends_with_an_error_that_a_retry_cannot_fix(nodes, failure, error, attempts):
+    with pytest.raises(error):
+        cursors(nodes.bucket(feed_page("1"), failure).watch(), 2)
+    assert len(nodes.requests) == 1 + attempts
+
+
+@pytest.mark.parametrize("options", [{"wait": -1}, {"wait": 61}, {"retry_for": -1}, {"partitions": range(2)}])
+def test_a_watch_refuses_a_wrong_option_before_any_request(nodes, options):
+    with pytest.raises((InvalidRequest, TypeError), match=next(iter(options))):
+        next(nodes.bucket(feed_page("1")).watch(**options))
+    assert nodes.requests == []
 
 
 @pytest.mark.parametrize("urls", [[], "", "ftp://a", "a:port", "http://user:secret@a"])

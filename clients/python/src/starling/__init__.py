@@ -9,6 +9,7 @@ from starling._bulk import Delete, Put
 from starling._client import AsyncBucket, AsyncClient, Bucket, Client
 from starling._errors import (
     ConditionNotMet,
+    CursorExpired,
     Denied,
     InvalidRequest,
     OutcomeUnknown,
@@ -20,21 +21,26 @@ from starling._errors import (
 )
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._scan import Scanned
+from starling._watch import Change, FeedPage, ScanBoundary
 
 __all__ = [
     "AsyncBucket",
     "AsyncClient",
     "Bucket",
+    "Change",
     "Client",
     "ConditionNotMet",
+    "CursorExpired",
     "Delete",
     "Denied",
+    "FeedPage",
     "Fetched",
     "InvalidRequest",
     "OutcomeUnknown",
     "Put",
     "QuorumNotMet",
     "Resolve",
+    "ScanBoundary",
     "Scanned",
     "Sibling",
     "StarlingError",

@@ -21,6 +21,7 @@ from starling._scan import Scan, Scanned
 from starling._security import Security
 from starling._steps import AwaitToken, Failure, Response, Send, Sleep, Steps
 from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
+from starling._watch import FeedPage, Watch
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -192,16 +193,22 @@ class AsyncClient:
                 answer = await self._send(step)
 
     async def _send(self, step: Send) -> Response | Failure:
+        if step.is_long_poll:
+            # A long poll takes no slot, or quiet watches would starve other requests. A watch sends one at a time.
+            return await self._exchange(step)
         slots = self._slots.of(step.node)
         if failure := await slots.acquire(step.queue_patience):
             return failure
         try:
-            answer = await (self._own.send(step) if self._own else run_async(self._pool.exchange(step)))
+            answer = await self._exchange(step)
             if isinstance(answer, Failure) and answer.kind in {"silent", "unreachable"}:
                 slots.dismiss_waiting(answer)
             return answer
         finally:
             slots.release()
+
+    def _exchange(self, step: Send) -> Awaitable[Response | Failure]:
+        return self._own.send(step) if self._own else run_async(self._pool.exchange(step))
 
 
 def _blocking(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> Callable[Concatenate["Bucket", P], T]:
@@ -280,6 +287,30 @@ class Bucket:
             if cursor is None:
                 return
 
+    def watch(
+        self,
+        prefix: Key = "",
+        *,
+        start: str = "now",
+        partitions: tuple[int, int] | None = None,
+        limit: int | None = None,
+        wait: float = 10.0,
+        retry_for: float = 300.0,
+    ) -> Iterator[FeedPage]:
+        """The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
+
+        Args:
+            prefix: Follows only keys with this prefix.
+            start: `now`, `start` to scan the present keys first, or the cursor of a page to continue after that page.
+            partitions: Follows only these partitions, an inclusive pair `(first, last)`.
+            limit: The most changes in a page, from 1 to 1,000. Default: 1,000.
+            wait: The seconds for which a node waits for a change before it returns an empty page, from 0 to 60.
+            retry_for: The seconds of unbroken failure after which the watch raises `Unavailable`.
+        """
+        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
+        while True:
+            yield self._client._run(watch.page())
+
 
 class AsyncBucket:
     """`Bucket` for asyncio. `AsyncClient.bucket` returns it."""
@@ -331,3 +362,18 @@ class AsyncBucket:
         finally:
             # This also keeps asyncio from logging the error of a page that the caller has not reached.
             page.cancel()
+
+    async def watch(
+        self,
+        prefix: Key = "",
+        *,
+        start: str = "now",
+        partitions: tuple[int, int] | None = None,
+        limit: int | None = None,
+        wait: float = 10.0,
+        retry_for: float = 300.0,
+    ) -> AsyncIterator[FeedPage]:
+        """See `Bucket.watch`. Cancelling the task ends the request that is waiting."""
+        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
+        while True:
+            yield await self._client._run(watch.page())

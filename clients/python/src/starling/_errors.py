@@ -17,6 +17,10 @@ class ConditionNotMet(StarlingError):
     """The condition of a write was not met. Read the key again, and decide whether to retry."""
 
 
+class CursorExpired(StarlingError):
+    """The changes after the cursor of a watch are no longer kept. Watch again with `start="start"`."""
+
+
 class UnresolvedSiblings(StarlingError):
     """The key has several values. Give the bucket a `resolve` function, or merge `Fetched.siblings`."""
 

@@ -7,6 +7,8 @@
 - Denied credentials or permissions end the request. After a refused certificate, each other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
+- A long poll waits only at the node that answered the previous poll, and the wait counts against neither the patience
+  nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 """
 
 import itertools
@@ -22,6 +24,7 @@ from urllib.parse import quote_from_bytes, urlsplit
 
 from starling._errors import (
     ConditionNotMet,
+    CursorExpired,
     Denied,
     InvalidRequest,
     OutcomeUnknown,
@@ -50,6 +53,8 @@ FINAL_ERRORS = {
     "condition_not_met": ConditionNotMet,
     "denied": Denied,
     "unexpected": UnexpectedAnswer,
+    "cursor_expired": CursorExpired,
+    "feed_off": InvalidRequest,
 }
 REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met"}
 NOT_APPLIED = {*REFUSALS, "unreachable", "untrusted", "busy"}
@@ -58,6 +63,16 @@ NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpect
 KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
 
 T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class LongPoll:
+    """The state that the requests of one watch share."""
+
+    wait: float
+    """How long a node may hold its answer back."""
+    node: str | None = None
+    """The node that answered the latest attempt. The router sets it."""
 
 
 @dataclass(slots=True)
@@ -70,6 +85,7 @@ class Request:
     body: bytes | None = None
     on_failure: Callable[[str, Failure], None] | None = None
     """Is told the node and the failure of each attempt. It may change the body for the next attempt."""
+    poll: LongPoll | None = None
 
 
 class Router:
@@ -108,23 +124,30 @@ class Router:
         headers += yield from self._security.login_headers(deadline.left())
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
         encoded = "&".join(f"{name}={quote_from_bytes(value, safe='')}" for name, value in query.items())
-        patience, pauses = deadline.patience, back_off()
+        patience, pauses, poll = deadline.patience, back_off(), request.poll
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
-            node, attempt_id = self._choose([node for node, _ in tried]), new_id()
+            node, held = (poll.node, poll.wait) if poll and poll.node else (self._choose(tried), 0.0)
+            attempt_id = new_id()
             # Give the node 90 % of the remaining time, so that its own timeout arrives and names the slow replicas.
-            target = f"{request.path}?{encoded}&timeout={max(1, int(left * 900))}"
+            time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(left * 900))}"
+            target = f"{request.path}?{encoded}&{time_limit}"
             checked = [*headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
             wait = left if len(self.nodes) == 1 else min(left, patience)
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
             # outcome unknown.
-            waits = (wait, _answer_patience(request, wait, left), left - deadline.patience)
-            answer = yield Send(node, request.method, target, checked, request.body, *waits, deadline.at)
+            waits = (wait, held + _answer_patience(request, wait, left), left - deadline.patience)
+            until = deadline.at + held
+            answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0)
             if request.method == "DELETE" and any(earlier.kind not in NOT_APPLIED for _, earlier in tried):
                 parse = _as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
+            if poll:
+                poll.node = None if isinstance(failure, Failure) else node
             if not isinstance(failure, Failure):
                 return failure
+            if held:
+                deadline = self.deadline(None)
             if request.on_failure:
                 request.on_failure(node, failure)
             tried.append((node, failure))
@@ -141,12 +164,12 @@ class Router:
                 yield Sleep(pause)
         raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried)
 
-    def _choose(self, tried: list[str]) -> str:
+    def _choose(self, tried: list[tuple[str, Failure]]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
         if len(self.nodes) == 1:
             return self.nodes[0]
-        now = time.monotonic()
-        ranks = {node: (tried.count(node), max(self._avoided_until[node], now)) for node in self.nodes}
+        now, asked = time.monotonic(), [node for node, _ in tried]
+        ranks = {node: (asked.count(node), max(self._avoided_until[node], now)) for node in self.nodes}
         lowest = min(ranks.values())
         best = [node for node, rank in ranks.items() if rank == lowest]
         return best[next(self._turns) % len(best)]
@@ -200,8 +223,10 @@ def _answer_patience(request: Request, patience: float, left: float) -> float:
     """How long to wait for the answer.
 
     The time allows for a large body that is still in transit, but leaves a third of the remaining time for another
-    node.
+    node. A poll gets all of that time, because its node waits for every member of the cluster, even a silent one.
     """
+    if request.poll:
+        return max(patience, left * 2 / 3)
     return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
 
 

@@ -39,10 +39,7 @@ class Scan:
     page_size: int | None
 
     def __post_init__(self) -> None:
-        # A `range` excludes its end, so it is refused even if it has two items.
-        is_pair = isinstance(self.partitions, tuple | list) and [type(end) for end in self.partitions] == [int, int]
-        if self.partitions is not None and not is_pair:
-            raise TypeError(f"`partitions` is an inclusive pair (first, last) of integers, not {self.partitions!r}")
+        check_partitions(self.partitions)
 
     def page(self, cursor: str | None) -> Steps[Page]:
         first, last = self.partitions or (None, None)
@@ -76,6 +73,13 @@ class Scan:
             for entry in page["entries"]
         ]
         return entries, page["next"]
+
+
+def check_partitions(partitions: object) -> None:
+    # A `range` excludes its end, so it is refused even if it has two items.
+    is_pair = isinstance(partitions, tuple | list) and [type(end) for end in partitions] == [int, int]
+    if partitions is not None and not is_pair:
+        raise TypeError(f"`partitions` is an inclusive pair (first, last) of integers, not {partitions!r}")
 
 
 def _refuse_older_node(node: str, failure: Failure) -> None:

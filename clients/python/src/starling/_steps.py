@@ -26,6 +26,8 @@ class Send:
     """The longest wait for a turn, if the client has too many requests to this node."""
     until: float
     """The deadline, on the clock of `time.monotonic`."""
+    is_long_poll: bool = False
+    """The node may hold the answer back. `answer_patience` and `until` include that time."""
 
 
 @dataclass(frozen=True)
