@@ -4,6 +4,7 @@ import { report, url } from "./api.js";
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
+import { drawFeedNote, followFeed } from "./live.js";
 import { may, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
 import { dataLink } from "./route.js";
@@ -17,6 +18,8 @@ const TYPING_PAUSE_MS = 200;
 let route = {};
 let [buckets, rules, keys] = [{}, {}, {}];
 let typing;
+/** The numbers of the last listing that was requested, and of the one that is shown. */
+let [requestedListing, shownListing] = [0, 0];
 
 byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink({ bucket: target.value })));
 byId("prefix").addEventListener("input", ({ target }) => {
@@ -39,10 +42,12 @@ export function show(next) {
   draw();
 }
 
-export async function refresh(round, signal) {
+export async function refresh(round, signal, isPaused) {
   await objectView.refresh(signal);
   // Without an object, this request is the one that notices a node that has gone.
   rules = await report("v1/buckets", signal);
+  const reload = () => Promise.all([loadKeys(signal), objectView.refresh(signal)]);
+  if (route.bucket && rules.value && !isPaused) followFeed(route, rules.value, reload, signal);
   if (round % LISTING_ROUNDS !== 0) return;
   if (route.bucket && may("list", route.bucket)) await loadKeys(signal);
   buckets = await report(url("buckets", { buckets: "true" }), signal);
@@ -55,7 +60,10 @@ const knownBuckets = () => [...(buckets.value?.buckets ?? []), ...namedBuckets()
 const listingOf = ({ bucket, prefix, after }) => toQuery({ bucket, prefix, after, limit: PAGE_SIZE });
 
 async function loadKeys(signal) {
-  keys = await report(`v1/keys?${listingOf(route)}`, signal);
+  const number = ++requestedListing;
+  const answer = await report(`v1/keys?${listingOf(route)}`, signal);
+  // The feed and the regular refresh both list the keys, and their answers can overtake each other.
+  if (number > shownListing) [keys, shownListing] = [answer, number];
   draw();
 }
 
@@ -68,6 +76,7 @@ function draw() {
   if (byId("bucket").value !== route.bucket) byId("bucket").value = route.bucket ?? "";
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
   render(byId("keys"), route.bucket ? [keyList(), pages()] : withoutBucket());
+  drawFeedNote(route.bucket, rules.value);
 }
 
 function describeRules({ buckets, others }) {

@@ -1,8 +1,8 @@
 // The page of a node. This module shows the view that the URL names, and keeps it up to date.
 //
-// A view has `show(route)`, which draws what it already knows, and `refresh(round, signal)`, which asks the node and
-// draws again. Most reports ask every node of the cluster. So only the visible view is refreshed, with one request at
-// a time, and not while the tab is hidden.
+// A view has `show(route)`, which draws what it already knows, and `refresh(round, signal, isPaused)`, which asks the
+// node and draws again. Most reports ask every node of the cluster. So only the visible view is refreshed, with one
+// request at a time, and not while the tab is hidden.
 
 import { LoggedOut, Unreachable } from "./api.js";
 import * as clusterView from "./cluster-view.js";
@@ -60,7 +60,7 @@ async function poll(view, signal) {
     try {
       if (round % LOGIN_ROUNDS === 0) await identify(signal);
       if (!location.hash && !may("metrics")) return location.replace(dataLink({}));
-      await view.refresh(round, signal);
+      await view.refresh(round, signal, isPaused);
       [failure, updatedAt] = [null, new Date()];
       if (isLoggedOut) isLoggedOut = isPaused = false;
     } catch (error) {

@@ -26,9 +26,9 @@ BEYOND_SCHEMAS = [
     # Quorums depend on the bucket, and on each other.
     r"cannot be met",
     # Contexts and cursors are opaque.
-    r"is not base64|context|the parameter cursor is",
+    r"is not base64|context|the parameter cursor is|not a cursor of a feed",
     # The number of partitions depends on the cluster, and a schema cannot order two parameters.
-    r"cannot scan the partitions|comes after the last partition",
+    r"cannot (scan|watch) the partitions|comes after the last partition",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
@@ -97,6 +97,7 @@ def test_a_node_serves_the_document(cluster: Cluster) -> None:
 def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster) -> None:
     for name, _ in FILLERS.intersection((name, str(value)) for name, value in case.headers.items()):
         del case.headers[name]
+    # A request for the feed waits only after a valid cursor, and no generated cursor has the right checksum.
     check(case, case.call(base_url=cluster.urls[0], timeout=60))
 
 
@@ -133,6 +134,13 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
     everything = {"bucket": "filled", "values": "true", "clocks": "true", "tombstones": "true"}
     start = ask(node, f"GET {key}/preflist", 200, key="one").json()["preflist"][0]["partition"]
     assert ask(node, "GET /v1/scan", 200, query=everything | {"first_partition": start}).json()["entries"]
+    ask(node, "GET /v1/feed", 409, query={"bucket": "without-feed"})
+    httpx.put(f"{node}/buckets/filled/props", json={"props": {"feed": True}}, timeout=60).raise_for_status()
+    feed, events = {"bucket": "filled", "from": "start", "wait": 0}, []
+    while {"type": "scanned"} not in events:
+        page = ask(node, "GET /v1/feed", 200, query=feed).json()
+        feed["from"], events = page["cursor"], events + page["events"]
+    assert {event["type"] for event in events} == {"reset", "change", "scanned"}
     bulk = {"query": {"bucket": "filled"}, "media_type": "application/json"}
     ask(node, "POST /v1/get-many", 200, body={"keys": ["one", "siblings", "deleted", "absent", ""]}, **bulk)
     ask(
@@ -216,6 +224,9 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # Conditions and limits depend on earlier requests, and the answer to HEAD does not say what is wrong.
     if response.status_code in (412, 413) or case.method == "HEAD":
         excluded.append(checks.positive_data_acceptance)
+    # Whether a bucket has a feed depends on earlier requests.
+    if response.headers.get("x-starling-error") == ["feed_off"]:
+        excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
     # The body is optional, which OpenAPI cannot say.
     if response.status_code == 201 and not response.content:
         excluded.append(checks.content_type_conformance)

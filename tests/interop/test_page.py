@@ -16,6 +16,12 @@ from cluster import WAIT_LIMIT, Cluster, eventually
 
 MARKUP = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 CONTROLS = {"button", "link", "combobox", "searchbox", "textbox", "radio", "progressbar", "image", "table"}
+RECORD_STREAMS = """
+window.streams = [];
+window.EventSource = class extends EventSource {
+  constructor(url) { super(url); window.streams.push(this); }
+};
+"""
 
 
 @pytest.fixture(scope="module")
@@ -136,6 +142,31 @@ def test_resolving_does_not_discard_a_value_that_the_user_has_not_seen(page: Pag
     expect(page.locator("#outcome")).to_contain_text("nothing was written")
     expect(sibling(page, "third")).to_be_visible()
     assert key.read().status_code == 300
+
+
+def test_the_feed_updates_the_data_view_and_keeps_what_the_user_types(page: Page, cluster: Cluster) -> None:
+    page.add_init_script(RECORD_STREAMS)
+    key = Key(cluster, "followed", "alice").add("first")
+    page.goto(key.page)
+    expect(page.locator("#feed")).to_contain_text("starling bucket set followed --feed on")
+    with page.expect_response(re.compile("/v1/feed")):
+        httpx.put(f"{cluster.urls[0]}/buckets/followed/props", json={"props": {"feed": True}}).raise_for_status()
+    # Make each regular refresh fail before it lists the keys, so that only the feed can update the list.
+    page.route("**/v1/buckets", lambda route: route.abort())
+    expect(page.get_by_role("alert")).to_contain_text("stale")
+    key.add("second")
+    sibling(page, "second").get_by_role("radio").check()
+    page.get_by_text("Edit the value first").click()
+    page.get_by_label("Merged value").fill("half a thought")
+    key.add("third")
+    Key(cluster, "followed", "bob").add("new")
+
+    expect(page.get_by_role("list", name="Keys").get_by_role("link")).to_have_text(["alice", "bob"])
+    expect(page.get_by_label("Merged value")).to_have_value("half a thought")
+    expect(page.get_by_label("Merged value")).to_be_focused()
+    page.get_by_role("link", name="Cluster").click()
+    all_closed = "window.streams.every((stream) => stream.readyState === EventSource.CLOSED)"
+    eventually("the streams are closed", lambda: page.evaluate(all_closed))
 
 
 def test_a_large_encoded_value_under_a_binary_key_is_kept_byte_for_byte(page: Page, cluster: Cluster) -> None:

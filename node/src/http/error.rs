@@ -10,6 +10,7 @@ use serde::Serialize;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError};
+use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::http::headers::IDEMPOTENCY_KEY;
@@ -19,7 +20,7 @@ use crate::node::Node;
 use crate::support::telemetry::labels::Outcome;
 use crate::support::telemetry::slow_requests::describe_legs;
 
-/// The header with the machine-readable kind of an error: an [`Outcome`], or `denied`.
+/// The header with the machine-readable kind of an error: an [`Outcome`], `denied`, or a refusal of the feed.
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
@@ -32,6 +33,8 @@ pub struct HttpError(Box<Parts>);
 struct Parts {
     status: StatusCode,
     outcome: Outcome,
+    /// A kind that says more than the outcome.
+    kind: Option<&'static str>,
     /// What is wrong, and what to do.
     message: String,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -56,6 +59,7 @@ impl HttpError {
         HttpError(Box::new(Parts {
             status,
             outcome,
+            kind: None,
             message: message.to_string(),
             headers: Vec::new(),
             replicas: Vec::new(),
@@ -146,6 +150,12 @@ impl HttpError {
             RequestError::Internal(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
             }
+            RequestError::Other(other) if other.kind == CURSOR_EXPIRED => {
+                return HttpError::refused(StatusCode::GONE, &other.message).with_kind(CURSOR_EXPIRED);
+            }
+            RequestError::Other(other) if other.kind == FEED_OFF => {
+                return HttpError::refused(StatusCode::CONFLICT, &other.message).with_kind(FEED_OFF);
+            }
             RequestError::Other(other) => match other.effect {
                 Effect::NothingDone => (StatusCode::BAD_REQUEST, error.to_string()),
                 Effect::TryElsewhere => return HttpError::unavailable(error),
@@ -182,6 +192,15 @@ impl HttpError {
         self.with_header(CONNECTION, HeaderValue::from_static("close"))
     }
 
+    pub fn status(&self) -> StatusCode {
+        self.0.status
+    }
+
+    /// In seconds.
+    pub fn retry_after(&self) -> Option<u64> {
+        self.header(RETRY_AFTER)?.parse().ok()
+    }
+
     pub fn outcome(&self) -> Outcome {
         self.0.outcome
     }
@@ -195,44 +214,53 @@ impl HttpError {
     }
 
     pub fn into_fields(self) -> ErrorFields {
-        let Parts { status, outcome, message, headers, .. } = *self.0;
-        let header = |name: HeaderName| headers.iter().find(|header| header.0 == name)?.1.to_str().ok();
         ErrorFields {
-            status: status.as_u16(),
-            kind: kind_of(status, outcome),
-            message,
-            retry_after: header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok()),
-            idempotency_key: header(IDEMPOTENCY_KEY).map(str::to_owned),
+            status: self.0.status.as_u16(),
+            kind: self.kind(),
+            retry_after: self.retry_after(),
+            idempotency_key: self.header(IDEMPOTENCY_KEY).map(str::to_owned),
+            message: self.0.message,
         }
     }
 
     /// The error as a raw HTTP/1.1 response, for a connection on which no request was parsed.
     pub fn into_http1(self) -> String {
-        let Parts { status, outcome, message, .. } = *self.0;
+        let kind = self.kind();
+        let Parts { status, message, .. } = *self.0;
         format!(
-            "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\n{ERROR_KIND}: {}\r\nconnection: close\r\n\
+            "HTTP/1.1 {status}\r\ncontent-type: text/plain; charset=utf-8\r\n{ERROR_KIND}: {kind}\r\nconnection: close\r\n\
              content-length: {}\r\n\r\n{message}\n",
-            kind_of(status, outcome),
             message.len() + 1
         )
+    }
+
+    fn with_kind(mut self, kind: &'static str) -> HttpError {
+        self.0.kind = Some(kind);
+        self
+    }
+
+    fn kind(&self) -> &'static str {
+        let is_denied = matches!(self.0.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        self.0.kind.unwrap_or(if is_denied { "denied" } else { self.0.outcome.as_str() })
+    }
+
+    fn header(&self, name: HeaderName) -> Option<&str> {
+        self.0.headers.iter().find(|header| header.0 == name)?.1.to_str().ok()
     }
 }
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        let Parts { status, outcome, message, headers, .. } = *self.0;
+        let kind = self.kind();
+        let Parts { status, message, headers, .. } = *self.0;
         let mut response = text(message + "\n");
         *response.status_mut() = status;
-        response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(kind_of(status, outcome)));
+        response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(kind));
         // The message can quote parts of the request, so browsers must not interpret it as HTML.
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         response.headers_mut().extend(headers);
         response
     }
-}
-
-fn kind_of(status: StatusCode, outcome: Outcome) -> &'static str {
-    if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) { "denied" } else { outcome.as_str() }
 }
 
 /// Describes a missed quorum, as in `w unsatisfied: got 1, wanted 2`.

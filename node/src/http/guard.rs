@@ -20,6 +20,7 @@ use starling_core::access::Need;
 
 use crate::config::TlsMode;
 use crate::http::error::HttpError;
+use crate::http::feed::{is_event_stream, refuse_event_stream};
 use crate::http::target::bucket_of;
 use crate::http::transport::Peer;
 use crate::http::{Answer, Api};
@@ -112,7 +113,9 @@ impl Handler<(), Arc<Api>> for Guarded {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, api: Arc<Api>) -> Self::Future {
-        check_and_handle(self, request, api).map(Answer::into_response).boxed()
+        let refuse: fn(HttpError) -> Response =
+            if is_event_stream(&request) { refuse_event_stream } else { HttpError::into_response };
+        check_and_handle(self, request, api).map(move |answer| answer.unwrap_or_else(refuse)).boxed()
     }
 }
 

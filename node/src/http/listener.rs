@@ -102,7 +102,7 @@ async fn answer_probe(transport: Arc<Transport>, stream: BoxedStream) {
         Err(Unopened::Gone | Unopened::Handshake(_)) => return,
     };
     let service = service_fn(move |request: Request<Incoming>| {
-        std::future::ready(Ok::<_, Infallible>(health::while_starting(request.uri().path(), is_terse)))
+        std::future::ready(Ok::<_, Infallible>(health::while_starting(&request, is_terse)))
     });
     let served = if stream.fill_buf().await.is_ok_and(|start| start.starts_with(HTTP2_START)) {
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
@@ -173,6 +173,14 @@ mod tests {
                 "{answer}"
             );
         }
+    }
+
+    #[test]
+    fn a_node_that_opens_its_store_tells_an_event_source_to_retry() {
+        let request = Request::get("/v1/feed?bucket=b").header("Accept", "text/event-stream").body(()).unwrap();
+        let response = health::while_starting(&request, false);
+        assert_eq!(response.status(), 200);
+        assert_eq!(response.headers()["Content-Type"], "text/event-stream");
     }
 
     #[tokio::test]

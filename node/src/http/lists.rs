@@ -22,7 +22,7 @@ use starling_proto::trace::Trace;
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::timeout;
+use crate::http::parameters::{limit, timeout};
 use crate::http::target::{Query, bucket_of, check_bucket_type};
 use crate::http::{Answer, Api, JSON, json, json_line, response};
 use crate::support::telemetry::labels::Verb;
@@ -98,9 +98,7 @@ pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let mut query = Query::of(&head.uri);
     let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, api.trace(&head.headers))?;
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
-    let is_possible = |limit: &usize| (1..=MAX_PAGE).contains(limit);
-    let limit = query
-        .parsed("limit", &format!("a number from 1 to {MAX_PAGE}"), |text| text.parse().ok().filter(is_possible))?;
+    let limit = limit(&mut query, MAX_PAGE)?;
     query.finish("bucket, prefix, after, limit and timeout")?;
     let KeysPage { keys, next } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
     let keys: Vec<Blob> = keys.into_iter().map(Blob).collect();

@@ -4,8 +4,8 @@
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
-//! it to the same coordinator as the native protocol. A get begins in `read.rs`, and requests for many
-//! keys in `bulk/`.
+//! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
+//! keys in `bulk/`, and the change feed in `feed/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -17,6 +17,7 @@ mod call;
 mod conditions;
 mod connection;
 mod error;
+mod feed;
 mod forwarded;
 mod guard;
 mod headers;

@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = files![
     "hints.js",
     "icon.svg",
     "index.html",
+    "live.js",
     "login.js",
     "main.js",
     "nodes.js",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::BucketSettings;
+use starling_core::token::Partition;
 use starling_core::wall::Lifetime;
 use starling_proto::data::Ttl;
 
@@ -141,6 +142,16 @@ pub fn timeout(query: &mut Query<'_>) -> Result<Option<Duration>, HttpError> {
         text.parse::<u32>().ok().filter(|millis| *millis > 0)
     })?;
     Ok(millis.map(|millis| Duration::from_millis(millis.into())))
+}
+
+/// The most entries in a page, up to `most`.
+pub fn limit(query: &mut Query<'_>, most: usize) -> Result<Option<usize>, HttpError> {
+    let is_possible = |limit: &usize| (1..=most).contains(limit);
+    query.parsed("limit", &format!("a number from 1 to {most}"), |text| text.parse().ok().filter(is_possible))
+}
+
+pub fn partition(query: &mut Query<'_>, name: &str) -> Result<Option<Partition>, HttpError> {
+    query.parsed(name, "the number of a partition", |text| text.parse().ok().map(Partition))
 }
 
 pub fn parse_ttl(text: &str) -> Option<Ttl> {

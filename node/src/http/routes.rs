@@ -25,7 +25,8 @@ use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
 use crate::http::target::check_bucket_type;
 use crate::http::{
-    Api, JSON, accounts, bulk, health, json, lists, metrics, page, placement, props, read, reports, response, write,
+    Api, JSON, accounts, bulk, feed, health, json, lists, metrics, page, placement, props, read, reports, response,
+    write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -45,6 +46,7 @@ fn routes() -> Routes {
         .route("/v1/object", object())
         .route("/v1/keys", get(List, lists::page))
         .route("/v1/scan", get(List, bulk::scan))
+        .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))
         .report::<LocateReport, _>(placement::locate)

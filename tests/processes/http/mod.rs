@@ -4,6 +4,7 @@ mod bulk;
 mod conditions;
 mod connections;
 mod failures;
+mod feed;
 mod lists;
 mod monitoring;
 mod objects;

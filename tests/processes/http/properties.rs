@@ -31,7 +31,7 @@ async fn all_properties_can_be_changed_sent_back_and_reset() {
     let changed = json!({
         "name": "carts", "n_val": 2, "allow_mult": false, "last_write_wins": true, "dvv_enabled": true, "r": "one", "w": 2,
         "ttl": 5400, "max_siblings": 7, "max_object_size": 1000, "pr": 1, "pw": "quorum", "dw": "all", "rw": 1,
-        "node_confirms": 2, "notfound_ok": false, "basic_quorum": true,
+        "node_confirms": 2, "notfound_ok": false, "basic_quorum": true, "feed": true,
     });
     wait_in_effect(http, set(http, PROPS, changed.clone()).await).await;
     eventually("another node has them", || async {
@@ -59,10 +59,10 @@ async fn all_properties_can_be_changed_sent_back_and_reset() {
 async fn invalid_properties_are_refused_with_all_reasons_and_nothing_changes() {
     let cluster = Cluster::start(1).await;
     let (http, before) = (cluster.http(1), cluster.http(1).get(PROPS).await.json());
-    let wrong = json!({ "r": "one", "w": "many", "pw": 2, "n_val": 3, "allow_mult": "no", "ttl": -1, "notfound_ok": 1, "colour": 1 });
+    let wrong = json!({ "r": "one", "w": "many", "pw": 2, "n_val": 3, "allow_mult": "no", "ttl": -1, "notfound_ok": 1, "colour": 1, "feed": 1 });
     let reasons = set(http, PROPS, wrong).await.expect(400).json();
     let names: Vec<&String> = reasons["errors"].as_object().unwrap().keys().collect();
-    assert_eq!(names, ["allow_mult", "colour", "n_val", "notfound_ok", "pw", "ttl", "w"]);
+    assert_eq!(names, ["allow_mult", "colour", "feed", "n_val", "notfound_ok", "pw", "ttl", "w"]);
     set(http, PROPS, json!({ "allow_mult": true, "last_write_wins": true })).await.expect(400);
     for body in ["", "{", r#"{"r":1}"#, r#"{"props":[]}"#] {
         assert!(http.put(PROPS, body).await.expect(400).json()["errors"]["props"].is_string());

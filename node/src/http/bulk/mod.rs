@@ -11,6 +11,7 @@ mod write;
 
 use starling_core::name::{BucketName, ObjectKey};
 
+pub use self::output::{Entry, respond};
 pub use self::read::get_many;
 pub use self::scan::scan;
 pub use self::write::put_many;

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use starling_admin::blob::Blob;
 use starling_admin::units::moment;
+use starling_core::clock::{Clock, Dot};
 use starling_proto::data::SiblingView;
+use starling_proto::scan::ScanEntry;
 
 use crate::http::error::{ErrorFields, HttpError};
 use crate::http::representation::add_sandbox;
@@ -29,6 +31,20 @@ pub struct KeyResult<T> {
     error: Option<ErrorFields>,
     #[serde(skip)]
     outcome: Outcome,
+}
+
+/// The state of a key in a scan or in the feed.
+#[derive(Serialize)]
+pub struct Entry {
+    key: Blob,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    siblings: Option<Vec<Sibling>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+    /// The latest dot of each history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock: Option<Vec<String>>,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
@@ -58,6 +74,18 @@ impl<T> KeyResult<T> {
         match result {
             Ok(success) => KeyResult { key, success: Some(success), error: None, outcome: Outcome::Ok },
             Err(error) => KeyResult { key, success: None, outcome: error.outcome(), error: Some(error.into_fields()) },
+        }
+    }
+}
+
+impl Entry {
+    pub fn new(entry: ScanEntry, has_values: bool) -> Entry {
+        Entry {
+            key: Blob(entry.key),
+            siblings: has_values.then(|| entry.siblings.into_iter().map(Sibling::from).collect()),
+            context: entry.context.map(context_text),
+            clock: entry.clock.as_ref().map(dots_of),
+            deleted: entry.deleted,
         }
     }
 }
@@ -95,4 +123,8 @@ pub fn respond(api: &Api, answer: &impl Serialize) -> Answer {
     let mut response = response(JSON, api.outgoing.send(json_line(answer))?);
     add_sandbox(response.headers_mut());
     Ok(response)
+}
+
+fn dots_of(clock: &Clock) -> Vec<String> {
+    clock.entries().map(|(history, counter)| Dot { history: *history, counter }.to_string()).collect()
 }

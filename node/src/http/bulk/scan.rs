@@ -7,20 +7,18 @@ use axum::extract::{self, State};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
-use starling_admin::blob::Blob;
 use starling_core::access::Need;
-use starling_core::clock::{Clock, Dot};
 use starling_core::layout::Layout;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_core::token::Partition;
 use starling_proto::scan::{MAX_SCAN_KEYS, ScanContents, ScanEntry, ScanPosition, ScanRequest};
 
-use crate::http::bulk::output::{Sibling, context_text, respond};
+use crate::http::bulk::output::{Entry, respond};
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::timeout;
+use crate::http::parameters::{limit, partition, timeout};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
@@ -34,21 +32,14 @@ const PAGE_BYTES: usize = 1 << 20;
 
 #[derive(Serialize)]
 struct Page {
-    entries: Vec<Entry>,
+    entries: Vec<EntryWithCursor>,
     next: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Entry {
-    key: Blob,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    siblings: Option<Vec<Sibling>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    context: Option<String>,
-    /// The latest dot of each history.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    clock: Option<Vec<String>>,
-    deleted: bool,
+struct EntryWithCursor {
+    #[serde(flatten)]
+    entry: Entry,
     /// Resumes the scan after this entry.
     cursor: String,
 }
@@ -70,12 +61,9 @@ pub async fn scan(
 }
 
 fn request_of(query: &mut Query<'_>) -> Result<ScanRequest, HttpError> {
-    let mut partition = |name| query.parsed(name, "the number of a partition", |text| text.parse().ok().map(Partition));
-    let (first, last) = (partition("first_partition")?, partition("last_partition")?);
+    let (first, last) = (partition(query, "first_partition")?, partition(query, "last_partition")?);
     let cursor = query.parsed("cursor", "the `next` of a page, or the `cursor` of an entry", position_of)?;
-    let is_possible = |limit: &usize| (1..=MAX_SCAN_KEYS).contains(limit);
-    let expected = format!("a number from 1 to {MAX_SCAN_KEYS}");
-    let limit = query.parsed("limit", &expected, |text| text.parse().ok().filter(is_possible))?;
+    let limit = limit(query, MAX_SCAN_KEYS)?;
     let mut switch =
         |name| query.parsed(name, "true or false", |text| text.parse().ok()).map(Option::unwrap_or_default);
     let contents =
@@ -95,14 +83,8 @@ async fn page(api: &Api, request: Request, scan: ScanRequest) -> Answer {
     let (ring, bucket, has_values) = (Arc::clone(&request.ring), scan.bucket.clone(), scan.contents.values);
     let page = Arc::clone(&api.node.coordinator).scan(request, scan).await.map_err(|error| api.error(error))?;
     let entry = |entry: ScanEntry| {
-        Ok(Entry {
-            cursor: cursor_after(ring.read(), &bucket, &entry)?,
-            key: Blob(entry.key),
-            siblings: has_values.then(|| entry.siblings.into_iter().map(Sibling::from).collect()),
-            context: entry.context.map(context_text),
-            clock: entry.clock.as_ref().map(dots_of),
-            deleted: entry.deleted,
-        })
+        let cursor = cursor_after(ring.read(), &bucket, &entry)?;
+        Ok(EntryWithCursor { entry: Entry::new(entry, has_values), cursor })
     };
     let entries = page.entries.into_iter().map(entry).collect::<Result<_, HttpError>>()?;
     respond(api, &Page { entries, next: page.next.map(|next| cursor_of(next.partition, &next.key)) })
@@ -122,8 +104,4 @@ fn cursor_of(partition: Partition, key: &[u8]) -> String {
 fn position_of(cursor: &str) -> Option<ScanPosition> {
     let (partition, key) = cursor.split_once('.')?;
     Some(ScanPosition { partition: Partition(partition.parse().ok()?), key: URL_SAFE_NO_PAD.decode(key).ok()?.into() })
-}
-
-fn dots_of(clock: &Clock) -> Vec<String> {
-    clock.entries().map(|(history, counter)| Dot { history: *history, counter }.to_string()).collect()
 }

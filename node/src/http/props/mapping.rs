@@ -11,7 +11,7 @@ use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, ReplicaCount};
-use starling_core::settings::{BucketSettings, Changes, Setting};
+use starling_core::settings::{AnySetting, BucketSettings, Changes, Setting};
 
 use crate::http::parameters::parse_lifetime;
 
@@ -24,6 +24,7 @@ pub struct Properties {
     pub bucket: Option<BucketName>,
     pub rules: BucketRules,
     pub settings: BucketSettings,
+    pub has_feed: bool,
     /// The cluster's replication factor, which is the maximum for `n_val`.
     pub most_replicas: ReplicaCount,
     /// The limits of this node.
@@ -48,6 +49,7 @@ impl Properties {
             ("dvv_enabled", json!(true)),
         ];
         let settings = all_settings().map(|setting| (setting.name(), self.shown_setting(setting)));
+        let settings = settings.chain([(AnySetting::FEED, json!(self.has_feed))]);
         name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -69,6 +71,10 @@ impl Properties {
         for (name, value) in changed() {
             match (name.as_str(), name.parse()) {
                 (_, Ok(setting)) => match stored_form(setting, value, self.replicas(rules)) {
+                    Ok(text) => drop(settings.insert(name.clone(), text)),
+                    Err(reason) => note(name, reason),
+                },
+                (AnySetting::FEED, _) => match stored_feed(value) {
                     Ok(text) => drop(settings.insert(name.clone(), text)),
                     Err(reason) => note(name, reason),
                 },
@@ -97,7 +103,8 @@ impl Properties {
 
     /// The update that restores the defaults.
     pub fn reset(&self) -> Update {
-        let settings = all_settings().map(|setting| (setting.name().to_owned(), None)).collect();
+        let names = all_settings().map(|setting| setting.name()).chain([AnySetting::FEED]);
+        let settings = names.map(|name| (name.to_owned(), None)).collect();
         Update { rules: Some(BucketRules::default()).filter(|rules| *rules != self.rules), settings }
     }
 
@@ -196,13 +203,22 @@ fn stored_form(setting: Setting, value: &Value, replicas: ReplicaCount) -> Resul
     Ok(Some(text))
 }
 
+/// Like [`stored_form`], for the feed. It takes a boolean like Riak's switches, and also the words of the CLI.
+fn stored_feed(value: &Value) -> Result<Option<String>, String> {
+    match (value, value.as_str()) {
+        (Value::Bool(true), _) | (_, Some("on")) => Ok(Some("on".to_owned())),
+        (Value::Bool(false) | Value::Null, _) | (_, Some("off" | "default")) => Ok(None),
+        _ => Err("is true or false".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn update(rules: BucketRules, props: Value) -> Result<Update, Reasons> {
         let (settings, limits) = (BucketSettings::default(), ObjectLimits { siblings: 9, bytes: 99 });
-        Properties { bucket: None, rules, settings, most_replicas: ReplicaCount::DEFAULT, limits }
+        Properties { bucket: None, rules, settings, has_feed: false, most_replicas: ReplicaCount::DEFAULT, limits }
             .update(props.as_object().unwrap())
     }
 

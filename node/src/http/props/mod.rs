@@ -81,6 +81,7 @@ fn properties(api: &Api, bucket: Option<BucketName>) -> Result<Properties, HttpE
     Ok(Properties {
         rules: bucket.as_ref().map_or_else(BucketRules::default, |bucket| layout.rules(bucket)),
         settings: bucket.as_ref().map_or_else(BucketSettings::default, |bucket| settings.of(bucket)),
+        has_feed: bucket.as_ref().is_some_and(|bucket| settings.has_feed(bucket)),
         most_replicas: layout.replicas().at_most(layout.members().len()),
         limits: api.node.cluster.config.store.object,
         bucket,

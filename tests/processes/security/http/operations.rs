@@ -60,7 +60,7 @@ fn url_of(path: &str) -> String {
         [("{bucket}", "carts"), ("{key}", "k"), ("{user}", "nobody"), ("{role}", "none"), ("{id}", "0000000000000001")];
     let query = match path {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
-        "/v1/keys" | "/v1/scan" | "/v1/get-many" | "/v1/put-many" => "?bucket=carts",
+        "/v1/keys" | "/v1/scan" | "/v1/feed" | "/v1/get-many" | "/v1/put-many" => "?bucket=carts",
         _ => "",
     };
     names.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value)) + query
@@ -103,7 +103,8 @@ async fn each_operation_is_403_for_exactly_the_users_without_its_right() {
         for Operation { name: operation, method, url, right } in operations() {
             let reply = user.send(&method, &url, &[], "").await;
             let context = format!("{operation} with {grants:?}: {reply:?}");
-            if ["public", "login"].iter().chain(rights).any(|held| *held == right) {
+            let lacks_read = operation == "GET /v1/feed" && !rights.contains(&"read");
+            if ["public", "login"].iter().chain(rights).any(|held| *held == right) && !lacks_read {
                 assert!(![401, 403].contains(&reply.status) && reply.status < 500, "{context}");
             } else {
                 assert_eq!((reply.status, reply.header("X-Starling-Error")), (403, "denied"), "{context}");
