@@ -7,7 +7,7 @@ use serde::Serialize;
 use starling_core::layout::Layout;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
-use starling_core::settings::{Registers, Settings};
+use starling_core::settings::{AnySetting, Registers, Settings};
 
 use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
@@ -32,6 +32,8 @@ pub struct BucketReport {
     pub own_rules: bool,
     #[serde(flatten)]
     pub rules: Rules,
+    /// The change feed of the bucket is on.
+    pub feed: bool,
     /// Each setting that was ever changed, by name.
     pub settings: Vec<BucketSetting>,
 }
@@ -48,7 +50,7 @@ pub struct Rules {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BucketSetting {
-    /// `r`, `w`, `ttl`, `max_siblings`, `max_object_size`, or one of the further properties in docs/reference/http.md.
+    /// `r`, `w`, `ttl`, `max_siblings`, `max_object_size`, `feed`, or one of the further properties in docs/reference/http.md.
     pub setting: String,
     /// As text: a level, a number, bytes, or milliseconds for `ttl`; `null` if the setting was cleared.
     pub value: Option<String>,
@@ -95,10 +97,12 @@ impl BucketReport {
             set_on: names.directory(register.version.by),
         });
         let (replicas, mode) = (layout.replicas_of(bucket).get(), layout.rules(bucket).mode);
+        let feed = registers.and_then(|registers| registers.get(AnySetting::FEED));
         BucketReport {
             bucket: bucket.to_string(),
             own_rules: layout.buckets().contains_key(bucket),
             rules: Rules { replicas, siblings: mode.flag() },
+            feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
         }
     }

@@ -65,6 +65,9 @@ fn usage_errors_exit_with_2_and_suggest() {
         &["bench", "--workload", "a", "--distribution", "latest"],
         &["bench", "--rate", "0"],
         &["keys", "b", "--limit", "0"],
+        &["bucket", "set", "b", "--feed", "yes"],
+        &["watch", "b", "--partitions", "9-3"],
+        &["watch", "b", "--from", "1 hour ago"],
         &["import", "b", "f.jsonl", "--verify", "--replace"],
         &["import", "b", "f.jsonl", "--r", "one"],
     ] {
@@ -92,6 +95,7 @@ fn every_command_shows_examples() {
         "put",
         "delete",
         "keys",
+        "watch",
         "buckets",
         "import",
         "locate",

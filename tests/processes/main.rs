@@ -17,6 +17,7 @@ mod documentation;
 mod draining;
 mod expiry;
 mod exports;
+mod feed;
 mod figures;
 mod forced_removal;
 mod forgotten_connections;

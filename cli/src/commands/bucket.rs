@@ -15,7 +15,7 @@ use starling_core::layout::{BucketRules, Layout};
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
-use starling_core::settings::{Changes, Registers, Setting, Settings};
+use starling_core::settings::{AnySetting, Changes, Registers, Setting, Settings};
 use starling_core::wall::Lifetime;
 use starling_proto::access::WhoamiReply;
 use starling_proto::control::SettingsChange;
@@ -33,6 +33,7 @@ Examples:
   starling bucket list
   starling bucket show carts
   starling bucket set sessions --r one --ttl 30m
+  starling bucket set carts --feed on
   starling bucket set sessions --replicas 2 --siblings last-write-wins
   starling cluster commit --wait
 
@@ -66,7 +67,7 @@ enum BucketCommand {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[group(required = true, multiple = true, id = "what", args = [
-    "replicas", "siblings", "r", "w", "ttl", "max_siblings", "max_object_size",
+    "replicas", "siblings", "r", "w", "ttl", "max_siblings", "max_object_size", "feed",
 ])]
 struct SetArgs {
     /// The bucket's name
@@ -108,6 +109,9 @@ struct SettingsArgs {
     /// The maximum size of all siblings of a key, such as 64KiB: writes that add more are refused
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with_all = RULES)]
     max_object_size: Option<Text>,
+    /// Whether the nodes log the bucket's changes for `starling watch`: on or off. Turning it off makes all cursors expire
+    #[arg(long, value_name = "STATE", value_parser = parse_feed, conflicts_with_all = RULES)]
+    feed: Option<Text>,
 }
 
 /// A value in the form that nodes store. None clears the setting.
@@ -230,13 +234,14 @@ impl SettingsArgs {
     fn changes(self) -> Changes {
         let level = |level: Level| Text((level != Level::Default).then(|| level.to_string()));
         let given = [
-            (Setting::R, self.r.map(level)),
-            (Setting::W, self.w.map(level)),
-            (Setting::Ttl, self.ttl),
-            (Setting::MaxSiblings, self.max_siblings),
-            (Setting::MaxObjectSize, self.max_object_size),
+            (Setting::R.name(), self.r.map(level)),
+            (Setting::W.name(), self.w.map(level)),
+            (Setting::Ttl.name(), self.ttl),
+            (Setting::MaxSiblings.name(), self.max_siblings),
+            (Setting::MaxObjectSize.name(), self.max_object_size),
+            (AnySetting::FEED, self.feed),
         ];
-        given.into_iter().filter_map(|(setting, text)| Some((setting.name().to_owned(), text?.0))).collect()
+        given.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?.0))).collect()
     }
 }
 
@@ -267,6 +272,11 @@ fn parse_size(text: &str) -> Result<Text, String> {
     or_default(text, |text| text.parse().map(|ByteSize(bytes)| bytes.to_string()).map_err(|_: String| expected()))
 }
 
+fn parse_feed(text: &str) -> Result<Text, String> {
+    let expected = || "expected on or off".to_owned();
+    or_default(text, |text| AnySetting::Feed.check(text).map(|()| text.to_owned()).map_err(|_| expected()))
+}
+
 fn or_default(text: &str, parse: impl FnOnce(&str) -> Result<String, String>) -> Result<Text, String> {
     if text == "default" { Ok(Text(None)) } else { parse(text).map(|text| Text(Some(text))) }
 }
@@ -294,14 +304,17 @@ mod tests {
         );
         assert_eq!((parse_ttl("never"), parse_ttl("default")), (Ok(Text(None)), Ok(Text(None))));
         assert!(parse_ttl("200years").is_err() && parse_ttl("0s").is_err() && parse_count("few").is_err());
+        assert!(parse_feed("off") == text("off") && parse_feed("yes").is_err());
         let given = SettingsArgs {
             r: Some(Level::One),
             w: Some(Level::Default),
             ttl: parse_ttl("1s").ok(),
             max_siblings: None,
             max_object_size: parse_size("default").ok(),
+            feed: parse_feed("on").ok(),
         };
-        let expected = [("r", Some("one")), ("w", None), ("ttl", Some("1000")), ("max_object_size", None)];
+        let expected =
+            [("r", Some("one")), ("w", None), ("ttl", Some("1000")), ("max_object_size", None), ("feed", Some("on"))];
         let expected = expected.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
         assert_eq!(given.changes(), Changes::from(expected));
     }

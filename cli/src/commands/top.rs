@@ -6,7 +6,7 @@ use clap::Args;
 use starling_admin::top::TopReport;
 
 use crate::args::{Global, parse_duration};
-use crate::commands::watch::watch;
+use crate::commands::refresh::watch;
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Kind, Out};
 

@@ -14,7 +14,7 @@ use starling_proto::BUILD;
 use crate::args::Global;
 use crate::commands::{
     access, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import, keys,
-    local, locate, node, put, repair, report, tombstones,
+    local, locate, node, put, repair, report, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -31,7 +31,8 @@ The addresses come from --node, else from STARLING_NODES (separated by commas), 
 for logging in have variables too (STARLING_CERTS_DIR for --certs-dir), and a table [login] in that file (certs_dir = \"…\").
 
 Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 quorum not met or outcome unknown, 5 unreachable or \
-overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 authentication failed or permission denied.";
+overloaded, and nothing was done, 6 condition not met, and nothing was done, 7 authentication failed or permission denied, \
+8 the cursor of `watch` has expired.";
 
 const SHELL_EXAMPLES: &str = "\
 Examples:
@@ -66,6 +67,7 @@ pub enum Command {
     Delete(delete::DeleteArgs),
     DeleteAll(delete_all::DeleteAllArgs),
     Keys(keys::KeysArgs),
+    Watch(watch::WatchArgs),
     Buckets(buckets::BucketsArgs),
     Bucket(bucket::BucketArgs),
     Import(import::ImportArgs),
@@ -111,6 +113,7 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Delete(args) => delete::run(args, &global, out).await,
         Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
         Command::Keys(args) => keys::run(args, &global, out).await,
+        Command::Watch(args) => watch::run(args, &global, out).await,
         Command::Buckets(args) => buckets::run(args, &global, out).await,
         Command::Bucket(args) => bucket::run(args, &global, out).await,
         Command::Repair(args) => repair::run(args, &global, out).await,

@@ -49,6 +49,8 @@ pub enum Kind {
     NoCluster,
     /// No node accepted the request, and nothing was done.
     Unreachable,
+    /// The changes after the cursor of `watch` are no longer known. Watch again from `start`.
+    CursorExpired,
     /// The user has not confirmed the command.
     #[schemars(skip)]
     Declined,
@@ -67,6 +69,7 @@ impl Kind {
             Kind::NoCluster | Kind::Unreachable => 5,
             Kind::ConditionNotMet => 6,
             Kind::Denied => 7,
+            Kind::CursorExpired => 8,
         }
     }
 

@@ -5,10 +5,10 @@ pub mod failure;
 mod page;
 mod terminal;
 
-use std::cell;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::{cell, slice};
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
@@ -72,10 +72,17 @@ impl Out {
     }
 
     pub fn print(&self, report: &(impl Report + Serialize)) -> Result<(), Failure> {
-        match self.format {
-            Format::Human => self.raw(report.human(Terminal::of(&io::stdout())).as_bytes()),
-            Format::Json => self.raw(format!("{}\n", json_line(report)).as_bytes()),
-        }
+        self.print_all(slice::from_ref(report))
+    }
+
+    /// Prints the reports with one write and one flush. In JSON, each report is one line.
+    pub fn print_all(&self, reports: &[impl Report + Serialize]) -> Result<(), Failure> {
+        let terminal = Terminal::of(&io::stdout());
+        let texts = reports.iter().map(|report| match self.format {
+            Format::Human => report.human(terminal),
+            Format::Json => json_line(report) + "\n",
+        });
+        self.raw(texts.collect::<String>().as_bytes())
     }
 
     /// On a terminal: prints a report over the last one.

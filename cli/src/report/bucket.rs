@@ -5,15 +5,20 @@ use std::time::Duration;
 
 use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
 use starling_admin::units::size;
-use starling_core::settings::Setting;
+use starling_core::settings::{AnySetting, Setting};
 
 use crate::output::{Page, Report, Table, Tone};
 
 /// The value of a setting without spaces, such as `30m`, `64.0KiB` or `quorum`.
 fn readable(setting: &BucketSetting) -> String {
     let Some(text) = &setting.value else {
-        // Without this setting, values of the bucket do not expire.
-        return if setting.setting == Setting::Ttl.name() { "never" } else { "default" }.to_owned();
+        let default = match setting.setting.parse::<AnySetting>() {
+            // Without this setting, values of the bucket do not expire.
+            Ok(AnySetting::Basic(Setting::Ttl)) => "never",
+            Ok(AnySetting::Feed) => "off",
+            Ok(_) | Err(_) => "default",
+        };
+        return default.to_owned();
     };
     match (setting.setting.parse(), text.parse()) {
         (Ok(Setting::Ttl), Ok(millis)) => {
@@ -35,7 +40,7 @@ impl Report for BucketsReport {
     fn show(&self, page: &mut Page) {
         let (bucket, rules, settings) = ("all others".to_owned(), self.others, Vec::new());
         let mut rows = self.buckets.clone();
-        rows.push(BucketReport { bucket, own_rules: false, rules, settings });
+        rows.push(BucketReport { bucket, own_rules: false, rules, feed: false, settings });
         let settings = |bucket: &BucketReport| {
             let set = bucket.settings.iter().filter(|setting| setting.value.is_some());
             set.map(|setting| format!("{}={}", setting.setting, readable(setting))).collect::<Vec<_>>().join(" ")
@@ -93,7 +98,7 @@ pub mod tests {
         let mut change = |bucket: &str, name: &str, text: Option<&str>, by: u64| {
             let changes = Changes::from([(name.to_owned(), text.map(str::to_owned))]);
             let at = WallTime(1_762_078_272_345);
-            settings.change(&bucket.parse().unwrap(), &changes, at, DirectoryId(by)).unwrap();
+            settings.apply(&bucket.parse().unwrap(), &changes, at, DirectoryId(by)).unwrap();
         };
         change("sessions", "r", Some("one"), 11);
         change("sessions", "ttl", Some("5400000"), 12);
@@ -102,6 +107,9 @@ pub mod tests {
         change("carts", "w", None, 99);
         change("drafts", "ttl", Some("5400000"), 11);
         change("drafts", "ttl", None, 11);
+        change("drafts", "feed", Some("on"), 11);
+        change("drafts", "feed", None, 11);
+        change("sessions", "feed", Some("on"), 11);
         settings
     }
 
@@ -120,7 +128,7 @@ pub mod tests {
     fn buckets_with_their_own_rules_are_listed() {
         let expected = "\
 bucket      replicas  siblings         settings
-sessions           2  last-write-wins  max_object_size=64.0KiB r=one ttl=1h30m
+sessions           2  last-write-wins  feed=on max_object_size=64.0KiB r=one ttl=1h30m
 all others         3  keep
 ";
         assert_eq!(all().text(), expected);
@@ -133,6 +141,7 @@ bucket    replicas  siblings
 sessions         2  last-write-wins
 
 setting          value    set at                    on
+feed             on       2025-11-02T10:11:12.345Z  n1
 max_object_size  64.0KiB  2025-11-02T10:11:12.345Z  n1
 r                one      2025-11-02T10:11:12.345Z  n1
 ttl              1h30m    2025-11-02T10:11:12.345Z  n2
@@ -147,6 +156,8 @@ w        default  2025-11-02T10:11:12.346Z  -
 ";
         assert_eq!(one("carts").text(), expected);
         assert!(one("drafts").text().contains("\nttl      never  "), "{}", one("drafts").text());
+        assert!(one("drafts").text().contains("\nfeed     off    "), "{}", one("drafts").text());
+        assert!(one("sessions").feed && !one("drafts").feed);
         let expected = "\
 bucket  replicas  siblings
 others         3  keep

@@ -41,6 +41,7 @@ pub mod top;
 pub mod trace;
 pub mod transfers;
 pub mod verify;
+pub mod watch;
 pub mod write;
 
 use std::fmt::Display;

@@ -24,7 +24,7 @@ use crate::output::{Failure, Intent};
 const LIMIT: Duration = Duration::from_secs(1);
 const MOST_KEYS: usize = 50;
 /// Commands that begin with a bucket.
-const WITH_BUCKETS: [&str; 8] = ["get", "put", "delete", "delete-all", "keys", "locate", "export", "import"];
+const WITH_BUCKETS: [&str; 9] = ["get", "put", "delete", "delete-all", "keys", "watch", "locate", "export", "import"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.

@@ -21,13 +21,15 @@ use starling_admin::units::plural;
 use crate::args::{Global, xdg_dir};
 use crate::connect::session::Session;
 use crate::dispatch::mistakes::refuse;
-use crate::dispatch::{self, Cli};
+use crate::dispatch::{self, Cli, Command};
 use crate::output::{Failure, Format, Kind, Out};
 use crate::shell::completion::Completer;
 use crate::shell::settings::Settings;
 
 const PROMPT: &str = "starling> ";
 const MOST_LINES_KEPT: usize = 10_000;
+/// The exit code that a POSIX shell reports for a command that ctrl-C has ended.
+const INTERRUPTED: u8 = 130;
 
 /// Commands of the shell itself.
 enum ShellCommand {
@@ -148,15 +150,17 @@ impl Shell {
         };
         let cli = self.with_defaults(cli);
         let out = Out::new(cli.global.output);
-        let hint = cli.command.interrupt_hint();
+        let (hint, is_watch) = (cli.command.interrupt_hint(), matches!(cli.command, Command::Watch(_)));
         // Boxed because the future is large.
         let done = Box::pin(dispatch::run(cli, &out));
         let ended = tokio::select! {
             ended = done => ended,
-            _ = tokio::signal::ctrl_c() => Err(match hint {
-                Some(hint) => Failure::failed("interrupted").hint(hint),
-                None => Failure::failed("interrupted; the last request may have been applied or not"),
-            }),
+            _ = tokio::signal::ctrl_c() => match hint {
+                Some(hint) => Err(Failure::failed("interrupted").hint(hint)),
+                // Ctrl-C is the usual end of a watch.
+                None if is_watch => Ok(ExitCode::from(INTERRUPTED)),
+                None => Err(Failure::failed("interrupted; the last request may have been applied or not")),
+            },
         };
         ended.unwrap_or_else(|failure| out.exit_with(&failure))
     }

@@ -15,7 +15,7 @@ const OPTIONS: [(&str, &[&str]); 5] = [
     ("pr", &["get", "export"]),
     ("pw", &["put", "delete", "delete-all", "import"]),
     ("r", &["get", "put", "delete", "export"]),
-    ("timeout", &["get", "put", "delete", "delete-all", "keys", "buckets", "locate", "import", "export"]),
+    ("timeout", &["get", "put", "delete", "delete-all", "keys", "watch", "buckets", "locate", "import", "export"]),
     ("w", &["put", "delete", "delete-all", "import"]),
 ];
 

@@ -20,7 +20,7 @@ use starling_admin::status::{ClusterReport, StatusReport};
 pub use wait::wait_settled;
 
 use crate::args::{Global, Timeout};
-use crate::commands::watch::{EVERY, watch};
+use crate::commands::refresh::{EVERY, watch};
 use crate::connect::admin::{AdminSession, connect};
 use crate::connect::login::warn_of_expiry;
 use crate::connect::session::Session;

@@ -4,7 +4,7 @@ use clap::Args;
 use starling_admin::transfers::TransfersReport;
 
 use crate::args::Global;
-use crate::commands::watch::{EVERY, watch};
+use crate::commands::refresh::{EVERY, watch};
 use crate::connect::admin::AdminSession;
 use crate::output::{Failure, Out};
 

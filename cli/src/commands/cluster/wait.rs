@@ -12,7 +12,7 @@ use starling_proto::control::PeerView;
 use starling_proto::deadline_in;
 
 use crate::args::parse_duration;
-use crate::commands::watch::EVERY;
+use crate::commands::refresh::EVERY;
 use crate::output::{Failure, Kind, Out};
 
 /// Without a terminal, a line of progress is printed at this interval.

@@ -23,7 +23,7 @@ use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
     access, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
-    local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, write,
+    local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -65,6 +65,7 @@ fn sections() -> Vec<Section> {
 }
 
 fn data() -> Vec<Section> {
+    let [reset, scanned, cursor] = watch::tests::markers();
     vec![
         Section::of("get", &get::tests::report(&["3 apples"])).and(&explained_read()),
         Section::of("put, delete", &write::tests::report(1)),
@@ -72,6 +73,8 @@ fn data() -> Vec<Section> {
         Section::of("Replicas", &a_write()[2]),
         Section::of("Traces", &trace::tests::report()),
         Section::of("keys", &listing::tests::keys()),
+        Section::of("watch", &watch::tests::change(&["3 apples"])).and(&watch::tests::change(&[])),
+        Section::of("Other lines of watch", &reset).and(&scanned).and(&cursor),
         Section::of("buckets", &listing::tests::buckets()),
         Section::of("locate", &locate::tests::report()),
         Section::of("import", &import::tests::report()),

@@ -1,5 +1,7 @@
 //! The metrics of the feed.
 
+use std::time::Duration;
+
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, Histogram, HistogramOpts, IntCounter};
@@ -33,6 +35,16 @@ impl Default for FeedMetrics {
 }
 
 impl FeedMetrics {
+    /// The requests that were refused since the node's start because their cursor had expired.
+    pub fn expired_cursors(&self) -> u64 {
+        self.expired.get()
+    }
+
+    /// The bytes in the change log, and the age of its oldest change, when the log was last trimmed.
+    pub fn log_size(&self) -> (u64, Duration) {
+        (self.log_bytes.get() as u64, Duration::from_secs_f64(self.log_age.get()))
+    }
+
     pub fn collect(&self) -> Vec<MetricFamily> {
         let all: [&dyn Collector; 6] =
             [&self.events, &self.lag, &self.expired, &self.rescans, &self.log_bytes, &self.log_age];

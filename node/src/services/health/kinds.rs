@@ -49,6 +49,10 @@ kinds! {
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";
     MemoryLimitLow = "memory_limit_low", Limits, Critical,
         "raise the memory limit of its container or systemd unit, or lower `memory_limit` to it, and restart it";
+    FeedLogShort = "feed_log_short", Limits, Warning,
+        "raise `feed_log_size` and restart it: until then, a consumer that falls further behind has to scan again";
+    FeedCursorExpired = "feed_cursor_expired", Limits, Warning,
+        "restart that consumer from `start`; if it was only slow or paused, raise `feed_retention` or `feed_log_size`";
     WouldNotStart = "would_not_start", Restart, Critical, "correct this before the node stops or restarts";
     CertificateOverdue = "certificate_overdue", Security, Warning,
         "renew it (`starling certs renew`), or find out why its automatic renewal has not happened";

@@ -4,6 +4,7 @@
 //! problems for `/readyz`, `/metrics`, `starling doctor` and the log. It reads memory only, so it answers while the
 //! disk hangs. Checks that need the disk run in the background (`watch.rs`).
 
+mod feed;
 pub mod kinds;
 mod peers;
 mod security;
@@ -47,6 +48,8 @@ pub struct Health {
     inspecting: Arc<tokio::sync::Mutex<()>>,
     /// What the last inspection has found.
     inspected: Mutex<Vec<Problem>>,
+    /// What [`Health::watch_feed`] has found last.
+    of_feed: Mutex<Vec<Problem>>,
 }
 
 impl Health {
@@ -67,6 +70,7 @@ impl Health {
             inspection: OnceLock::new(),
             inspecting: Arc::default(),
             inspected: Mutex::default(),
+            of_feed: Mutex::default(),
         })
     }
 
@@ -76,6 +80,7 @@ impl Health {
             [self.membership(), drained, self.disk(), self.stall(), self.clock()].into_iter().flatten().collect();
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
+        problems.extend(lock(&self.of_feed).iter().cloned());
         problems
     }
 

@@ -1,0 +1,123 @@
+//! The file of `--cursor-file`. It has the cursor on one line.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use starling_client::watch::Cursor;
+use starling_core::feed::MAX_CURSOR_BYTES;
+
+use crate::output::Failure;
+
+/// The longest cursor as text, and the longest file. Base64 makes a cursor only a third longer.
+const MAX_TEXT_BYTES: usize = 2 * MAX_CURSOR_BYTES;
+
+pub struct CursorFile {
+    path: PathBuf,
+    /// A new cursor is written here first, and then renamed.
+    temporary: PathBuf,
+}
+
+impl CursorFile {
+    /// Checks that a cursor can be saved, before any event is printed.
+    pub fn open(path: &Path) -> Result<CursorFile, Failure> {
+        if path.exists() && !path.is_file() {
+            return Err(Failure::usage(format!("the cursor file {} is not a regular file", path.display()))
+                .hint("name a file with --cursor-file; it need not exist yet"));
+        }
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(".tmp");
+        let file = CursorFile { path: path.to_owned(), temporary: temporary.into() };
+        match File::create(&file.temporary).and_then(|_| fs::remove_file(&file.temporary)) {
+            Ok(()) => Ok(file),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(Failure::usage(format!("the directory of the cursor file {} does not exist", path.display()))
+                    .hint("create that directory, or name another file"))
+            }
+            Err(error) => Err(file.cannot("write", &error)),
+        }
+    }
+
+    /// None if the file does not exist. A file without a cursor is an error, because beginning elsewhere would skip events.
+    pub fn read(&self) -> Result<Option<Cursor>, Failure> {
+        let mut bytes = Vec::new();
+        let read = File::open(&self.path).and_then(|file| file.take(MAX_TEXT_BYTES as u64 + 1).read_to_end(&mut bytes));
+        let length = match read {
+            Ok(length) => length,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(self.cannot("read", &error)),
+        };
+        let text = String::from_utf8_lossy(&bytes);
+        let flaw = match parse_cursor(text.trim()) {
+            _ if length > MAX_TEXT_BYTES => "is too large to be a cursor",
+            Some(cursor) => return Ok(Some(cursor)),
+            None if text.trim().is_empty() => "is empty",
+            None => "does not contain a cursor",
+        };
+        Err(Failure::usage(format!("the cursor file {} {flaw}", self.path.display()))
+            .hint("name another file, or delete this file to begin where --from says"))
+    }
+
+    /// Replaces the file atomically.
+    pub fn write(&self, cursor: &Cursor) -> Result<(), Failure> {
+        let replace = || -> io::Result<()> {
+            let mut file = File::create(&self.temporary)?;
+            file.write_all(format!("{cursor}\n").as_bytes())?;
+            // Without this sync, a power failure after the rename can leave an empty file.
+            file.sync_data()?;
+            fs::rename(&self.temporary, &self.path)
+        };
+        replace().map_err(|error| self.cannot("write", &error))
+    }
+
+    fn cannot(&self, verb: &str, error: &io::Error) -> Failure {
+        Failure::io(format_args!("{verb} the cursor file {}", self.path.display()), error)
+    }
+}
+
+/// Checks only the length and the alphabet. A node checks the rest.
+pub fn parse_cursor(text: &str) -> Option<Cursor> {
+    let is_url_safe = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    (is_url_safe && (1..=MAX_TEXT_BYTES).contains(&text.len())).then(|| Cursor::from(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_cursor_is_read_back_and_no_other_file_is_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = CursorFile::open(&dir.path().join("carts.cursor")).unwrap();
+        assert_eq!((file.read(), fs::read_dir(dir.path()).unwrap().count()), (Ok(None), 0));
+        for cursor in ["AQ-longer_one", "AQ"].map(|text| Cursor::from(text.to_owned())) {
+            file.write(&cursor).unwrap();
+            assert_eq!((file.read(), fs::read_dir(dir.path()).unwrap().count()), (Ok(Some(cursor)), 1));
+        }
+    }
+
+    #[test]
+    fn a_file_without_a_cursor_is_refused_and_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("carts.cursor");
+        for (bytes, flaw) in [
+            (Vec::new(), "is empty"),
+            (b" \n".to_vec(), "is empty"),
+            (b"AQ\nAQ\n".to_vec(), "does not contain a cursor"),
+            (b"AQ\xff".to_vec(), "does not contain a cursor"),
+            (vec![b'A'; MAX_TEXT_BYTES + 1], "is too large to be a cursor"),
+        ] {
+            fs::write(&path, &bytes).unwrap();
+            let message = CursorFile::open(&path).unwrap().read().unwrap_err().message;
+            assert!(message.ends_with(flaw) && fs::read(&path).unwrap() == bytes, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_path_that_cannot_hold_a_cursor_is_refused_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let refusal = |path: &Path| CursorFile::open(path).err().unwrap().message;
+        assert!(refusal(dir.path()).ends_with("is not a regular file"));
+        assert!(refusal(&dir.path().join("missing/carts.cursor")).ends_with("does not exist"));
+    }
+}
