@@ -6,6 +6,7 @@ mod causality;
 mod change;
 mod compat;
 mod expiry;
+mod feed;
 mod get_machine;
 mod keyring;
 mod layout;

@@ -7,9 +7,11 @@ mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use starling_core::codec;
 use starling_core::coordinate::Mutation;
+use starling_core::feed::{LogGap, LogItem, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId, Run};
 use starling_core::layout::LayoutVersion;
 use starling_core::metadata::Metadata;
@@ -17,9 +19,11 @@ use starling_core::object::Value;
 use starling_core::paxos::Ballot;
 use starling_core::report::Role;
 use starling_core::ring::{Epoch, LogDecree};
+use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, Round, RoundId};
 use starling_core::wall::WallTime;
 use starling_storage::inspect::{self, RecordPlace};
+use starling_storage::store::Retention;
 use starling_storage::{Batch, Engine, MemoryDisk, MemoryEngine, Space, Store, StoreLimits, salvage};
 use support::{
     CLUSTER, EPOCH, NONE_OVER, Peer, block_on, delete_after, foreign_keys, identity, key, layout, layout_of, open,
@@ -374,6 +378,63 @@ fn settings_of_a_bucket() {
         "00", // cleared
     ];
     assert_eq!(meta(&*engine, b"settings/carts"), registers.concat());
+}
+
+/// A store in its first run, with the feed of bucket `b`.
+fn open_with_feed(engine: &Arc<dyn Engine>) -> Store {
+    let (store, on) = (open(engine.clone()), [("feed".to_owned(), Some("on".to_owned()))].into());
+    store.set(&"b".parse().unwrap(), &on, WallTime(5)).unwrap();
+    store
+}
+
+#[test]
+fn the_change_log() {
+    let engine = engine();
+    let store = open_with_feed(&engine);
+    // The format, the run; the buckets: name, and since which run and number.
+    assert_eq!(meta(&*engine, b"feeds"), ["01", "01", "01", "0162", "0101"].concat());
+    block_on(store.merge(EPOCH, NONE_OVER, key("b", "k"), Peer::with(201, 3, "").object, Role::Primary)).unwrap();
+    store.note_copy(Partition(2), DirectoryId(102), LogPosition { run: 4, number: 5 }).unwrap();
+    let items = |at: &[u8]| {
+        let entry = meta(&*engine, at);
+        assert_eq!(&entry[..4], "01fd", "the format, and the time of day in eight bytes");
+        entry[20..].to_owned()
+    };
+    // One item, a change: bucket, key, clock.
+    assert_eq!(
+        items(b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02"),
+        ["01", "00", "0162", "016b", "01c90301"].concat()
+    );
+    // One item, a copy: partition, source, and the end of the source's log.
+    assert_eq!(items(b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x03"), ["01", "01", "02", "66", "0405"].concat());
+    store.trim_log(Retention { age: Duration::MAX, bytes: 40 }).unwrap();
+    // The format, trimmed up to, counted up to, and the bytes in between.
+    assert_eq!(meta(&*engine, b"change-ledger"), ["01", "0102", "0103", "27"].concat());
+}
+
+#[test]
+fn a_stored_change_log_is_read() {
+    let engine = engine();
+    drop(open_with_feed(&engine));
+    let mut batch = Batch::default();
+    // Run 1 has logged `b` since number 7, and the log is trimmed up to number 8.
+    batch.put(Space::Meta, b"feeds".as_slice(), vec![1, 1, 1, 1, b'b', 1, 7]);
+    batch.put(Space::Meta, b"change-ledger".as_slice(), vec![1, 1, 8, 1, 8, 0]);
+    // The format, the time, and two items.
+    let entry: [&[u8]; 3] = [&[1, 99, 2], &[0, 1, b'b', 1, b'k', 1, 201, 3, 1], &[1, 2, 102, 4, 5]];
+    batch.put(Space::Meta, b"change/\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x0a".as_slice(), entry.concat());
+    engine.commit(batch).unwrap();
+
+    let store = open(engine);
+    let selection =
+        Selection { bucket: "b".parse().unwrap(), prefix: "".into(), first: Partition(0), last: Partition(7) };
+    let at = |number| LogPosition { run: 1, number };
+    let read = |number| store.read_log(&selection, at(number), 9).unwrap().map(|page| page.items);
+    let changed = LogItem::Changed { key: key("b", "k"), clock: Peer::with(201, 3, "").object.clock().clone() };
+    let up_to = LogPosition { run: 4, number: 5 };
+    let copied = LogItem::Copied { partition: Partition(2), source: DirectoryId(102), up_to };
+    assert_eq!(read(8), Ok(vec![(at(9), changed), (at(10), copied)]));
+    assert_eq!((read(7), read(6)), (Err(LogGap::Trimmed), Err(LogGap::NotLogged)));
 }
 
 #[test]

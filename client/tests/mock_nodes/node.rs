@@ -19,6 +19,7 @@ use starling_proto::data::{
     BucketsRequest, DataService, Expiry, GetReply, GetRequest, KeysPage, KeysRequest, LocateRequest, Location,
     PutReply, PutRequest, RequestError, WithOptions,
 };
+use starling_proto::feed::{FeedPage, FeedRequest};
 use starling_proto::hello::{self, Class, Features, NodeIdentity, ServerHello};
 use starling_proto::login::Denied;
 use starling_proto::scan::{ScanPage, ScanRequest};
@@ -251,6 +252,10 @@ impl DataService for MockNode {
     }
 
     async fn scan(self, _: CallContext, _: ScanRequest) -> Result<ScanPage, RequestError> {
+        unreachable!("no test calls this")
+    }
+
+    async fn feed(self, _: CallContext, _: FeedRequest) -> Result<FeedPage, RequestError> {
         unreachable!("no test calls this")
     }
 

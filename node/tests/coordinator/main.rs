@@ -16,6 +16,7 @@ mod conditions;
 mod diagnostics;
 mod disk_reads;
 mod expiry;
+mod feed;
 mod forwarding;
 mod listings;
 mod reads;

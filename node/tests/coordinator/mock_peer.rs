@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use starling_core::feed::{LogItem, LogPage, LogPosition};
 use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
@@ -12,11 +13,13 @@ use starling_core::options::NoOptions;
 use starling_core::quorum::{Quorum, ReplicaCount, Tally};
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
+use starling_core::settings::Settings;
 use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use starling_node::cluster::link::Link;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
+use starling_proto::feed::{LogEndReply, ReadLog};
 use starling_proto::hello::{Features, PROTOCOLS};
 use starling_proto::liveness::{Liveness, WhenIdle};
 use starling_proto::peer::{
@@ -29,6 +32,7 @@ use crate::test_node::{RUN, partitions};
 
 /// A delay that is longer than any timeout.
 pub const SILENT: Duration = Duration::from_secs(3600);
+const LOG_START: LogPosition = LogPosition { run: 1, number: 0 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -55,6 +59,8 @@ pub struct MockPeer {
 #[derive(Default)]
 pub struct Script {
     pub objects: BTreeMap<ObjectKey, Object>,
+    /// The change log. Only the test adds items.
+    pub log: Vec<LogItem>,
     /// The delay before each answer.
     pub delay: Duration,
     /// If set, every request for data is refused with this reason.
@@ -86,6 +92,10 @@ impl MockPeer {
 
     pub fn hold(&self, key: &ObjectKey, object: &Object) {
         self.script().objects.insert(key.clone(), object.clone());
+    }
+
+    pub fn log(&self, key: &ObjectKey, object: &Object) {
+        self.script().log.push(LogItem::Changed { key: key.clone(), clock: object.clock().clone() });
     }
 
     pub fn copy_of(&self, key: &ObjectKey) -> Option<Object> {
@@ -143,6 +153,11 @@ impl Script {
                 let fences = partitions().all().map(|at| (at, GcFence(self.gc_round)));
                 Response::GcFences(Ok(fences.collect()).into())
             }
+            Request::LogEnd { .. } => {
+                let end = LogEndReply { end: LOG_START.plus(self.log.len()), settings: Settings::default() };
+                Response::LogEnd(Ok(end).into())
+            }
+            Request::ReadLog { request } => Response::ReadLog(Ok(Ok(self.read_log(&request.body))).into()),
             other => panic!("a coordinator does not call {other:?}"),
         }
     }
@@ -195,6 +210,13 @@ impl Script {
         let more = wanted.next().is_some();
         self.listings.push(list);
         Ok(ListReply { keys, more })
+    }
+
+    /// All items after the position, whatever the selection and the limit.
+    fn read_log(&self, read: &ReadLog) -> LogPage {
+        let items = self.log.iter().enumerate().map(|(at, item)| (LOG_START.plus(at + 1), item.clone()));
+        let items = items.filter(|(after, _)| *after > read.from).collect();
+        LogPage { items, next: LOG_START.plus(self.log.len()), is_last: true, age: Duration::ZERO }
     }
 
     fn buckets(&mut self, epoch: Epoch) -> Result<Vec<BucketName>, PeerError> {

@@ -12,6 +12,7 @@ use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
     KeysRequest, LocateRequest, OtherError, PutReply, RequestError, SiblingView, Ttl, WithOptions,
 };
+use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
 
 use crate::data::location;
@@ -25,6 +26,7 @@ fn the_data_service_has_not_changed() {
     let mut table = Table::default();
     add_requests(&mut table);
     add_responses(&mut table);
+    add_feed_enums(&mut table);
     table.compare("data.golden");
 }
 
@@ -44,6 +46,7 @@ fn add_requests(table: &mut Table) {
         GetMany => DataServiceRequest::GetMany { request: vec![GetRequest::new(key())].into() },
         PutMany => DataServiceRequest::PutMany { request: vec![put().upgrade(Ttl::Never, None)].into() },
         Scan => DataServiceRequest::Scan { request: ScanRequest::new(bucket()) },
+        Feed => DataServiceRequest::Feed { request: FeedRequest::new(bucket()) },
     });
     table.heading("data: options");
     table.row("own_copy", &DataServiceRequest::Get { request: GetRequest::of_own_copy(key()) });
@@ -54,6 +57,16 @@ fn add_requests(table: &mut Table) {
     let (prefix, from, last) = (bytes("p"), position(), Some(Partition(5)));
     let request = ScanRequest { prefix, from, last, limit: 7, contents, ..ScanRequest::new(bucket()) };
     table.row("scan with values", &DataServiceRequest::Scan { request });
+    let request = FeedRequest {
+        prefix: bytes("p"),
+        first: Partition(3),
+        last: Some(Partition(5)),
+        from: FeedStart::After("cursor".to_owned()),
+        limit: 7,
+        wait: Duration::from_millis(1_500),
+        ..FeedRequest::new(bucket())
+    };
+    table.row("feed after a cursor", &DataServiceRequest::Feed { request });
 }
 
 fn add_responses(table: &mut Table) {
@@ -69,6 +82,12 @@ fn add_responses(table: &mut Table) {
         GetMany => DataServiceResponse::GetMany(Ok(vec![Ok(found()), Err(RequestError::Invalid(text()))].into())),
         PutMany => DataServiceResponse::PutMany(Ok(vec![Ok(written().into())].into())),
         Scan => DataServiceResponse::Scan(Ok(scanned())),
+        Feed => DataServiceResponse::Feed(Ok(FeedPage {
+            events: vec![FeedEvent::Change(entry()), FeedEvent::Scanned],
+            cursor: "cursor".to_owned(),
+            is_caught_up: true,
+            options: NoOptions {},
+        })),
     });
     let other =
         OtherError { kind: "kind".into(), message: text(), effect: Effect::TryElsewhere, options: NoOptions {} };
@@ -81,14 +100,32 @@ fn add_responses(table: &mut Table) {
     });
 }
 
+fn add_feed_enums(table: &mut Table) {
+    table.heading("FeedStart");
+    every!(table, FeedStart {
+        Now => FeedStart::Now,
+        Start => FeedStart::Start,
+        After => FeedStart::After("cursor".to_owned()),
+    });
+    table.heading("FeedEvent");
+    every!(table, FeedEvent {
+        Reset => FeedEvent::Reset,
+        Change => FeedEvent::Change(ScanEntry { key: bytes("pb"), deleted: true, ..ScanEntry::default() }),
+        Scanned => FeedEvent::Scanned,
+    });
+}
+
 fn position() -> ScanPosition {
     ScanPosition { partition: Partition(3), key: bytes("pd") }
 }
 
 fn scanned() -> ScanPage {
+    ScanPage { entries: vec![entry()], next: Some(position()), options: NoOptions {} }
+}
+
+fn entry() -> ScanEntry {
     let GetReply { siblings, context, clock, .. } = found();
-    let entry = ScanEntry { key: bytes("pb"), siblings, context, clock: Some(clock), ..ScanEntry::default() };
-    ScanPage { entries: vec![entry], next: Some(position()), options: NoOptions {} }
+    ScanEntry { key: bytes("pb"), siblings, context, clock: Some(clock), ..ScanEntry::default() }
 }
 
 fn found() -> GetReply {

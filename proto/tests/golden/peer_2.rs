@@ -7,12 +7,18 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use starling_core::codec;
+use starling_core::feed::{LogGap, LogItem, LogPage, LogPosition, Selection};
 use starling_core::get::ReplicaState;
+use starling_core::ids::DirectoryId;
 use starling_core::ring::Epoch;
+use starling_core::settings::{Changes, Settings};
+use starling_core::token::Partition;
+use starling_core::wall::WallTime;
 use starling_proto::calls::server::serve;
 use starling_proto::compat::peer::{PeerServiceRequest as OldRequest, PeerServiceResponse as OldResponse};
 use starling_proto::connection::ReceiveBudget;
 use starling_proto::data::{Ttl, WithOptions};
+use starling_proto::feed::{LogEnd, LogEndReply, ReadLog};
 use starling_proto::hello::Class;
 use starling_proto::peer::{
     Content, PeerError, PeerServiceRequest as Request, PeerServiceResponse as Response, Read, ReadReply, Store,
@@ -20,8 +26,8 @@ use starling_proto::peer::{
 use starling_proto::{call_within, compat};
 use tarpc::client::stub::Stub as _;
 
-use crate::examples::{conditional, key, object, put, written};
-use crate::table::{Table, example};
+use crate::examples::{bucket, bytes, clock, conditional, key, object, put, written};
+use crate::table::{Table, every, example};
 
 /// Each call, in the order of its method, under the name of the method that carries it in protocol 1.
 fn calls() -> Vec<(&'static str, Request, Response)> {
@@ -60,7 +66,7 @@ fn calls() -> Vec<(&'static str, Request, Response)> {
     ]
 }
 
-/// The calls that protocol 1 lacks.
+/// Protocol 1 lacks the bulk calls.
 fn bulk_calls() -> Vec<(&'static str, Request, Response)> {
     let read = Read { epoch: Epoch(1), key: key(), digest_only: true };
     let reply = ReadReply { state: ReplicaState::Complete, content: Some(Content::of(object(), true)) };
@@ -78,11 +84,47 @@ fn bulk_calls() -> Vec<(&'static str, Request, Response)> {
     ]
 }
 
+/// Protocol 1 lacks the calls about the change log too.
+fn feed_calls() -> Vec<(&'static str, Request, Response)> {
+    let (mut settings, on) = (Settings::default(), Changes::from([("feed".to_owned(), Some("on".to_owned()))]));
+    settings.apply(&bucket(), &on, WallTime(5), DirectoryId(2)).unwrap();
+    let ask = LogEnd { epoch: Epoch(1), settings: settings.clone(), bucket: Some(bucket()) };
+    let end = LogEndReply { end: position(9), settings };
+    let selection = Selection { bucket: bucket(), prefix: bytes("k"), first: Partition(3), last: Partition(5) };
+    // No log of a new cluster has this position, so a node answers `await_log` at once, as the test of permissions needs.
+    let read = ReadLog { epoch: Epoch(1), selection, from: position(6), limit: 7 };
+    let items = vec![(position(8), LogItem::Changed { key: key(), clock: clock() })];
+    let page = LogPage { items, next: position(9), is_last: true, age: Duration::from_millis(1_500) };
+    vec![
+        ("LogEnd", Request::LogEnd { request: ask.into() }, Response::LogEnd(Ok(end).into())),
+        ("ReadLog", Request::ReadLog { request: read.clone().into() }, Response::ReadLog(Ok(Ok(page)).into())),
+        ("AwaitLog", Request::AwaitLog { request: read.into() }, Response::AwaitLog(Ok(()).into())),
+    ]
+}
+
+fn add_feed_enums(table: &mut Table) {
+    table.heading("LogItem");
+    every!(table, LogItem {
+        Changed => LogItem::Changed { key: key(), clock: clock() },
+        Copied => LogItem::Copied { partition: Partition(3), source: DirectoryId(2), up_to: position(9) },
+    });
+    table.heading("LogGap");
+    every!(table, LogGap {
+        Trimmed => LogGap::Trimmed,
+        NotLogged => LogGap::NotLogged,
+        RolledBack => LogGap::RolledBack,
+    });
+}
+
+fn position(number: u64) -> LogPosition {
+    LogPosition { run: 4, number }
+}
+
 #[test]
 fn the_peer_service_has_not_changed() {
-    let (calls, bulk, mut table) = (calls(), bulk_calls(), Table::default());
+    let (calls, bulk, feed, mut table) = (calls(), bulk_calls(), feed_calls(), Table::default());
     let (methods, variants) = calls.split_at(calls.len() - 2);
-    let methods = [methods.iter().collect::<Vec<_>>(), bulk.iter().collect()].concat();
+    let methods = methods.iter().chain(&bulk).chain(&feed).collect::<Vec<_>>();
     let variants: Vec<_> = variants.iter().collect();
     for (heading, calls) in [("peer", &methods), ("peer, with a digest or a condition", &variants)] {
         table.heading(&format!("{heading}: requests"));
@@ -90,6 +132,7 @@ fn the_peer_service_has_not_changed() {
         table.heading(&format!("{heading}: responses"));
         calls.iter().for_each(|(_, request, response)| table.row(method_of(request), response));
     }
+    add_feed_enums(&mut table);
     table.compare("peer.golden");
     let beyond = codec::decode::<Request>(&[u8::try_from(methods.len()).unwrap()], 1, "a request").unwrap_err();
     assert!(beyond.reason().to_string().contains("variant index"), "a method has no example: {beyond:?}");

@@ -5,6 +5,7 @@
 mod support;
 
 mod batches;
+mod change_log;
 #[cfg(feature = "rocksdb")]
 mod directories;
 mod driven;

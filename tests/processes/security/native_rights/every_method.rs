@@ -104,7 +104,7 @@ impl Right {
             Data::PutMany { request } if request.body.iter().any(|put| put.condition.is_some()) => Right::ReadAndWrite,
             Data::PutMany { .. } => Right::Write,
             Data::Scan { request } if request.contents == ScanContents::default() => Right::List,
-            Data::Scan { .. } => Right::ListAndRead,
+            Data::Scan { .. } | Data::Feed { .. } => Right::ListAndRead,
         }
     }
 
