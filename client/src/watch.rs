@@ -23,6 +23,8 @@ use crate::router::Target;
 use crate::scan::Entry;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(10);
+/// A healthy node may need this long for a page besides the wait, if another member is slow.
+const ROUND_TIME: Duration = Duration::from_secs(2);
 /// How long [`Watch::pages`] keeps trying, unless [`Watch::retry_for`] says otherwise.
 const DEFAULT_RETRY_FOR: Duration = Duration::from_secs(5 * 60);
 /// The pauses between failed requests begin with the first time, and double up to the second.
@@ -146,7 +148,7 @@ impl Watch {
         let Watch { client, request, route, .. } = self.clone();
         let wait = if matches!(request.from, FeedStart::After(_)) { request.wait } else { Duration::ZERO };
         let mut context = client.request(Target::Key(route), Access::Read, client.timeout.saturating_add(wait));
-        context.patience = context.patience.saturating_add(wait);
+        context.patience = context.patience.saturating_add(wait + ROUND_TIME);
         let call = move |node: Connection, context| {
             let request = request.clone();
             async move { node.feed(context, request).await }

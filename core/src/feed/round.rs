@@ -22,6 +22,8 @@ pub struct Round<'a> {
     delivered: &'a mut Delivered,
     /// The clock of the latest read of each key.
     reads: BTreeMap<ObjectKey, Clock>,
+    /// The reads that have to be repeated.
+    outdated: BTreeMap<ObjectKey, Clock>,
     /// What a directory held of a key before the latest read of that key began.
     held: BTreeMap<(DirectoryId, ObjectKey), Clock>,
 }
@@ -41,7 +43,7 @@ pub struct Advanced {
 
 impl<'a> Round<'a> {
     pub fn new(pages: Vec<(DirectoryId, LogPage)>, delivered: &'a mut Delivered) -> Round<'a> {
-        Round { pages, delivered, reads: BTreeMap::new(), held: BTreeMap::new() }
+        Round { pages, delivered, reads: BTreeMap::new(), outdated: BTreeMap::new(), held: BTreeMap::new() }
     }
 
     /// Up to `limit` keys that have to be read. The logs take turns, so that each log advances even if only the first keys
@@ -75,8 +77,8 @@ impl<'a> Round<'a> {
     /// Notes the clock of a directory's own copy; it is empty if there is no copy. The key then has to be read again. Returns
     /// whether the copy has writes that the last read has missed.
     pub fn note_held(&mut self, directory: DirectoryId, key: ObjectKey, clock: Clock) -> bool {
-        let is_ahead = !clock.is_empty() && self.reads.get(&key).is_none_or(|read| !read.covers_all(&clock));
-        self.reads.remove(&key);
+        self.outdated.extend(self.reads.remove_entry(&key));
+        let is_ahead = self.outdated.get(&key).is_none_or(|read| !read.covers_all(&clock));
         self.held.insert((directory, key), clock);
         is_ahead
     }

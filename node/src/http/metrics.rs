@@ -205,12 +205,12 @@ impl Scrape {
         self.gauge("starling_store_stalled_seconds", "How long commits have waited while none got through", stalled);
     }
 
-    /// A node without security exports these series too, with the value 0.
     fn feed(&mut self, node: &Node) {
         self.0.extend(node.feed.metrics.collect());
         self.gauge("starling_feed_consumers", "Consumers that wait for a page", node.feed.consumers() as f64);
     }
 
+    /// A node without security exports these series too, with the value 0.
     fn security(&mut self, node: &Node) {
         let (security, conditions) = (&node.security, node.security.conditions());
         let modes = Protection::ALL.map(|mode| ([mode.as_str()], f64::from(mode == conditions.protection)));

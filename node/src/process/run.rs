@@ -129,6 +129,7 @@ fn watch_health(node: &Node, next_start: NextStart) {
     let running = node.cluster.config.clone();
     let inspection = Box::new(move || inspect(&running, &next_start));
     node.cluster.tasks.spawn_until_stopped(Arc::clone(&node.health).watch(inspection));
+    node.cluster.tasks.spawn_until_stopped(Arc::clone(&node.health).watch_feed(Arc::clone(&node.feed)));
 }
 
 /// Prepares the data directory for a restart. If the disk hangs, this waits until a stop signal arrives.

@@ -6,52 +6,64 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::report::Failure;
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError};
 use starling_proto::feed::{LogEnd, ReadLog};
 use starling_proto::hello::{Class, Features};
 use starling_proto::peer::PeerClient;
+use tokio::time::{Instant, timeout};
 
-use super::Feed;
+use super::{Feed, refusal};
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
 use crate::services::coordinator::{Request, covers};
 
+/// Once enough members have answered, a round waits only this long for the others.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+/// One round in this many waits for all members, so that the log of a slow member is read too.
+const PATIENT_ROUNDS: u32 = 16;
+
 /// What the members have answered.
 pub(super) struct Answers<T> {
     pub replies: Vec<(DirectoryId, T)>,
+    /// The members without a reply.
     failed: BTreeMap<NodeId, Failure>,
 }
 
 impl<T> Answers<T> {
     /// # Errors
-    /// [`RequestError::Incomplete`] unless a majority of the primaries of each selected partition has answered.
+    /// The answers lack a majority of the primaries of a selected partition.
     pub fn check_coverage(&self, cluster: &Cluster, request: &Request, selection: &Selection) -> Result<(), RequestError> {
-        if self.failed.is_empty() {
+        if self.has_majorities(request, selection) {
             return Ok(());
+        }
+        let reasons = self.failed.iter().map(|(node, failure)| format!("{} {failure}", cluster.name_of(*node)));
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        let message = format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
+        Err(refusal("no_majority", Effect::TryElsewhere, message))
+    }
+
+    fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {
+        if self.failed.is_empty() {
+            return true;
         }
         let layout = request.ring.read();
         let members = layout.members().iter().map(|member| member.node);
         let answered: BTreeSet<NodeId> = members.filter(|node| !self.failed.contains_key(node)).collect();
         let mut selected = layout.partitions().all().filter(|at| (selection.first..=selection.last).contains(at));
-        if selected.all(|partition| covers(layout, layout.replicas_of(&selection.bucket), partition, &answered)) {
-            return Ok(());
-        }
-        let reasons = self.failed.iter().map(|(node, failure)| format!("{} {failure}", cluster.name_of(*node)));
-        Err(RequestError::Incomplete(reasons.collect::<Vec<_>>().join("; ")))
+        selected.all(|partition| covers(layout, layout.replicas_of(&selection.bucket), partition, &answered))
     }
 }
 
 impl Feed {
     /// The end of each log. All members that answer, and this node, then have the same settings of the bucket.
     pub(super) async fn log_ends(&self, request: &Request, selection: &Selection) -> Answers<LogPosition> {
-        self.ask_members(request, |node, _| self.log_end(request, selection, node)).await
+        self.ask_members(request, |node, _| self.log_end(request, selection, node), |_| false).await
     }
 
     /// The next page of each log. The pages together name about `limit` different keys.
@@ -77,18 +89,26 @@ impl Feed {
                 }
             }
         };
-        let mut logs = self.ask_members(request, read).await;
+        let is_patient = rand::random_ratio(1, PATIENT_ROUNDS);
+        let mut logs = self.ask_members(request, read, |logs| !is_patient && logs.has_majorities(request, selection)).await;
         // A small page has no room for the changes of every log, so another log comes first each time.
         let first = rand::random_range(0..logs.replies.len().max(1));
         logs.replies.rotate_left(first);
         logs
     }
 
-    /// Returns when any member has logged something for the consumer, when the ring changes or the node stops, or after `wait`.
-    pub(super) async fn await_change(&self, request: &Request, selection: &Selection, cursor: &Cursor, wait: Duration) {
+    /// Returns when one of these logs has something for the consumer after its end, when the ring changes or the node stops, or
+    /// after `wait`.
+    pub(super) async fn await_change(
+        &self,
+        request: &Request,
+        selection: &Selection,
+        ends: &BTreeMap<DirectoryId, LogPosition>,
+        wait: Duration,
+    ) {
         let epoch = request.ring.epoch();
-        let await_log = |(node, directory)| async move {
-            let read = cursor.position(directory).map(|from| ReadLog { epoch, selection: selection.clone(), from, limit: 1 });
+        let await_log = |(node, directory): (NodeId, DirectoryId)| async move {
+            let read = ends.get(&directory).map(|from| ReadLog { epoch, selection: selection.clone(), from: *from, limit: 1 });
             let has_changed = match read {
                 Some(read) if node == self.cluster.id() => self.cluster.store.await_log(read).await.is_ok(),
                 Some(read) => match self.link_to(node) {
@@ -111,25 +131,43 @@ impl Feed {
         }
     }
 
-    async fn ask_members<T, F>(&self, request: &Request, ask: impl Fn(NodeId, DirectoryId) -> F) -> Answers<T>
+    /// Stragglers get only a little more time once the answers are `sufficient`.
+    async fn ask_members<T, F>(
+        &self,
+        request: &Request,
+        ask: impl Fn(NodeId, DirectoryId) -> F,
+        sufficient: impl Fn(&Answers<T>) -> bool,
+    ) -> Answers<T>
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let asked = members(request).map(|(node, directory)| {
-            let reply = tokio::time::timeout(self.patience(request), ask(node, directory));
-            async move { (node, directory, reply.await.unwrap_or(Err(Failure::NoAnswer))) }
-        });
+        let mut asked = FuturesUnordered::new();
         let mut answers = Answers { replies: Vec::new(), failed: BTreeMap::new() };
-        for (node, directory, reply) in join_all(asked.collect::<Vec<_>>()).await {
-            match reply {
-                Ok(reply) => answers.replies.push((directory, reply)),
-                Err(failure) => {
+        for (node, directory) in members(request) {
+            answers.failed.insert(node, Failure::NoAnswer);
+            let reply = ask(node, directory);
+            asked.push(async move { (node, directory, reply.await) });
+        }
+        let deadline = Instant::now() + self.patience(request);
+        loop {
+            let Ok(next) = timeout(STRAGGLER_TIMEOUT.min(deadline - Instant::now()), asked.next()).await else {
+                if sufficient(&answers) || Instant::now() >= deadline {
+                    return answers;
+                }
+                continue;
+            };
+            match next {
+                Some((node, directory, Ok(reply))) => {
+                    answers.failed.remove(&node);
+                    answers.replies.push((directory, reply));
+                }
+                Some((node, _, Err(failure))) => {
                     self.cluster.note_failure(node, failure);
                     answers.failed.insert(node, failure);
                 }
+                None => return answers,
             }
         }
-        answers
     }
 
     async fn log_end(&self, request: &Request, selection: &Selection, node: NodeId) -> Result<LogPosition, Failure> {

@@ -18,6 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use starling_core::feed::{Advanced, Cursor, Delivered, InvalidCursor, LogGap, Round, Selection};
+use starling_core::ids::DirectoryId;
 use starling_core::name::MAX_KEY_BYTES;
 use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
@@ -73,6 +74,7 @@ struct Progress {
     /// Whether another round would get further at once.
     has_more: bool,
     is_caught_up: bool,
+    read_to_end: BTreeSet<DirectoryId>,
     /// Why some changes cannot be delivered now.
     failure: Option<RequestError>,
 }
@@ -86,8 +88,7 @@ impl Feed {
     /// The next page for a consumer. The deadline includes the consumer's wait.
     ///
     /// # Errors
-    /// [`RequestError::Other`] if the feed is off or the cursor has expired, and [`RequestError::Incomplete`] or
-    /// [`RequestError::ReadQuorumNotMet`] without a majority of some partition's primaries.
+    /// [`RequestError::Other`] if the feed is off, the cursor has expired, or too few members answer.
     pub async fn page(&self, trace: Trace, deadline: Instant, feed: FeedRequest) -> Result<FeedPage, RequestError> {
         let _consumer = self.consumers.try_acquire().map_err(|_| self.admission.overloaded())?;
         let request = self.coordinator.request(trace, deadline)?;
@@ -114,19 +115,23 @@ impl Feed {
 
     /// A cursor at the ends of all logs.
     async fn begin(&self, request: &Request, selection: &Selection) -> Result<Cursor, RequestError> {
-        let has_feed = || self.cluster.store.settings().has_feed(&selection.bucket);
-        if !has_feed() {
-            // Another node may have turned the feed on a moment ago. Its answer brings that setting.
-            self.log_ends(request, selection).await.check_coverage(&self.cluster, request, selection)?;
-        }
-        if !has_feed() {
+        if !self.has_feed(request, selection).await? {
             let bucket = &selection.bucket;
             let message = format!("the feed of bucket {bucket} is off: turn it on with `starling bucket set {bucket} --feed on`");
-            return Err(refusal(FEED_OFF, message));
+            return Err(refusal(FEED_OFF, Effect::NothingDone, message));
         }
         let ends = self.log_ends(request, selection).await;
         ends.check_coverage(&self.cluster, request, selection)?;
         Ok(Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies)))
+    }
+
+    /// Another node may have turned the feed on a moment ago, or while this node was down. So a no is checked with the members.
+    async fn has_feed(&self, request: &Request, selection: &Selection) -> Result<bool, RequestError> {
+        let has_feed = || self.cluster.store.settings().has_feed(&selection.bucket);
+        if !has_feed() {
+            self.log_ends(request, selection).await.check_coverage(&self.cluster, request, selection)?;
+        }
+        Ok(has_feed())
     }
 
     /// The logs are read from before the scan, so they have every write that the scan misses.
@@ -165,11 +170,14 @@ impl Feed {
             if !cursor.adopt(&request.ring) {
                 return Err(RequestError::Refused(Refusal::OtherLayout));
             }
+            if !self.has_feed(&request, &query.selection).await? {
+                return Err(self.expired(LogGap::NotLogged));
+            }
             if cursor.needs_rescan(&request.ring) {
                 self.metrics.rescans.inc();
                 return self.begin_scan(&request, &query.selection).await;
             }
-            let Progress { changes, has_more, is_caught_up, failure } =
+            let Progress { changes, has_more, is_caught_up, read_to_end, failure } =
                 self.round(&request, query, &mut cursor, &mut delivered).await?;
             let time_left = query.wait_until.saturating_duration_since(Instant::now());
             match failure.filter(|_| changes.is_empty() && !has_more) {
@@ -182,7 +190,8 @@ impl Feed {
                 None => last_success = Instant::now(),
             }
             if is_caught_up {
-                self.await_change(&request, &query.selection, &cursor, time_left.min(MAX_QUIET)).await;
+                let ends = read_to_end.into_iter().filter_map(|directory| Some((directory, cursor.position(directory)?)));
+                self.await_change(&request, &query.selection, &ends.collect(), time_left.min(MAX_QUIET)).await;
                 (pause, last_success) = (PAUSES.0, Instant::now());
             } else if !has_more {
                 tokio::time::sleep(pause.min(time_left)).await;
@@ -219,12 +228,14 @@ impl Feed {
         }
         let has_more = has_more || cursor.needs_rescan(&request.ring);
         let is_caught_up = !has_more && uncovered.is_none() && read_to_end == answered;
-        Ok(Progress { changes, has_more, is_caught_up, failure: uncovered.or(states.failure).filter(|_| !is_caught_up) })
+        let failure = uncovered.or(states.failure).filter(|_| !is_caught_up);
+        Ok(Progress { changes, has_more, is_caught_up, read_to_end, failure })
     }
 
     fn expired(&self, gap: LogGap) -> RequestError {
         self.metrics.expired.inc();
-        refusal(CURSOR_EXPIRED, format!("the cursor is too old, because {gap}: scan again by watching from `start`"))
+        let message = format!("the cursor is too old, because {gap}: scan again by watching from `start`");
+        refusal(CURSOR_EXPIRED, Effect::NothingDone, message)
     }
 }
 
@@ -262,7 +273,6 @@ fn decode(text: &str, ring: &Ring, selection: &Selection) -> Result<Cursor, Requ
     cursor.map_err(|error| RequestError::Invalid(error.to_string()))
 }
 
-fn refusal(kind: &str, message: String) -> RequestError {
-    let (kind, effect) = (kind.to_owned(), Effect::NothingDone);
-    RequestError::Other(Box::new(OtherError { kind, message, effect, options: NoOptions {} }))
+fn refusal(kind: &str, effect: Effect, message: String) -> RequestError {
+    RequestError::Other(Box::new(OtherError { kind: kind.to_owned(), message, effect, options: NoOptions {} }))
 }
