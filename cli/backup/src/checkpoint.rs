@@ -1,0 +1,44 @@
+//! The progress of a backup or a restore, in a local file, so that the command continues after it was killed.
+//!
+//! The file is not in the target. It can name a key, and a restore may have no permission to write there.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::BackupError;
+
+pub(crate) struct Checkpoint(pub PathBuf);
+
+impl Checkpoint {
+    /// None if the file is missing or unreadable. The work then starts again, which only takes longer.
+    pub fn load<T: DeserializeOwned>(&self) -> Option<T> {
+        serde_json::from_slice(&fs::read(&self.0).ok()?).ok()
+    }
+
+    pub fn save(&self, state: &impl Serialize) -> Result<(), BackupError> {
+        self.replace(&serde_json::to_vec(state).expect("a checkpoint has only text as keys")).map_err(|error| self.failed(error))
+    }
+
+    pub fn remove(&self) -> Result<(), BackupError> {
+        match fs::remove_file(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn replace(&self, bytes: &[u8]) -> io::Result<()> {
+        self.0.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let new = self.0.with_added_extension(std::process::id().to_string());
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?.write_all(bytes)?;
+        fs::rename(new, &self.0)
+    }
+
+    fn failed(&self, source: io::Error) -> BackupError {
+        BackupError::Checkpoint { path: self.0.clone(), source }
+    }
+}

@@ -1,0 +1,71 @@
+//! Why a backup or a restore has failed.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use starling_client::ClientError;
+use starling_core::name::BucketName;
+use starling_core::wall::WallTime;
+
+use crate::manifest::FORMAT;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Cluster(#[from] starling_client::Error),
+    /// An option cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{target} refuses the credentials: check them, and their permissions to list, read and write there: {source}")]
+    Denied { target: String, source: Box<object_store::Error> },
+    #[error("{target} is full: free some space, for example with `starling backup prune`, and run the command again")]
+    Full { target: String, source: Box<object_store::Error> },
+    #[error("cannot use {target}: {source}")]
+    Target { target: String, source: Box<object_store::Error> },
+    #[error("the file {file} of the backup is missing: `starling backup list` shows which times can still be restored")]
+    Missing { file: String },
+    #[error("the file {file} of the backup is damaged, because {reason}: `starling backup verify` shows which times can still be restored")]
+    Damaged { file: String, reason: String },
+    #[error("the file {file} has backup format {format}, and this build reads format {FORMAT}: use a newer `starling`")]
+    NewerFormat { file: String, format: u32 },
+    #[error("the backup is encrypted, and no key fits: pass the age identity file for one of its recipients with `--identity`")]
+    NoIdentity,
+    #[error("{target} holds no backup: check the path, or run `starling backup create`")]
+    NoBackup { target: String },
+    #[error("the backup has no restore point at or before {}; its first one is at {}", utc(*at), utc(*first))]
+    TooEarly { at: WallTime, first: WallTime },
+    #[error("the backup has no bucket {0} at that time: `starling backup list` shows its buckets")]
+    NoBucket(BucketName),
+    #[error(
+        "at that time the backup lacks {count} partitions, from {first} on: let the other workers finish their backups, or \
+         restore only some partitions with `--partitions`"
+    )]
+    Uncovered { first: u16, count: usize },
+    #[error("cannot keep the progress in {}: {source}", path.display())]
+    Checkpoint { path: PathBuf, source: io::Error },
+}
+
+impl BackupError {
+    /// Whether the files of the backup are at fault, and not the way to them.
+    pub fn is_in_backup(&self) -> bool {
+        matches!(self, BackupError::Missing { .. } | BackupError::Damaged { .. } | BackupError::NewerFormat { .. })
+    }
+
+    pub(crate) fn damaged(file: &str, reason: impl ToString) -> BackupError {
+        BackupError::Damaged { file: file.to_owned(), reason: reason.to_string() }
+    }
+}
+
+impl From<ClientError> for BackupError {
+    fn from(error: ClientError) -> BackupError {
+        BackupError::Cluster(error.into())
+    }
+}
+
+/// `2026-12-26T09:00:00.000Z`
+pub(crate) fn utc(time: WallTime) -> String {
+    /// The end of the year 9999. Later times cannot be printed.
+    const LAST: u64 = 253_402_300_799_999;
+    humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(time.0.min(LAST))).to_string()
+}

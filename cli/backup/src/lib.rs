@@ -1,0 +1,58 @@
+//! Backups of a running cluster, and restores to a point in time.
+//!
+//! A backup is a client of the scan and of the change feed. Nodes need no object store and no credentials for one.
+//!
+//! A target holds *generations*. A generation is a chain of *restore points*: the first point has a scan of each bucket, and
+//! each later point has the changes since its parent. A point is a manifest with its data files. Files never change, and the
+//! manifest is written last, so an interrupted backup leaves no half point.
+//!
+//! The feed never goes back to an older state of a key. So the state of a key at a point is its last record in the chain, and
+//! a restore needs no clocks.
+//!
+//! Left out on purpose: flags, prompts and reports, which the CLI has.
+//!
+//! Where to read next: `manifest.rs` and `data_file.rs` for the format, `create.rs`, `restore/`, and `catalog.rs` and `prune.rs`
+//! for what a target holds.
+
+mod catalog;
+mod checkpoint;
+mod create;
+mod data_file;
+mod definitions;
+mod encryption;
+mod error;
+mod manifest;
+mod progress;
+mod prune;
+mod restore;
+mod retry;
+mod target;
+mod uploads;
+
+use std::time::SystemTime;
+
+use starling_core::wall::WallTime;
+
+pub use self::catalog::{Check, GenerationReport, list};
+pub use self::create::{Backup, BackupOptions, Point};
+pub use self::definitions::Definitions;
+pub use self::encryption::{Identities, Recipients};
+pub use self::error::BackupError;
+pub use self::manifest::Scope;
+pub use self::progress::{Progress, ProgressReport};
+pub use self::prune::{Pruned, prune};
+pub use self::restore::{Counts, Restore, RestoreOptions};
+pub use self::target::Target;
+
+/// The times of a backup come from the clock of the machine that takes it.
+fn now() -> WallTime {
+    WallTime(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+/// Runs work that takes milliseconds of CPU time, beside the tasks that wait for the network.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
+    }
+}

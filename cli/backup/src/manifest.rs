@@ -1,0 +1,163 @@
+//! The manifest of a restore point: JSON that names the point's files, and its parent.
+//!
+//! A manifest has no keys and no values, and is never encrypted. So the next backup, `list` and `prune` need no private key.
+//! Its name is `GENERATION/SEQUENCE-CLOSED-CHECKSUM.json`, so a listing shows the time of each point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+use starling_core::name::BucketName;
+use starling_core::token::PartitionCount;
+use starling_core::wall::WallTime;
+
+use crate::data_file::{DataFile, checksum};
+use crate::{BackupError, Target};
+
+/// The format of manifests and data files.
+pub(crate) const FORMAT: u32 = 1;
+/// Enough for the files of more than 10 TB.
+const MAX_MANIFEST_BYTES: u64 = 256 << 20;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub format: u32,
+    pub scope: Scope,
+    pub generation: Generation,
+    /// The first point of a generation has the number 0.
+    pub sequence: u64,
+    /// The name of the previous point's manifest.
+    pub parent: Option<String>,
+    /// Nothing that was written after this time is in the point.
+    pub closed: WallTime,
+    /// The settings of buckets, and the users. It may be a file of an earlier point.
+    pub definitions: Option<DataFile>,
+    pub buckets: BTreeMap<BucketName, BucketPart>,
+}
+
+/// What a backup covers. A point continues only a generation with the same scope.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scope {
+    pub cluster: String,
+    pub partition_count: PartitionCount,
+    pub first_partition: u16,
+    pub last_partition: u16,
+    /// None for all buckets.
+    pub buckets: Option<BTreeSet<BucketName>>,
+    /// The public keys for which the data files are encrypted.
+    pub recipients: BTreeSet<String>,
+}
+
+/// A generation up to a point.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Generation {
+    /// The name of its directory.
+    pub name: String,
+    pub began: WallTime,
+    /// The uncompressed size of the first point, and of all later points.
+    pub base_bytes: u64,
+    pub later_bytes: u64,
+}
+
+/// What a point has of one bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BucketPart {
+    /// Where the feed continues after `changes`.
+    pub cursor: String,
+    /// Every write that was acknowledged at the default quorums before this time is in the point.
+    pub complete_through: WallTime,
+    /// If there is a scan, the bucket needs nothing of earlier points.
+    pub scan: Option<Vec<DataFile>>,
+    /// The oldest changes are first.
+    pub changes: Vec<DataFile>,
+}
+
+/// What the name of a manifest says. Later points of a generation are greater.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PointName {
+    pub closed: WallTime,
+    pub sequence: u64,
+    pub file: String,
+}
+
+impl Manifest {
+    /// The name and the contents of the file.
+    pub fn encode(&self) -> (String, Vec<u8>) {
+        let bytes = serde_json::to_vec(self).expect("a manifest has only text as keys");
+        (format!("{}/{:010}-{}-{}.json", self.generation.name, self.sequence, self.closed.0, checksum(&bytes)), bytes)
+    }
+
+    pub async fn load(target: &Target, file: &str) -> Result<Manifest, BackupError> {
+        Manifest::decode(file, &target.get(file, MAX_MANIFEST_BYTES).await?)
+    }
+
+    fn decode(file: &str, bytes: &[u8]) -> Result<Manifest, BackupError> {
+        #[derive(Deserialize)]
+        struct Version {
+            format: u32,
+        }
+        if !file.ends_with(&format!("-{}.json", checksum(bytes))) {
+            return Err(BackupError::damaged(file, "its checksum does not match"));
+        }
+        let damaged = |error| BackupError::damaged(file, error);
+        match serde_json::from_slice(bytes).map_err(damaged)? {
+            Version { format: FORMAT } => serde_json::from_slice(bytes).map_err(damaged),
+            Version { format } => Err(BackupError::NewerFormat { file: file.to_owned(), format }),
+        }
+    }
+
+    /// The files of the buckets.
+    pub fn files(&self) -> impl Iterator<Item = &DataFile> {
+        self.buckets.values().flat_map(|part| part.scan.iter().flatten().chain(&part.changes))
+    }
+
+    pub fn complete_through(&self) -> WallTime {
+        self.buckets.values().map(|part| part.complete_through).min().unwrap_or(self.closed)
+    }
+}
+
+impl Scope {
+    pub fn partitions(&self) -> RangeInclusive<u16> {
+        self.first_partition..=self.last_partition
+    }
+
+    pub(crate) fn includes(&self, bucket: &BucketName) -> bool {
+        self.buckets.as_ref().is_none_or(|buckets| buckets.contains(bucket))
+    }
+
+    /// Whether this scope has all keys of the other one. A backup of a new cluster never replaces that of a lost cluster.
+    pub(crate) fn covers(&self, other: &Scope) -> bool {
+        let has_buckets = other.buckets.as_ref().map_or(self.buckets.is_none(), |of| of.iter().all(|name| self.includes(name)));
+        let has_partitions = self.first_partition <= other.first_partition && other.last_partition <= self.last_partition;
+        self.cluster == other.cluster && has_buckets && has_partitions
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        !self.recipients.is_empty()
+    }
+}
+
+impl PointName {
+    /// None if the file is not a manifest.
+    pub fn parse(file: &str) -> Option<PointName> {
+        let mut parts = file.strip_suffix(".json")?.split_once('/')?.1.split('-');
+        let (sequence, closed) = (parts.next()?.parse().ok()?, WallTime(parts.next()?.parse().ok()?));
+        Some(PointName { closed, sequence, file: file.to_owned() })
+    }
+}
+
+/// The partitions that were asked for, or all of them.
+pub(crate) fn partitions_in(
+    asked: Option<RangeInclusive<u16>>,
+    count: PartitionCount,
+) -> Result<RangeInclusive<u16>, BackupError> {
+    let last = count.all().last().expect("a ring has partitions").0;
+    match asked {
+        Some(asked) if asked.is_empty() || *asked.end() > last => Err(BackupError::Invalid(format!(
+            "there are no partitions {} to {}: choose a range within 0-{last}",
+            asked.start(),
+            asked.end()
+        ))),
+        asked => Ok(asked.unwrap_or(0..=last)),
+    }
+}

@@ -1,0 +1,179 @@
+//! Restores the keys of one data file. It compares each key with the cluster first, so repeating it changes nothing.
+//!
+//! Values are written as new values, and no dot of the backup enters the cluster. Merging the old objects instead would roll
+//! nothing back, because the clocks of later writes and deletes cover them.
+
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use starling_client::{Bucket, Context, Delete, Error, Fetched, Many, Put};
+use starling_core::codec;
+use starling_core::ids::RequestId;
+use starling_core::quorum::Level;
+use starling_core::wall::{Lifetime, WallTime};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use crate::data_file::{Record, Sibling};
+use crate::now;
+use crate::retry::Outage;
+
+/// A value is written with a TTL, so its expiry time moves by the time that the request takes, and by the skew of the clocks.
+const EXPIRY_TOLERANCE: Duration = Duration::from_secs(10);
+
+/// What a restore has done to the keys, or would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counts {
+    /// Keys that had no value.
+    pub created: u64,
+    /// Keys that had other values.
+    pub changed: u64,
+    /// Keys that had no value at the restored time.
+    pub deleted: u64,
+    /// Keys that have the values of the backup already.
+    pub unchanged: u64,
+    /// Keys that have other values, and keep them because the restore does not replace.
+    pub kept: u64,
+    /// Values that have expired while they lay in the backup, and are left out.
+    pub expired: u64,
+}
+
+/// How the keys of one bucket are restored.
+pub(super) struct KeyWriter {
+    pub bucket: Bucket,
+    pub replaces: bool,
+    pub is_dry_run: bool,
+    /// Whether the bucket had no keys when the restore began, so that nothing has to be read.
+    pub is_empty: bool,
+    /// Whether an earlier run may have written only some siblings of a key.
+    pub is_resumed: bool,
+    /// Values that have expired since this time get the TTL that they had left then.
+    pub revives_from: Option<WallTime>,
+    /// Random for each run. Request ids from the backup alone would make a second restore do nothing.
+    pub run: u64,
+}
+
+#[derive(Default)]
+struct Writes {
+    puts: Vec<Put>,
+    deletes: Vec<Delete>,
+    counts: Counts,
+}
+
+impl KeyWriter {
+    pub async fn restore(&self, mut records: Vec<Record>) -> Result<Counts, Error> {
+        let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
+        records.retain(|record| self.replaces || !record.siblings.is_empty());
+        let (mut outage, mut first_counts) = (Outage::default(), None);
+        loop {
+            let attempt = async {
+                let Writes { puts, deletes, counts } = self.compare(&records, first_counts.is_some()).await?;
+                let counts = *first_counts.get_or_insert(counts);
+                if !self.is_dry_run {
+                    Many::from(puts).await.into_iter().try_for_each(|stored| stored.map(drop))?;
+                    Many::from(deletes).await.into_iter().try_for_each(|stored| stored.map(drop))?;
+                }
+                Ok::<Counts, Error>(counts)
+            };
+            match attempt.await {
+                Ok(counts) => return Ok(Counts { expired, ..counts }),
+                Err(error) => outage.wait(error).await?,
+            }
+        }
+    }
+
+    /// Returns how many values it has dropped.
+    fn drop_expired(&self, record: &mut Record) -> u64 {
+        let (now, before) = (now(), record.siblings.len());
+        for expires in record.siblings.iter_mut().filter_map(|sibling| sibling.expires.as_mut()) {
+            if let Some(then) = self.revives_from.filter(|_| *expires <= now) {
+                *expires = now.after(then.until(*expires));
+            }
+        }
+        record.siblings.retain(|sibling| sibling.expires.is_none_or(|expires| now < expires));
+        (before - record.siblings.len()) as u64
+    }
+
+    async fn compare(&self, records: &[Record], is_retry: bool) -> Result<Writes, Error> {
+        let mut writes = Writes::default();
+        if self.is_empty && !is_retry {
+            records.iter().for_each(|record| self.plan(record, Vec::new(), None, false, &mut writes));
+            return Ok(writes);
+        }
+        let gets = self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
+        let mut found = std::pin::pin!(gets.outcomes());
+        for record in records {
+            let live = found.next().await.expect("each get has an outcome")?;
+            self.plan(record, siblings_of(&live), live.context(), is_retry || self.is_resumed, &mut writes);
+        }
+        Ok(writes)
+    }
+
+    fn plan(&self, record: &Record, live: Vec<Sibling>, context: Option<Context>, may_be_partial: bool, writes: &mut Writes) {
+        let Writes { puts, deletes, counts } = writes;
+        let all = || (0..record.siblings.len()).collect();
+        let (count, siblings, context) = match missing(&record.siblings, &live) {
+            Some(missing) if missing.is_empty() => {
+                counts.unchanged += u64::from(!live.is_empty());
+                return;
+            }
+            Some(_) if live.is_empty() => (&mut counts.created, all(), context),
+            Some(missing) if self.replaces || may_be_partial => (&mut counts.changed, missing, None),
+            None if self.replaces && record.siblings.is_empty() => {
+                deletes.push(self.bucket.delete(record.key.clone()).context(context));
+                counts.deleted += 1;
+                return;
+            }
+            None if self.replaces => (&mut counts.changed, all(), context),
+            Some(_) | None => (&mut counts.kept, Vec::new(), None),
+        };
+        *count += 1;
+        // All siblings have the same context, so none of them replaces another.
+        puts.extend(siblings.into_iter().map(|at| self.put(record, at, context.clone())));
+    }
+
+    fn put(&self, record: &Record, at: usize, context: Option<Context>) -> Put {
+        let Sibling { value, expires, metadata } = record.siblings[at].clone();
+        let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));
+        let request = RequestId(xxh3_128_with_seed(&codec::encode(&write), self.run));
+        let put = self.bucket.put(record.key.clone(), value).metadata(metadata).context(context).request(request);
+        match expires {
+            Some(expires) => put.ttl(now().until(expires).clamp(Lifetime::LEAST, Lifetime::MOST)),
+            None => put.for_good(),
+        }
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        self.created += other.created;
+        self.changed += other.changed;
+        self.deleted += other.deleted;
+        self.unchanged += other.unchanged;
+        self.kept += other.kept;
+        self.expired += other.expired;
+    }
+}
+
+fn siblings_of(live: &Fetched) -> Vec<Sibling> {
+    let sibling = |(at, value): (usize, &Bytes)| Sibling { value: value.clone(), expires: live.expires(at), metadata: live.metadata(at) };
+    live.values().enumerate().map(sibling).collect()
+}
+
+/// The positions of the wanted siblings that are not live. None if a live sibling is not wanted.
+fn missing(wanted: &[Sibling], live: &[Sibling]) -> Option<Vec<usize>> {
+    let mut missing: Vec<usize> = (0..wanted.len()).collect();
+    for live in live {
+        missing.remove(missing.iter().position(|at| is_same(&wanted[*at], live))?);
+    }
+    Some(missing)
+}
+
+fn is_same(one: &Sibling, other: &Sibling) -> bool {
+    let expire_together = match (one.expires, other.expires) {
+        (Some(one), Some(other)) => one.until(other).max(other.until(one)) <= EXPIRY_TOLERANCE,
+        (one, other) => one == other,
+    };
+    expire_together && one.value == other.value && one.metadata == other.metadata
+}

@@ -1,0 +1,354 @@
+//! Restores buckets to a point in time.
+//!
+//! `plan.rs` chooses the files. A restore reads the changes of a bucket from the newest to the oldest, and then its scan. The
+//! first record of a key is the key's state, and `keys.rs` writes it. A restore that replaces finally scans the bucket in the
+//! cluster, and deletes the keys that the backup has not named.
+//!
+//! The keys that were seen have to fit into memory. So a large bucket is restored in *slices* of partitions.
+
+mod keys;
+mod plan;
+
+use std::collections::{BTreeSet, HashSet};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use starling_client::scan::{Cursor, Scan};
+use starling_client::{Bucket, Client};
+use starling_core::name::BucketName;
+use starling_core::token::PartitionCount;
+use starling_core::wall::WallTime;
+use xxhash_rust::xxh3::xxh3_128;
+
+pub use self::keys::Counts;
+use self::keys::KeyWriter;
+use self::plan::{BucketFiles, Source};
+use crate::catalog::{Catalog, at_once};
+use crate::checkpoint::Checkpoint;
+use crate::data_file::{DataFile, FileReader, Record};
+use crate::retry::Outage;
+use crate::uploads::partition_of;
+use crate::{BackupError, Definitions, Identities, Progress, Target};
+
+/// A slice has about this many keys to remember, which take 140 MB.
+const KEYS_PER_SLICE: u64 = 4_000_000;
+/// Keys are written in batches of this size, so that a rate limit is smooth.
+const BATCH_KEYS: usize = 4000;
+
+pub struct RestoreOptions {
+    /// None for the latest point.
+    pub at: Option<WallTime>,
+    /// None for all buckets of the backup.
+    pub buckets: Option<BTreeSet<BucketName>>,
+    pub prefix: Bytes,
+    /// The part of one worker, by the partitions of the cluster that was backed up.
+    pub partitions: Option<RangeInclusive<u16>>,
+    /// Another name for the one bucket that is restored.
+    pub into: Option<BucketName>,
+    /// Also changes and deletes keys that have a value.
+    pub replaces: bool,
+    /// Gives values that have expired in the backup the TTL that they had left.
+    pub revives_expired: bool,
+    pub identities: Identities,
+    /// A local file for the progress. Use one file for each command line and cluster.
+    pub checkpoint: PathBuf,
+}
+
+/// A restore whose files are chosen. Nothing in the cluster changes before [`Restore::write`].
+pub struct Restore {
+    client: Client,
+    catalog: Catalog,
+    sources: Vec<Source>,
+    options: RestoreOptions,
+    progress: Progress,
+    /// What an interrupted run of the same restore has done.
+    resumed: Option<Saved>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Saved {
+    at: WallTime,
+    points: Vec<String>,
+    /// The files are restored in a fixed order, and this many are done.
+    files_done: usize,
+}
+
+/// One reading of all files.
+struct Pass {
+    is_dry_run: bool,
+    counts: Counts,
+    files_done: usize,
+}
+
+/// Some partitions of a bucket.
+struct Slice<'a> {
+    source: &'a Source,
+    bucket: &'a BucketName,
+    partitions: BTreeSet<u16>,
+    /// The newest changes are first, and the scan is last. Each file says whether its keys have to be remembered.
+    files: Vec<(&'a DataFile, bool)>,
+}
+
+impl Restore {
+    /// Chooses the points, and checks that their manifests are intact and their files present.
+    ///
+    /// # Errors
+    /// The backup does not reach the time, lacks a bucket or a partition, or has a broken chain.
+    pub async fn plan(client: Client, target: Target, options: RestoreOptions, progress: Progress) -> Result<Restore, BackupError> {
+        let catalog = Catalog::read(&target).await?;
+        // A backup may have added points since the interrupted run, which has to end with the time that it began with.
+        let saved: Option<Saved> = Checkpoint(options.checkpoint.clone()).load();
+        let at = options.at.or(saved.as_ref().map(|saved| saved.at));
+        let sources = plan::choose(&catalog, at, options.buckets.as_ref(), options.partitions.clone()).await?;
+        let resumed = saved.filter(|saved| saved.points.iter().eq(sources.iter().map(|source| &source.name)));
+        let restore = Restore { client, catalog, sources, options, progress, resumed };
+        if restore.options.into.is_some() && restore.buckets().len() != 1 {
+            return Err(BackupError::Invalid("`--into` takes the keys of one bucket: name it with `--bucket`".to_owned()));
+        }
+        Ok(restore)
+    }
+
+    /// Each bucket of the backup that is restored, with its name in the cluster.
+    pub fn buckets(&self) -> BTreeSet<(&BucketName, &BucketName)> {
+        let names = self.sources.iter().flat_map(|source| source.buckets.keys());
+        names.map(|name| (name, self.options.into.as_ref().unwrap_or(name))).collect()
+    }
+
+    /// Every write that was acknowledged at the default quorums before this time is restored.
+    pub fn complete_through(&self) -> WallTime {
+        let of_buckets = self.sources.iter().flat_map(|Source { point, buckets, .. }| {
+            buckets.keys().map(|name| point.buckets.get(name).map_or(point.complete_through(), |part| part.complete_through))
+        });
+        of_buckets.min().unwrap_or(self.closed())
+    }
+
+    /// Nothing that was written after this time is restored.
+    pub fn closed(&self) -> WallTime {
+        self.sources.first().map(|source| source.point.closed).unwrap_or_default()
+    }
+
+    pub fn is_resumed(&self) -> bool {
+        self.resumed.is_some()
+    }
+
+    /// The definitions in each of the points, the newest first.
+    ///
+    /// # Errors
+    /// A file is missing or damaged, or no identity fits.
+    pub async fn definitions(&self) -> Result<Vec<Definitions>, BackupError> {
+        let mut all = Vec::new();
+        for (source, file) in self.sources.iter().filter_map(|source| Some((source, source.point.definitions.as_ref()?))) {
+            let contents = self.reader(source).contents(file.clone()).await?;
+            all.push(serde_json::from_slice(&contents).map_err(|_| BackupError::damaged(&file.name, "it is not valid JSON"))?);
+        }
+        Ok(all)
+    }
+
+    /// Reads every file that the restore needs, without asking the cluster.
+    ///
+    /// # Errors
+    /// A file is missing or damaged, or no identity fits.
+    pub async fn verify(&self) -> Result<(), BackupError> {
+        let slices = self.slices(u64::MAX);
+        self.progress.begin("checking files", total_bytes(&slices));
+        for slice in slices {
+            let (reader, files) = (self.reader(slice.source), slice.owned_files());
+            let at_once = at_once(&files);
+            let read = async |file: DataFile| {
+                let bytes = file.bytes;
+                reader.contents(file).await.map(|_| self.progress.advance(bytes))
+            };
+            stream::iter(files).map(read).buffered(at_once).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// What [`Restore::write`] would do now. This reads every file, so it also does the work of [`Restore::verify`].
+    ///
+    /// # Errors
+    /// As for [`Restore::verify`], or the cluster has failed.
+    pub async fn count(&self) -> Result<Counts, BackupError> {
+        self.pass("comparing", true).await
+    }
+
+    /// Restores the keys. The counts leave out what an interrupted run has done.
+    ///
+    /// # Errors
+    /// As for [`Restore::count`]. Some keys are restored then, and the same restore continues from its checkpoint.
+    pub async fn write(&self) -> Result<Counts, BackupError> {
+        self.save(self.files_done_before())?;
+        let counts = self.pass("restoring", false).await?;
+        Checkpoint(self.options.checkpoint.clone()).remove().map(|()| counts)
+    }
+
+    async fn pass(&self, step: &'static str, is_dry_run: bool) -> Result<Counts, BackupError> {
+        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass { is_dry_run, counts: Counts::default(), files_done: 0 });
+        self.progress.begin(step, total_bytes(&slices));
+        for slice in &slices {
+            let bucket = self.client.bucket(self.options.into.as_ref().unwrap_or(slice.bucket).as_str())?;
+            let writer = KeyWriter {
+                is_empty: self.is_empty(&bucket, slice).await?,
+                bucket,
+                replaces: self.options.replaces,
+                is_dry_run,
+                is_resumed: self.is_resumed(),
+                revives_from: self.options.revives_expired.then_some(slice.source.point.closed),
+                run: rand::random(),
+            };
+            let seen = self.restore_files(slice, &writer, &mut pass).await?;
+            if self.options.replaces && !writer.is_empty {
+                pass.counts += self.delete_others(slice, &writer, &seen).await?;
+            }
+        }
+        Ok(pass.counts)
+    }
+
+    /// Returns the hashes of the keys that it has remembered.
+    async fn restore_files(&self, slice: &Slice<'_>, writer: &KeyWriter, pass: &mut Pass) -> Result<HashSet<u128>, BackupError> {
+        let (reader, mut seen) = (self.reader(slice.source), HashSet::new());
+        let (at_once, skipped) = (at_once(&slice.owned_files()), self.files_done_before().saturating_sub(pass.files_done));
+        let read = async |(number, (file, is_remembered)): (usize, (&DataFile, bool))| {
+            let is_done = number < skipped;
+            let records = if is_done && !is_remembered { Vec::new() } else { reader.records(file.clone()).await? };
+            Ok::<_, BackupError>((records, is_remembered, is_done, file.bytes))
+        };
+        let latest = |(records, is_remembered, is_done, bytes): (Vec<Record>, bool, bool, u64)| {
+            let selected = records.into_iter().rev().filter(|record| self.selects(slice, record));
+            let mut is_first = |record: &Record| {
+                let hash = xxh3_128(&record.key);
+                if is_remembered { seen.insert(hash) } else { !seen.contains(&hash) }
+            };
+            let records: Vec<Record> = selected.filter(|record| is_first(record) && !is_done).collect();
+            async move { self.restore_records(writer, records).await.map(|counts| (counts, bytes)) }
+        };
+        {
+            let files = stream::iter(slice.files.iter().copied().enumerate()).map(read).buffered(at_once);
+            let mut restored = std::pin::pin!(files.map_ok(latest).try_buffered(at_once));
+            while let Some((counts, bytes)) = restored.try_next().await? {
+                self.progress.advance(bytes);
+                pass.counts += counts;
+                pass.files_done += 1;
+                if !pass.is_dry_run && pass.files_done > self.files_done_before() {
+                    self.save(pass.files_done)?;
+                }
+            }
+        }
+        Ok(seen)
+    }
+
+    async fn restore_records(&self, writer: &KeyWriter, mut records: Vec<Record>) -> Result<Counts, BackupError> {
+        let mut counts = Counts::default();
+        while !records.is_empty() {
+            let batch = records.split_off(records.len().saturating_sub(BATCH_KEYS));
+            self.progress.pass(batch.len(), batch.iter().map(Record::bytes).sum()).await;
+            counts += writer.restore(batch).await?;
+        }
+        Ok(counts)
+    }
+
+    /// Deletes the keys of the slice that the backup has not named.
+    async fn delete_others(&self, slice: &Slice<'_>, writer: &KeyWriter, seen: &HashSet<u128>) -> Result<Counts, BackupError> {
+        let (mut counts, mut cursor) = (Counts::default(), None);
+        loop {
+            let (records, next) = self.live_keys(&writer.bucket, slice, cursor).await?;
+            let others = records.into_iter().filter(|record| !seen.contains(&xxh3_128(&record.key))).collect();
+            counts += self.restore_records(writer, others).await?;
+            if next.is_none() {
+                return Ok(counts);
+            }
+            cursor = next;
+        }
+    }
+
+    async fn is_empty(&self, bucket: &Bucket, slice: &Slice<'_>) -> Result<bool, BackupError> {
+        let mut cursor = None;
+        loop {
+            match self.live_keys(bucket, slice, cursor).await? {
+                (records, Some(next)) if records.is_empty() => cursor = Some(next),
+                (records, _) => return Ok(records.is_empty()),
+            }
+        }
+    }
+
+    /// A page of the slice's keys that have a value in the cluster, as records without siblings.
+    async fn live_keys(
+        &self,
+        bucket: &Bucket,
+        slice: &Slice<'_>,
+        after: Option<Cursor>,
+    ) -> Result<(Vec<Record>, Option<Cursor>), BackupError> {
+        let mut scan = bucket.scan().prefix(self.options.prefix.clone());
+        // In a bucket with another name, the keys of the slice lie in all partitions.
+        if bucket.name() == slice.bucket {
+            scan = scan.partitions(slice.range_in(self.client.layout().partitions()));
+        }
+        let (scan, mut outage) = (after.into_iter().fold(scan, Scan::after), Outage::default());
+        let page = loop {
+            match scan.clone().page().await {
+                Ok(page) => break page,
+                Err(error) => outage.wait(error).await?,
+            }
+        };
+        Ok((page.entries.into_iter().map(Record::of).filter(|record| self.selects(slice, record)).collect(), page.next))
+    }
+
+    fn selects(&self, slice: &Slice<'_>, record: &Record) -> bool {
+        let partition = || partition_of(slice.bucket, record, slice.source.point.scope.partition_count);
+        record.key.starts_with(&self.options.prefix) && partition().is_some_and(|at| slice.partitions.contains(&at))
+    }
+
+    fn slices(&self, keys_per_slice: u64) -> Vec<Slice<'_>> {
+        let mut slices = Vec::new();
+        for source in &self.sources {
+            for (bucket, BucketFiles { partitions, changes, scan }) in &source.buckets {
+                let changes = changes.iter().map(|file| (file, true));
+                let files: Vec<_> = changes.chain(scan.iter().map(|file| (file, self.options.replaces))).collect();
+                let keys: u64 = files.iter().filter(|(_, is_remembered)| *is_remembered).map(|(file, _)| file.records).sum();
+                let count = keys.div_ceil(keys_per_slice).max(1) as usize;
+                for partitions in Vec::from_iter(partitions.clone()).chunks(partitions.len().div_ceil(count)) {
+                    let partitions = BTreeSet::from_iter(partitions.iter().copied());
+                    let overlaps = |(file, _): &(&DataFile, bool)| {
+                        partitions.range(file.partitions.0..).next().is_some_and(|at| *at <= file.partitions.1)
+                    };
+                    let files = files.iter().copied().filter(overlaps).collect();
+                    slices.push(Slice { source, bucket, partitions, files });
+                }
+            }
+        }
+        slices
+    }
+
+    fn reader(&self, source: &Source) -> FileReader {
+        self.catalog.reader(&source.point.scope, &self.options.identities)
+    }
+
+    fn files_done_before(&self) -> usize {
+        self.resumed.as_ref().map_or(0, |saved| saved.files_done)
+    }
+
+    fn save(&self, files_done: usize) -> Result<(), BackupError> {
+        let points = self.sources.iter().map(|source| source.name.clone()).collect();
+        Checkpoint(self.options.checkpoint.clone()).save(&Saved { at: self.closed(), points, files_done })
+    }
+}
+
+impl Slice<'_> {
+    fn owned_files(&self) -> Vec<DataFile> {
+        self.files.iter().map(|(file, _)| (*file).clone()).collect()
+    }
+
+    /// The partitions of another ring that hold the keys of the slice. A partition is the highest bits of a token.
+    fn range_in(&self, other: PartitionCount) -> RangeInclusive<u16> {
+        let own = self.source.point.scope.partition_count.get();
+        let (first, last) = (self.partitions.first().copied().unwrap_or(0), self.partitions.last().copied().unwrap_or(0));
+        let (start, end) = (u32::from(first) * other.get() / own, ((u32::from(last) + 1) * other.get()).div_ceil(own));
+        start as u16..=(end - 1) as u16
+    }
+}
+
+fn total_bytes(slices: &[Slice<'_>]) -> u64 {
+    slices.iter().flat_map(|slice| &slice.files).map(|(file, _)| file.bytes).sum()
+}

@@ -1,0 +1,34 @@
+//! Waits out an outage of the cluster. A backup or a restore can take hours, and should outlast the restart of some nodes.
+
+use std::time::{Duration, Instant};
+
+use starling_client::{Error, ErrorKind};
+
+/// How long the cluster may fail without a success in between.
+pub(crate) const LONGEST_OUTAGE: Duration = Duration::from_secs(5 * 60);
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(crate) struct Outage {
+    since: Option<Instant>,
+}
+
+impl Outage {
+    /// Pauses before the next attempt.
+    ///
+    /// # Errors
+    /// `error`, if no retry can fix it or the outage has lasted too long.
+    pub async fn wait(&mut self, error: Error) -> Result<(), Error> {
+        use ErrorKind::{DeadlinePassed, OutcomeUnknown, Overloaded, Unavailable};
+        let is_temporary = matches!(error.kind(), Unavailable | Overloaded | DeadlinePassed | OutcomeUnknown);
+        if !is_temporary || self.since.get_or_insert_with(Instant::now).elapsed() > LONGEST_OUTAGE {
+            return Err(error);
+        }
+        tokio::time::sleep(PAUSE).await;
+        Ok(())
+    }
+
+    pub fn end(&mut self) {
+        self.since = None;
+    }
+}
