@@ -15,7 +15,7 @@ fn starling(words: &[&str]) -> Command {
         }
     }
     let nowhere = env!("CARGO_TARGET_TMPDIR");
-    for home in ["HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_CACHE_HOME"] {
+    for home in ["HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_CACHE_HOME", "XDG_STATE_HOME"] {
         command.env(home, format!("{nowhere}/no-home"));
     }
     command.args(words).stdin(Stdio::null());
@@ -68,6 +68,14 @@ fn usage_errors_exit_with_2_and_suggest() {
         &["bucket", "set", "b", "--feed", "yes"],
         &["watch", "b", "--partitions", "9-3"],
         &["watch", "b", "--from", "1 hour ago"],
+        &["backup", "create", "dir", "--interval", "1s"],
+        &["backup", "create", "dir", "--follow", "--interval", "0s"],
+        &["backup", "create", "dir", "--rate", "0"],
+        &["backup", "create", "dir", "--encrypt-to", "alice"],
+        &["backup", "list", "ftp://dir"],
+        &["backup", "prune", "dir"],
+        &["restore", "dir", "--at", "2020-01-01"],
+        &["restore", "dir", "--replace"],
         &["import", "b", "f.jsonl", "--verify", "--replace"],
         &["import", "b", "f.jsonl", "--r", "one"],
     ] {
@@ -98,6 +106,12 @@ fn every_command_shows_examples() {
         "watch",
         "buckets",
         "import",
+        "backup",
+        "backup create",
+        "backup list",
+        "backup verify",
+        "backup prune",
+        "restore",
         "locate",
         "cluster",
         "cluster init",
@@ -246,6 +260,29 @@ fn an_import_checks_its_file_before_it_connects() {
     assert_eq!(output.status.code(), Some(1));
     let text = stderr(&output);
     assert!(text.contains("no field `key`") && text.contains("there are id") && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn an_empty_target_is_listed_and_pruned_without_a_cluster_but_does_not_verify() {
+    let dir = tempfile::tempdir().unwrap();
+    let target = dir.path().to_str().unwrap();
+    assert_eq!(stdout(&run(&["backup", "list", target, "-o", "json"])), "{\"generations\":[]}\n");
+    let pruned = run(&["backup", "prune", target, "--keep", "14d", "-o", "json"]);
+    assert_eq!(stdout(&pruned), "{\"dry_run\":false,\"generations\":[]}\n");
+    let verified = run(&["backup", "verify", target]);
+    assert_eq!(verified.status.code(), Some(1));
+    assert!(stderr(&verified).contains("holds no backup"), "{}", stderr(&verified));
+}
+
+#[test]
+fn a_damaged_backup_fails_its_verification() {
+    let dir = tempfile::tempdir().unwrap();
+    let generation = dir.path().join("20261226T090000Z-1a2b3c4d");
+    std::fs::create_dir(&generation).unwrap();
+    std::fs::write(generation.join("0000000000-1798275600000-00.json"), "{}").unwrap();
+    let verified = run(&["backup", "verify", dir.path().to_str().unwrap()]);
+    assert_eq!(verified.status.code(), Some(1));
+    assert!(stderr(&verified).contains("its checksum does not match"), "{}", stderr(&verified));
 }
 
 #[test]

@@ -6,8 +6,10 @@
 mod config_file;
 pub mod login;
 mod seeds;
+pub mod time;
 
 use std::ffi::OsString;
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -108,6 +110,15 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
 }
 
+/// A single number is a range of one partition.
+pub fn parse_partitions(text: &str) -> Result<RangeInclusive<u16>, String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse::<u16>(), last.parse::<u16>()) {
+        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err("expected a first and a last partition, such as 0-31".to_owned()),
+    }
+}
+
 pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {
     bytes_parser().try_map(|key| match key.len() {
         1..=MAX_KEY_BYTES => Ok(key),
@@ -117,4 +128,17 @@ pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {
 
 pub fn bytes_parser() -> impl TypedValueParser<Value = Bytes> {
     OsStringValueParser::new().map(|text: OsString| Bytes::from(text.into_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_an_ascending_range_or_one_number() {
+        assert_eq!((parse_partitions("0-31"), parse_partitions("7")), (Ok(0..=31), Ok(7..=7)));
+        for wrong in ["", "-", "3-", "-3", "9-3", "0-65536", "1-2-3", "all"] {
+            assert!(parse_partitions(wrong).is_err(), "{wrong}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! A module for each command. The output of the commands is in `report/`.
 
 pub mod access;
+pub mod backup;
 pub mod bench;
 pub mod bucket;
 pub mod buckets;

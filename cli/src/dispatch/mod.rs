@@ -13,8 +13,8 @@ use starling_proto::BUILD;
 
 use crate::args::Global;
 use crate::commands::{
-    access, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import, keys,
-    local, locate, node, put, repair, report, tombstones, watch,
+    access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
+    keys, local, locate, node, put, repair, report, tombstones, watch,
 };
 use crate::output::{Failure, Out};
 
@@ -72,6 +72,8 @@ pub enum Command {
     Bucket(bucket::BucketArgs),
     Import(import::ImportArgs),
     Export(export::ExportArgs),
+    Backup(backup::BackupArgs),
+    Restore(backup::restore::RestoreArgs),
     Locate(locate::LocateArgs),
     Repair(repair::RepairArgs),
     Tombstones(tombstones::TombstonesArgs),
@@ -95,10 +97,12 @@ pub enum Command {
 }
 
 impl Command {
-    /// A hint that says what keeps running after ctrl-C, for commands that start something in the background.
+    /// A hint for after ctrl-C: what keeps running in the background, or how to continue.
     pub fn interrupt_hint(&self) -> Option<String> {
         match self {
             Command::Local(args) => args.interrupt_hint(),
+            Command::Backup(args) => args.interrupt_hint(),
+            Command::Restore(args) => args.interrupt_hint(),
             _ => None,
         }
     }
@@ -120,6 +124,9 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
         Command::Tombstones(args) => tombstones::run(args, &global, out).await,
         Command::Import(args) => import::run(args, &global, out).await,
         Command::Export(args) => export::run(args, &global, out).await,
+        // Boxed because these futures are large.
+        Command::Backup(args) => Box::pin(backup::run(args, &global, out)).await,
+        Command::Restore(args) => Box::pin(backup::restore::run(args, &global, out)).await,
         Command::Locate(args) => locate::run(args, &global, out).await,
         Command::Cluster(args) => cluster::run(args, &global, out).await,
         Command::Node(args) => node::run(args, &global, out).await,

@@ -6,6 +6,7 @@ use std::{fmt, io};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_admin::names::Names;
+use starling_backup::BackupError;
 use starling_client::ClientError;
 use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
@@ -287,6 +288,23 @@ impl From<ImportError> for Failure {
     fn from(error: ImportError) -> Failure {
         let kind = if matches!(error, ImportError::Usage { .. }) { Kind::Usage } else { Kind::Failed };
         Failure { hint: error.hint().map(str::to_owned), ..Failure::new(kind, error.to_string()) }
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Failure {
+        let failure = match error {
+            BackupError::Cluster(error) => Failure::from_client(error.into_details(), Intent::Read, &Names::default()),
+            BackupError::Invalid(message) => Failure::usage(message),
+            // These messages contain their own advice.
+            other => Failure::failed(other.to_string()),
+        };
+        if !failure.kind.is_transient() {
+            return failure;
+        }
+        // The usual hints are about a single request, and name flags that backups do not have.
+        Failure::new(failure.kind, failure.message)
+            .hint("`starling cluster status` shows which nodes are down; the same command continues")
     }
 }
 

@@ -192,7 +192,9 @@ fn wanted(before: &[String], word: &str) -> Wanted {
     }
     let name = command.get_name();
     let words: Vec<&String> = others.iter().filter(|word| !word.starts_with('-')).collect();
+    let follows_bucket_flag = others.last().is_some_and(|flag| matches!(flag.as_str(), "--bucket" | "--into"));
     match words[..] {
+        _ if follows_bucket_flag => Wanted::Buckets,
         [] if WITH_BUCKETS.contains(&name) => Wanted::Buckets,
         [bucket] if WITH_KEYS.contains(&name) => Wanted::KeysOf(bucket.clone()),
         _ if is_next(command, words.len(), &["USER"]) => Wanted::Users,
@@ -253,6 +255,7 @@ mod tests {
         assert!(commands.contains(&"get".to_owned()) && commands.contains(&"set".to_owned()));
         assert!(!commands.contains(&"shell".to_owned()));
         assert_eq!(at("get "), Wanted::Buckets);
+        assert_eq!((at("restore dir "), at("restore dir --bucket ca")), (Wanted::Nothing, Wanted::Buckets));
         assert_eq!(at("get --r one car"), Wanted::KeysOf("one".to_owned()), "options usually come last");
         assert_eq!(at("put carts al"), Wanted::KeysOf("carts".to_owned()));
         assert_eq!(at("put carts alice "), Wanted::Nothing);

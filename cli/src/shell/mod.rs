@@ -154,6 +154,8 @@ impl Shell {
         // Boxed because the future is large.
         let done = Box::pin(dispatch::run(cli, &out));
         let ended = tokio::select! {
+            // A command that ends by itself at ctrl-C keeps its own result.
+            biased;
             ended = done => ended,
             _ = tokio::signal::ctrl_c() => match hint {
                 Some(hint) => Err(Failure::failed("interrupted").hint(hint)),

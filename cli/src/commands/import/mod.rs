@@ -14,7 +14,7 @@ mod clock;
 mod counts;
 mod job;
 mod pipeline;
-mod progress;
+pub(super) mod progress;
 mod reader;
 mod state;
 

@@ -23,15 +23,20 @@ pub struct Position {
     pub end: u64,
 }
 
+/// A bar on standard error, followed by its percentage and its message.
+pub fn bar(length: u64, is_shown: bool) -> ProgressBar {
+    let target = if is_shown { ProgressDrawTarget::stderr_with_hz(REDRAWS) } else { ProgressDrawTarget::hidden() };
+    let bar = ProgressBar::with_draw_target(Some(length), target);
+    let style = ProgressStyle::with_template("{bar:24} {percent:>3}%  {msg}");
+    if let Ok(style) = style {
+        bar.set_style(style.progress_chars("█▌ "));
+    }
+    bar
+}
+
 impl Progress {
     pub fn new(bytes: u64, is_shown: bool) -> Progress {
-        let target = if is_shown { ProgressDrawTarget::stderr_with_hz(REDRAWS) } else { ProgressDrawTarget::hidden() };
-        let bar = ProgressBar::with_draw_target(Some(bytes), target);
-        let style = ProgressStyle::with_template("{bar:24} {percent:>3}%  {msg}");
-        if let Ok(style) = style {
-            bar.set_style(style.progress_chars("█▌ "));
-        }
-        Progress { bar, size: bytes, furthest: Position::default() }
+        Progress { bar: bar(bytes, is_shown), size: bytes, furthest: Position::default() }
     }
 
     /// Records finish out of order, and the bar only moves forward.

@@ -18,7 +18,7 @@ use starling_client::{Bucket, Error, ErrorKind};
 use starling_core::name::BucketName;
 
 use self::cursor_file::{CursorFile, parse_cursor};
-use crate::args::{Global, bytes_parser, parse_duration};
+use crate::args::{Global, bytes_parser, parse_duration, parse_partitions};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
@@ -168,15 +168,6 @@ fn parse_start(text: &str) -> Result<Start, String> {
     }
 }
 
-/// A single number is a range of one partition.
-fn parse_partitions(text: &str) -> Result<RangeInclusive<u16>, String> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    match (first.parse::<u16>(), last.parse::<u16>()) {
-        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
-        _ => Err("expected a first and a last partition, such as 0-31".to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,13 +177,5 @@ mod tests {
         assert_eq!((parse_start("now"), parse_start("start")), (Ok(Start::Now), Ok(Start::Scan)));
         assert_eq!(parse_start("AQ-_9"), Ok(Start::After(Cursor::from("AQ-_9".to_owned()))));
         assert!(parse_start("").is_err() && parse_start("2026-12-27 09:00").is_err());
-    }
-
-    #[test]
-    fn partitions_are_an_ascending_range_or_one_number() {
-        assert_eq!((parse_partitions("0-31"), parse_partitions("7")), (Ok(0..=31), Ok(7..=7)));
-        for wrong in ["", "-", "3-", "-3", "9-3", "0-65536", "1-2-3", "all"] {
-            assert!(parse_partitions(wrong).is_err(), "{wrong}");
-        }
     }
 }

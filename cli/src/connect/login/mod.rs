@@ -96,7 +96,7 @@ pub fn read_secret_file(option: &str, file: &Path) -> Result<Secret, Failure> {
 
 /// If the file cannot be read, the error names the option and not the path. The path may be the secret itself, given by
 /// mistake.
-fn wrong_secret_file(option: &str, error: SecurityError) -> Failure {
+pub fn wrong_secret_file(option: &str, error: SecurityError) -> Failure {
     match error {
         SecurityError::Read { source, .. } => Failure::usage(format!("cannot read the file of {option}: {source}"))
             .hint("give the path of a file that holds the secret, not the secret itself"),

@@ -22,8 +22,8 @@ use crate::output::failure::tests::failure;
 use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
-    access, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import, listing,
-    local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch, write,
+    access, backup, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import,
+    listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch, write,
 };
 
 const GENERATED: &str =
@@ -81,6 +81,10 @@ fn data() -> Vec<Section> {
         Section::of("import --verify", &import::tests::verification()),
         Section::of("export", &export::tests::report()),
         export_lines().iter().fold(Section::of_text("The export file", EXPORT_FILE), Section::and),
+        Section::of("backup create", &backup::tests::point()),
+        Section::of("backup list, verify", &backup::tests::listing()),
+        Section::of("backup prune", &backup::tests::pruned()),
+        Section::of("restore", &backup::tests::restored()),
     ]
 }
 

@@ -1,0 +1,153 @@
+//! Times in the past, as people type them.
+
+use jiff::Timestamp;
+use jiff::civil::{Date, Time};
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use starling_core::wall::WallTime;
+
+use crate::args::parse_duration;
+
+/// Reports round times up to the second, so a time that was just shown can lie this far in the future.
+const ROUNDING_MS: i64 = 1000;
+const EXPECTED: &str = "expected a time such as '2026-12-26 09:00', '2026-12-26 09:00 +01:00', 2026-12-26T09:00:00Z, \
+                        09:00, 'yesterday 18:30', '2h ago' or now";
+
+/// A time without a zone is in the zone `local`. A time of day without a date is the last such moment.
+pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTime, String> {
+    if let Some(duration) = text.trim().strip_suffix(" ago") {
+        return parse_duration(duration).map(|duration| now.before(duration));
+    }
+    let text = text.trim().to_ascii_lowercase();
+    if text == "now" {
+        return Ok(now);
+    }
+    let now = i64::try_from(now.0).ok().and_then(|now| Timestamp::from_millisecond(now).ok());
+    let now = now.ok_or("the clock of this machine is wrong")?;
+    let (day, rest) = split_day(&text);
+    if rest.is_empty() && !day.is_empty() {
+        return Err(format!("a day is not a moment: add the time of day, as in '{day} 09:00'"));
+    }
+    let (time, zone) = time_and_zone(rest, local).ok_or(EXPECTED)?;
+    let is_future = |at: Timestamp| at.as_millisecond() > now.as_millisecond() + ROUNDING_MS;
+    let on = |date: Date| zone.to_ambiguous_timestamp(date.to_datetime(time));
+    let today = zone.to_datetime(now).date();
+    let date = match day {
+        "" if on(today).earlier().is_ok_and(is_future) => today.yesterday(),
+        "" | "today" => Ok(today),
+        "yesterday" => today.yesterday(),
+        date => date.parse::<Date>(),
+    };
+    let found = on(date.map_err(|_| format!("there is no date {day}"))?);
+    let at = match found.offset() {
+        AmbiguousOffset::Unambiguous { .. } => found.unambiguous().map_err(|_| EXPECTED)?,
+        AmbiguousOffset::Gap { before, after } => {
+            return Err(format!("daylight saving time skipped that time: add the offset {before} or {after}"));
+        }
+        AmbiguousOffset::Fold { before, after } => {
+            return Err(format!(
+                "that time came twice, because daylight saving time ended: add the offset {before} for the first time, or \
+                 {after} for the second time"
+            ));
+        }
+    };
+    if is_future(at) {
+        let offset = zone.to_offset(at);
+        return Err(format!("that time is in the future at the offset {offset}: check the date and the time zone"));
+    }
+    u64::try_from(at.as_millisecond()).map(WallTime).map_err(|_| "that time is before 1970: check the year".to_owned())
+}
+
+/// The day is empty if the text does not begin with a day.
+fn split_day(text: &str) -> (&str, &str) {
+    let word = ["today", "yesterday"].into_iter().find(|word| text.starts_with(word));
+    let date = text.get(..10).filter(|date| date.split('-').map(str::len).eq([4, 2, 2]));
+    let (day, rest) = text.split_at(word.or(date).map_or(0, str::len));
+    (day, rest.strip_prefix('t').unwrap_or(rest).trim_start())
+}
+
+/// Abbreviations such as `CST` are refused, because they name several zones.
+fn time_and_zone(text: &str, local: &TimeZone) -> Option<(Time, TimeZone)> {
+    let end = text.find(|letter: char| !matches!(letter, '0'..='9' | ':' | '.')).unwrap_or(text.len());
+    let (time, zone) = text.split_at(end);
+    let (hour, rest) = time.split_once(':').filter(|(hour, _)| !hour.is_empty())?;
+    let zone = match zone.trim_start() {
+        "" => local.clone(),
+        "z" | "utc" => TimeZone::UTC,
+        offset if offset.starts_with(['+', '-']) => DateTimeParser::new().parse_time_zone(offset).ok()?,
+        _ => return None,
+    };
+    Some((format!("{hour:0>2}:{rest}").parse().ok()?, zone))
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_admin::units::{moment, parse_moment};
+
+    use super::*;
+    use crate::report::backup::in_zone;
+
+    fn berlin() -> TimeZone {
+        TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()
+    }
+
+    /// At noon in Berlin.
+    fn parsed(text: &str) -> Result<String, String> {
+        parse_time(text, parse_moment("2026-12-27T11:00:00Z").unwrap(), &berlin()).map(moment)
+    }
+
+    #[test]
+    fn times_are_accepted_as_people_type_them() {
+        for (text, expected) in [
+            ("2026-12-26 09:00", "2026-12-26T08:00:00.000Z"),
+            ("2026-07-01 9:00:30", "2026-07-01T07:00:30.000Z"),
+            ("2026-12-26T09:00:00Z", "2026-12-26T09:00:00.000Z"),
+            ("2026-12-26T09:00:00.123456-05:00", "2026-12-26T14:00:00.123Z"),
+            ("2026-12-26 09:00 +05:30", "2026-12-26T03:30:00.000Z"),
+            ("2026-12-26 09:00 UTC", "2026-12-26T09:00:00.000Z"),
+            ("Yesterday 18:30", "2026-12-26T17:30:00.000Z"),
+            ("today 00:15", "2026-12-26T23:15:00.000Z"),
+            ("1h 30m ago", "2026-12-27T09:30:00.000Z"),
+            (" now ", "2026-12-27T11:00:00.000Z"),
+        ] {
+            assert_eq!(parsed(text).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_of_day_is_the_last_such_moment() {
+        assert_eq!(parsed("09:00").unwrap(), "2026-12-27T08:00:00.000Z");
+        assert_eq!(parsed("12:01").unwrap(), "2026-12-26T11:01:00.000Z");
+        assert_eq!(parsed("11:30 UTC").unwrap(), "2026-12-26T11:30:00.000Z");
+    }
+
+    #[test]
+    fn an_unclear_time_is_refused_with_the_reason() {
+        for (text, reason) in [
+            ("2026-12-26", "as in '2026-12-26 09:00'"),
+            ("yesterday", "add the time of day"),
+            ("today 12:01", "in the future"),
+            ("2026-10-25 02:30", "+02 for the first time, or +01 for the second"),
+            ("2026-03-29 02:30", "skipped"),
+            ("2026-02-30 09:00", "there is no date 2026-02-30"),
+            ("1969-12-26 09:00", "before 1970"),
+            ("long ago", "expected a duration"),
+        ] {
+            assert!(parsed(text).unwrap_err().contains(reason), "{text}: {:?}", parsed(text));
+        }
+        for text in ["", "9", "25:00", "9:00 pm", "09:00 CST", "26.12.2026 09:00", "ééééé:é"] {
+            assert_eq!(parsed(text).unwrap_err(), EXPECTED, "{text}");
+        }
+        assert_eq!(parsed("2026-10-25 02:30 +02").unwrap(), "2026-10-25T00:30:00.000Z");
+    }
+
+    #[test]
+    fn a_time_that_a_report_shows_is_accepted() {
+        let at = parse_moment("2026-10-25T00:30:07Z").unwrap();
+        for (zone, shown) in [(berlin(), "2026-10-25 02:30:07 +02:00"), (TimeZone::UTC, "2026-10-25 00:30:07 UTC")] {
+            assert_eq!(in_zone(at, zone), shown);
+            assert_eq!(parsed(shown), Ok(moment(at)));
+        }
+        assert!(parsed("2026-12-27 12:00:01").is_ok(), "a point that was closed just now is shown rounded up");
+    }
+}

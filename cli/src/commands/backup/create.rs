@@ -1,0 +1,245 @@
+//! `starling backup create`.
+//!
+//! The manifest of a point is written last, so the command can end at any moment without leaving half a point.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::units::wall_time;
+use starling_backup::{Backup, BackupError, BackupOptions, Point, Progress, Recipients, Target, record_backup};
+use starling_client::{ControlClient, ErrorKind};
+use starling_core::access::Permission;
+use starling_core::wall::WallTime;
+use starling_proto::control::call;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::Cluster;
+use super::options::JobArgs;
+use super::progress::with_bar;
+use crate::args::{Global, parse_duration};
+use crate::connect::login;
+use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
+use crate::report::backup::PointReport;
+
+const EXAMPLES: &str = "\
+Examples:
+  starling backup create /mnt/backups
+  starling backup create s3://backups/shop --bucket carts --rate 50MiB
+  starling backup create s3://backups/shop --follow
+  starling backup create s3://backups/shop --encrypt-to age1…
+
+The first backup turns the change feed of each bucket on, and scans the bucket. Later backups store only the changes. After \
+an interruption, the same command continues.
+
+With --follow, the command runs until SIGINT or SIGTERM. If the cluster or the target fails, it keeps trying for an hour.";
+
+/// Without `--follow`, the command fails if none of this many points is complete through its start.
+const MOST_POINTS: usize = 10;
+/// How long a point is tried again, without and with `--follow`.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const FOLLOW_RETRY_FOR: Duration = Duration::from_secs(60 * 60);
+/// One attempt can scan for hours. So a point gets this many attempts, however long they take.
+const LEAST_ATTEMPTS: u32 = 5;
+/// The pause after a failure grows by one step each time, up to the longest pause.
+const PAUSE_STEP: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// With `--follow`, the cluster is told about a point this often.
+const RECORD_EVERY: Duration = Duration::from_secs(60);
+/// With `--follow`, the text shows a point that lacks the writes of this long before it was closed.
+const NOTABLE_LAG: Duration = Duration::from_secs(60);
+
+/// Back up the cluster while it serves: everything at first, and later only the changes
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    job: JobArgs,
+    /// Begin a new generation with a full backup, even if the last one could be continued
+    #[arg(long)]
+    full: bool,
+    /// Keep running, and add a restore point at each interval
+    #[arg(long)]
+    pub follow: bool,
+    /// The time between the restore points of --follow, from 10ms to 1h
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_interval, requires = "follow")]
+    interval: Duration,
+    /// Encrypt for this public key from `age-keygen`; repeat it for up to 16 keys
+    #[arg(long, value_name = "RECIPIENT")]
+    encrypt_to: Vec<String>,
+}
+
+/// Takes points, and outlasts failures.
+struct Job<'a> {
+    backup: Backup,
+    cluster: Cluster,
+    /// None after a failure, so that the next attempt connects again.
+    control: Option<ControlClient>,
+    progress: Progress,
+    follows: bool,
+    has_point: bool,
+    out: &'a Out,
+}
+
+pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    if !args.follow {
+        let began = wall_time();
+        return Job::open(&args, global, out).await?.complete_through(began).await;
+    }
+    let mut interrupts = listen_for_ctrl_c()?;
+    let mut terminations =
+        signal(SignalKind::terminate()).map_err(|error| Failure::io("listen for SIGTERM", &error))?;
+    tokio::select! {
+        ended = async { Job::open(&args, global, out).await?.follow(args.interval).await } => return ended,
+        _ = interrupts.recv() => {}
+        _ = terminations.recv() => {}
+    }
+    out.note("stopped; the same command continues after the last restore point");
+    Ok(())
+}
+
+impl<'a> Job<'a> {
+    async fn open(args: &CreateArgs, global: &Global, out: &'a Out) -> Result<Job<'a>, Failure> {
+        let recipients = Recipients::parse(&args.encrypt_to)?;
+        let cluster = Cluster::connect(global).await?;
+        let options = BackupOptions {
+            buckets: args.job.buckets(),
+            partitions: args.job.partitions.clone(),
+            recipients,
+            is_full: args.full,
+            checkpoint: args.job.checkpoint("backup", &cluster.client, (args.full, &args.encrypt_to))?,
+        };
+        let (target, progress) = (Target::create(&args.job.target.name)?, args.job.rate.progress());
+        let backup = Backup::open(cluster.client.clone(), target, options, progress.clone()).await?;
+        let control = cluster.control(0).await.ok();
+        let job = Job { backup, cluster, control, progress, follows: args.follow, has_point: false, out };
+        job.warn_of_empty_buckets(&args.job).await;
+        job.warn_of_missing_users(&args.job).await;
+        Ok(job)
+    }
+
+    async fn warn_of_empty_buckets(&self, args: &JobArgs) {
+        let Some(wanted) = args.buckets() else { return };
+        let Ok(listed) = self.cluster.client.buckets().await else { return };
+        for bucket in wanted.iter().filter(|bucket| !listed.contains(bucket)) {
+            self.out.warn(format!("the bucket {bucket} has no keys: compare its name with `starling buckets`"));
+        }
+    }
+
+    async fn warn_of_missing_users(&self, args: &JobArgs) {
+        let Some(control) = self.control.as_ref().filter(|_| login::tls().is_some()) else { return };
+        let Some(whoami) = control.ask(call::whoami(), STATUS_LIMIT).await.ok().filter(|whoami| whoami.user.is_some())
+        else {
+            return;
+        };
+        if args.buckets().is_some() {
+            self.out.warn("the backup has no users and roles, because it has only the buckets of --bucket");
+        } else if !whoami.grants.iter().any(|grant| grant.includes(&Permission::Admin)) {
+            self.out.warn(
+                "the backup has no users and roles, and only the buckets that you may list, because you lack the permission \
+                 `admin`",
+            );
+        }
+    }
+
+    /// Takes points until one has every write that was acknowledged before `began`.
+    async fn complete_through(mut self, began: WallTime) -> Result<(), Failure> {
+        for _ in 0..MOST_POINTS {
+            let point = self.next_point().await?;
+            self.out.print(&PointReport::from(&point))?;
+            if point.complete_through >= began {
+                self.record(&point).await;
+                return Ok(());
+            }
+        }
+        let message =
+            format!("after {MOST_POINTS} restore points, the backup may still lack writes from before this command");
+        Err(Failure::new(Kind::Incomplete, message).hint(
+            "`starling cluster status` shows whether nodes are down; if all are up, raise --rate or split the backup with \
+             --partitions. The same command continues",
+        ))
+    }
+
+    /// Ends only with a failure.
+    async fn follow(mut self, interval: Duration) -> Result<(), Failure> {
+        self.out.note(format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
+        let (mut next_record, mut may_record) = (Instant::now(), true);
+        loop {
+            let (began, is_first) = (Instant::now(), !self.has_point);
+            let point = self.next_point().await?;
+            let lags = point.complete_through.until(point.closed) >= NOTABLE_LAG;
+            if self.out.is_json() || is_first || point.is_full || !point.rescanned.is_empty() || lags {
+                self.out.print(&PointReport::from(&point))?;
+            }
+            if may_record && next_record <= Instant::now() {
+                may_record = self.record(&point).await;
+                next_record = Instant::now() + RECORD_EVERY;
+            }
+            tokio::time::sleep(interval.saturating_sub(began.elapsed())).await;
+        }
+    }
+
+    async fn next_point(&mut self) -> Result<Point, Failure> {
+        let retry_for = if self.follows { FOLLOW_RETRY_FOR } else { RETRY_FOR };
+        let (mut failures, mut first_failure) = (0, None::<Instant>);
+        loop {
+            let error = match self.attempt(failures).await {
+                Ok(point) => {
+                    if failures > 0 {
+                        self.out.note("the backup works again");
+                    }
+                    self.has_point = true;
+                    return Ok(point);
+                }
+                Err(error) => error,
+            };
+            failures += 1;
+            let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() > retry_for;
+            if !self.is_temporary(&error) || (is_late && failures >= LEAST_ATTEMPTS) {
+                return Err(error.into());
+            }
+            if failures == 1 {
+                self.out.warn(format!("{error}; trying again for {}", humantime::format_duration(retry_for)));
+            }
+            tokio::time::sleep((PAUSE_STEP * failures).min(LONGEST_PAUSE)).await;
+        }
+    }
+
+    async fn attempt(&mut self, failures: u32) -> Result<Point, BackupError> {
+        let control = match self.control.take() {
+            Some(control) => control,
+            None => self.cluster.control(failures as usize).await?,
+        };
+        let point = with_bar(self.backup.take_point(&control), &self.progress, self.out).await?;
+        self.control = Some(control);
+        Ok(point)
+    }
+
+    fn is_temporary(&self, error: &BackupError) -> bool {
+        match error {
+            BackupError::Cluster(error) => {
+                !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Unsupported)
+            }
+            // The client of an object store has retried already.
+            BackupError::Target { .. } => self.follows,
+            // Before the first point, these errors are mistakes of the setup.
+            BackupError::Full { .. } | BackupError::Denied { .. } => self.follows && self.has_point,
+            _ => false,
+        }
+    }
+
+    /// Tells the cluster about the point. A failure does not harm the backup. Returns whether later calls can succeed.
+    async fn record(&self, point: &Point) -> bool {
+        let Some(control) = &self.control else { return true };
+        let Err(error) = record_backup(control, point).await else { return true };
+        self.out.warn(format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
+        self.is_temporary(&error)
+    }
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_millis(10)..=Duration::from_secs(60 * 60);
+    Some(parse_duration(text)?)
+        .filter(|interval| allowed.contains(interval))
+        .ok_or_else(|| "expected 10ms to 1h".to_owned())
+}

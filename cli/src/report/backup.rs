@@ -1,0 +1,334 @@
+//! The results of `backup` and `restore`. JSON has times in UTC, and text has them in the zone of this machine.
+
+use jiff::Timestamp;
+use jiff::tz::{Offset, TimeZone};
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_admin::units::{count, moment, parse_moment, plural, size};
+use starling_backup::{GenerationReport, Point, Scope};
+use starling_core::wall::WallTime;
+
+use crate::output::{Page, Report, Table, Tone};
+
+/// One line for each restore point that was written. All times of backups are RFC 3339 in UTC, with milliseconds.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct PointReport {
+    /// The name of the point's generation, which is a full backup with the points that build on it.
+    pub generation: String,
+    /// Whether the point begins its generation.
+    pub full: bool,
+    /// Whether the point continues an interrupted backup.
+    pub resumed: bool,
+    /// The buckets in the point.
+    pub buckets: Vec<String>,
+    /// The buckets that had to be scanned again, because their change feeds had a gap.
+    pub rescanned: Vec<String>,
+    /// Every write that was acknowledged at the default quorums before this time is in the point.
+    pub complete_through: String,
+    /// Nothing that was written after this time is in the point.
+    pub closed: String,
+    /// The keys and changes in the point's own files.
+    pub keys: u64,
+    /// The size of these files.
+    pub bytes: u64,
+}
+
+/// `verify` exits with 1 if a generation has a problem.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct BackupListReport {
+    /// The generations, the oldest first. Their fields are `null` if they are unknown.
+    pub generations: Vec<ListedGeneration>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ListedGeneration {
+    /// The name of the generation's directory.
+    pub name: String,
+    /// When the first point that can be restored was closed.
+    pub from: Option<String>,
+    /// When the last point that can be restored was closed.
+    pub to: Option<String>,
+    /// Every write that was acknowledged at the default quorums before this time is in that last point.
+    pub complete_through: Option<String>,
+    /// The number of points that can be restored.
+    pub points: usize,
+    /// The size of all files.
+    pub bytes: u64,
+    /// The buckets in that last point.
+    pub buckets: Vec<String>,
+    /// The first partition that the generation covers.
+    pub first_partition: Option<u16>,
+    /// The last partition that the generation covers.
+    pub last_partition: Option<u16>,
+    /// Whether a restore needs `--identity`.
+    pub encrypted: Option<bool>,
+    /// Why some points cannot be restored, or `null`.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct PruneReport {
+    /// With `--dry-run`, nothing was deleted.
+    pub dry_run: bool,
+    /// The generations that were deleted, or that would be deleted.
+    pub generations: Vec<PrunedGeneration>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct PrunedGeneration {
+    /// The name of the generation's directory.
+    pub name: String,
+    /// The size of its files.
+    pub bytes: u64,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RestoredReport {
+    /// With `--dry-run`, nothing was changed, and the counts say what a restore would do.
+    pub dry_run: bool,
+    /// Whether the restore continues an interrupted one. The counts leave out the files that were done before.
+    pub resumed: bool,
+    /// Every write that was acknowledged at the default quorums before this time is restored.
+    pub complete_through: String,
+    /// Nothing that was written after this time is restored.
+    pub closed: String,
+    /// The restored buckets, by their names in the backup.
+    pub buckets: Vec<String>,
+    /// The bucket of `--into`, or `null`.
+    pub into: Option<String>,
+    /// Keys that had no value.
+    pub created: u64,
+    /// Keys that had other values.
+    pub changed: u64,
+    /// Keys that had no value at the restored time.
+    pub deleted: u64,
+    /// Keys that had the values of the backup already.
+    pub unchanged: u64,
+    /// Keys that keep other values, because the restore has no `--replace`.
+    pub kept: u64,
+    /// Values that were left out, because they have expired.
+    pub expired: u64,
+    /// For people: remarks about the settings of buckets, and about users.
+    pub notes: Vec<String>,
+}
+
+impl From<&Point> for PointReport {
+    fn from(point: &Point) -> PointReport {
+        PointReport {
+            generation: point.generation.clone(),
+            full: point.is_full,
+            resumed: point.is_resumed,
+            buckets: point.buckets.iter().map(ToString::to_string).collect(),
+            rescanned: point.rescanned.iter().map(ToString::to_string).collect(),
+            complete_through: moment(point.complete_through),
+            closed: moment(point.closed),
+            keys: point.keys,
+            bytes: point.bytes,
+        }
+    }
+}
+
+impl From<GenerationReport> for ListedGeneration {
+    fn from(generation: GenerationReport) -> ListedGeneration {
+        let scope = generation.scope.as_ref();
+        ListedGeneration {
+            from: generation.restorable.map(|(from, _)| moment(from)),
+            to: generation.restorable.map(|(_, to)| moment(to)),
+            complete_through: generation.complete_through.map(moment),
+            points: generation.points,
+            bytes: generation.bytes,
+            buckets: generation.buckets.iter().map(ToString::to_string).collect(),
+            first_partition: scope.map(|scope| scope.first_partition),
+            last_partition: scope.map(|scope| scope.last_partition),
+            encrypted: scope.map(|Scope { recipients, .. }| !recipients.is_empty()),
+            problem: generation.problem.as_ref().map(ToString::to_string),
+            name: generation.name,
+        }
+    }
+}
+
+impl Report for PointReport {
+    fn show(&self, page: &mut Page) {
+        let (kind, noun) = if self.full { ("full", "key") } else { ("incremental", "change") };
+        let (buckets, keys) = (plural(self.buckets.len(), "bucket"), plural(self.keys, noun));
+        let resumed = if self.resumed { ", resumed" } else { "" };
+        page.line(format!("{kind} backup of {buckets}{resumed}: {keys}, {}", size(self.bytes)));
+        page.line(both_times(&self.complete_through, &self.closed));
+        if !self.rescanned.is_empty() {
+            let reason = "the change feed no longer had all changes since the last backup";
+            page.labelled(
+                "note:",
+                Tone::Warn,
+                format!("scanned {} again, because {reason}", self.rescanned.join(", ")),
+            );
+        }
+    }
+}
+
+impl Report for BackupListReport {
+    fn show(&self, page: &mut Page) {
+        if self.generations.is_empty() {
+            page.line("the target holds no backup");
+            return;
+        }
+        let partitions = |row: &ListedGeneration| Some(format!("{}-{}", row.first_partition?, row.last_partition?));
+        Table::of(&self.generations)
+            .left("generation", |row| row.name.clone())
+            .left("from", |row| row.from.as_deref().map(rounded_up))
+            .left("to", |row| row.to.as_deref().map(rounded_up))
+            .right("points", |row| count(row.points))
+            .right("size", |row| size(row.bytes))
+            .left("partitions", partitions)
+            .left("buckets", |row| row.buckets.join(", "))
+            .left("remark", |row| match (&row.problem, row.points, row.encrypted) {
+                (Some(_), ..) => Tone::Bad.cell("faulty"),
+                (None, 0, _) => Tone::Warn.cell("unfinished"),
+                (None, _, Some(true)) => Tone::Plain.cell("encrypted"),
+                (None, ..) => Tone::Plain.cell(""),
+            })
+            .show(page);
+        for problem in self.generations.iter().filter_map(|generation| generation.problem.as_ref()) {
+            page.labelled("problem:", Tone::Bad, problem);
+        }
+    }
+}
+
+impl Report for PruneReport {
+    fn show(&self, page: &mut Page) {
+        let verb = if self.dry_run { "would delete" } else { "deleted" };
+        let bytes = size(self.generations.iter().map(|generation| generation.bytes).sum());
+        page.line(format!("{verb} {}, {bytes}", plural(self.generations.len(), "generation")));
+        for PrunedGeneration { name, bytes } in &self.generations {
+            page.line(format!("  {name}  {}", size(*bytes)));
+        }
+    }
+}
+
+impl Report for RestoredReport {
+    fn show(&self, page: &mut Page) {
+        let verb = if self.dry_run { "would restore" } else { "restored" };
+        let into = self.into.as_ref().map(|into| format!(" into {into}")).unwrap_or_default();
+        page.line(format!("{verb} {}{into} as of {}", plural(self.buckets.len(), "bucket"), rounded_up(&self.closed)));
+        let [created, changed, deleted, unchanged] =
+            [self.created, self.changed, self.deleted, self.unchanged].map(count);
+        page.line(format!("keys: {created} created, {changed} changed, {deleted} deleted, {unchanged} unchanged"));
+        for note in &self.notes {
+            page.labelled("note:", Tone::Warn, note);
+        }
+        if self.kept > 0 {
+            let kept = plural(self.kept, "key");
+            page.next(format!("kept {kept} with other values than in the backup; `--replace` overwrites such keys"));
+        }
+        if self.expired > 0 {
+            let expired = plural(self.expired, "expired value");
+            page.next(format!(
+                "left out {expired}; `--revive-expired` restores values with the TTL that they had left"
+            ));
+        }
+    }
+}
+
+/// The first time is rounded down and the second one up, so that both claims stay true.
+pub fn both_times(complete_through: &str, closed: &str) -> String {
+    let complete_through = in_zone(parse_moment(complete_through).unwrap_or_default(), TimeZone::system());
+    format!("complete through {complete_through}, closed {}", rounded_up(closed))
+}
+
+/// `2026-12-26 09:00:00 +01:00`, which `--at` accepts. Fractions of a second are dropped.
+pub fn in_zone(at: WallTime, zone: TimeZone) -> String {
+    let timestamp = i64::try_from(at.0).ok().and_then(|at| Timestamp::from_millisecond(at).ok());
+    let Some(local) = timestamp.map(|timestamp| timestamp.to_zoned_datetime(zone)) else { return moment(at) };
+    local.strftime(if local.offset() == Offset::UTC { "%F %T UTC" } else { "%F %T %:z" }).to_string()
+}
+
+/// `--at` selects the last point that was closed by its time. A time that was rounded down would miss its own point.
+fn rounded_up(closed: &str) -> String {
+    let closed = parse_moment(closed).unwrap_or_default();
+    in_zone(WallTime(closed.0.next_multiple_of(1000)), TimeZone::system())
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    const GENERATION: &str = "20261226T080000Z-1a2b3c4d";
+    const COMPLETE: &str = "2026-12-26T08:00:03.950Z";
+    const CLOSED: &str = "2026-12-26T08:00:04.020Z";
+
+    pub fn point() -> PointReport {
+        PointReport {
+            generation: GENERATION.to_owned(),
+            full: true,
+            resumed: false,
+            buckets: vec!["carts".to_owned()],
+            rescanned: Vec::new(),
+            complete_through: COMPLETE.to_owned(),
+            closed: CLOSED.to_owned(),
+            keys: 42,
+            bytes: 2048,
+        }
+    }
+
+    pub fn listing() -> BackupListReport {
+        let generation = ListedGeneration {
+            name: GENERATION.to_owned(),
+            from: Some(CLOSED.to_owned()),
+            to: Some(CLOSED.to_owned()),
+            complete_through: Some(COMPLETE.to_owned()),
+            points: 1,
+            bytes: 3072,
+            buckets: vec!["carts".to_owned()],
+            first_partition: Some(0),
+            last_partition: Some(255),
+            encrypted: Some(false),
+            problem: None,
+        };
+        BackupListReport { generations: vec![generation] }
+    }
+
+    pub fn pruned() -> PruneReport {
+        PruneReport { dry_run: false, generations: vec![PrunedGeneration { name: GENERATION.to_owned(), bytes: 3072 }] }
+    }
+
+    pub fn restored() -> RestoredReport {
+        RestoredReport {
+            dry_run: false,
+            resumed: false,
+            complete_through: COMPLETE.to_owned(),
+            closed: CLOSED.to_owned(),
+            buckets: vec!["carts".to_owned()],
+            into: None,
+            created: 38,
+            changed: 0,
+            deleted: 0,
+            unchanged: 1,
+            kept: 2,
+            expired: 1,
+            notes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_closing_time_is_rounded_up_and_a_complete_time_down() {
+        let local = |time| in_zone(parse_moment(time).unwrap(), TimeZone::system());
+        let (complete, closed) = (local("2026-12-26T08:00:03Z"), local("2026-12-26T08:00:05Z"));
+        let expected =
+            format!("full backup of 1 bucket: 42 keys, 2.0 KiB\ncomplete through {complete}, closed {closed}\n");
+        assert_eq!(point().text(), expected);
+        assert_eq!(listing().text().matches(&closed).count(), 2);
+    }
+
+    #[test]
+    fn a_point_names_the_buckets_that_were_scanned_again() {
+        let point = PointReport { rescanned: vec!["carts".to_owned()], ..point() };
+        assert!(point.text().contains("note: scanned carts again"));
+    }
+
+    #[test]
+    fn a_restore_offers_the_flags_for_what_it_has_left_out() {
+        let text = restored().text();
+        assert!(text.contains("kept 2 keys") && text.contains("`--replace`"), "{text}");
+        assert!(text.contains("1 expired value;") && text.contains("`--revive-expired`"), "{text}");
+        assert!(!RestoredReport { kept: 0, expired: 0, ..restored() }.text().contains("next:"));
+    }
+}
