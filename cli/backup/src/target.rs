@@ -47,7 +47,7 @@ impl Target {
     /// As for [`Target::open`], or the directory cannot be made.
     pub fn create(name: &str) -> Result<Target, BackupError> {
         if let Some(Err(error)) = directory_of(name).map(fs::create_dir_all) {
-            return Err(BackupError::Invalid(format!("cannot make the directory {name}: {error}")));
+            return Err(failure(name, object_store::Error::Generic { store: "directory", source: error.into() }));
         }
         Target::open(name)
     }

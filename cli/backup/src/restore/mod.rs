@@ -159,6 +159,7 @@ impl Restore {
             let at_once = at_once(&files);
             let read = async |file: DataFile| {
                 let bytes = file.bytes;
+                self.progress.pass(file.records as usize, file.plain_bytes as usize).await;
                 reader.contents(file).await.map(|_| self.progress.advance(bytes))
             };
             stream::iter(files).map(read).buffered(at_once).try_collect::<()>().await?;

@@ -8,13 +8,12 @@ use std::ops::RangeInclusive;
 
 use futures::StreamExt as _;
 use starling_core::name::BucketName;
-use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
 
 use crate::BackupError;
 use crate::catalog::{Catalog, Files};
 use crate::data_file::DataFile;
-use crate::manifest::{Manifest, PointName, partitions_in};
+use crate::manifest::{Manifest, PointName, Scope, partitions_in};
 
 /// A point, and what is restored from it.
 pub(super) struct Source {
@@ -33,7 +32,8 @@ pub(super) struct BucketFiles {
 
 /// The partitions that no chosen point covers yet.
 struct Uncovered {
-    count: PartitionCount,
+    /// The cluster of the newest point. Points of other clusters are never mixed in.
+    cluster: String,
     of_buckets: BTreeMap<BucketName, BTreeSet<u16>>,
     /// Of the buckets that no point has named yet; none if only the buckets above are restored.
     of_others: Option<BTreeSet<u16>>,
@@ -51,7 +51,7 @@ pub(super) async fn choose(
         let point = Manifest::load(&catalog.target, &name.file).await?;
         let uncovered = match &mut uncovered {
             Some(uncovered) => uncovered,
-            None => uncovered.insert(Uncovered::all(point.scope.partition_count, buckets, partitions.clone())?),
+            None => uncovered.insert(Uncovered::all(&point.scope, buckets, partitions.clone())?),
         };
         if let Some(buckets) = uncovered.take(&point) {
             let mut source = Source { name: name.file.clone(), point, buckets };
@@ -86,20 +86,20 @@ fn candidates(catalog: &Catalog, at: Option<WallTime>) -> Result<Vec<(&PointName
 
 impl Uncovered {
     fn all(
-        count: PartitionCount,
+        newest: &Scope,
         buckets: Option<&BTreeSet<BucketName>>,
         partitions: Option<RangeInclusive<u16>>,
     ) -> Result<Uncovered, BackupError> {
-        let all: BTreeSet<u16> = partitions_in(partitions, count)?.collect();
+        let all: BTreeSet<u16> = partitions_in(partitions, newest.partition_count)?.collect();
         let of_buckets = buckets.into_iter().flatten().map(|bucket| (bucket.clone(), all.clone())).collect();
-        Ok(Uncovered { count, of_buckets, of_others: buckets.is_none().then_some(all) })
+        Ok(Uncovered { cluster: newest.cluster.clone(), of_buckets, of_others: buckets.is_none().then_some(all) })
     }
 
     /// Takes what the point covers; none if it covers nothing new. A point of all buckets also covers a bucket that it does not
     /// name, because that bucket was empty.
     fn take(&mut self, point: &Manifest) -> Option<BTreeMap<BucketName, BucketFiles>> {
         let scope = &point.scope;
-        if scope.partition_count != self.count {
+        if scope.cluster != self.cluster {
             return None;
         }
         let take = |open: &mut BTreeSet<u16>| open.extract_if(scope.partitions(), |_| true).collect::<BTreeSet<u16>>();
