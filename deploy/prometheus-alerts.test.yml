@@ -398,3 +398,17 @@ tests:
         exp_samples:
           - { labels: '{alertname="StarlingNodeExposed", instance="a", mode="exposed"}', value: 1 }
           - { labels: '{alertname="StarlingPlainTextAccepted", instance="c", mode="prefer"}', value: 1 }
+
+  - name: a backup is old after two days, unless a node knows of a newer one
+    interval: 1m
+    input_series:
+      # Node a reaches two days after 20 minutes, and hears of a new backup after 41. Node b is cut off.
+      - { series: 'starling_backup_age_seconds{job="starling", instance="a"}', values: 171600+60x40 0+60x10 }
+      - { series: 'starling_backup_age_seconds{job="starling", instance="b"}', values: 200000+60x51 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 25m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="StarlingBackupOld"}', value: 1 }
+      - { expr: *firing, eval_time: 45m, exp_samples: [] }

@@ -198,6 +198,16 @@ groups:
             One sync in 100 takes over {{ $value | humanizeDuration }} on {{ $labels.instance }}. Check the disk with
             `iostat -x`, and what else uses it.
 
+      # The minimum ignores a node that is cut off, and so has not heard of the latest backup.
+      - alert: StarlingBackupOld
+        expr: min by (job) (starling_backup_age_seconds) > 2 * 24 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            A bucket has had no backup for {{ $value | humanizeDuration }}. Run `starling doctor` for its name, and find
+            out why `starling backup create` has not run. If the bucket needs no more backups, turn its feed off.
+
   - name: starling-security
     rules:
       # A node judges its certificates relative to their lifetimes. The second part covers older builds, which only

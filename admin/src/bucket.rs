@@ -90,7 +90,8 @@ impl BucketsReport {
 
 impl BucketReport {
     pub fn new(layout: &Layout, bucket: &BucketName, registers: Option<&Registers>, names: &Names) -> BucketReport {
-        let settings = registers.into_iter().flatten().map(|(name, register)| BucketSetting {
+        let listed = registers.into_iter().flatten().filter(|(name, _)| *name != AnySetting::LAST_BACKUP);
+        let settings = listed.map(|(name, register)| BucketSetting {
             setting: name.to_owned(),
             value: register.text.clone(),
             set_at: moment(register.version.at),

@@ -324,6 +324,15 @@ impl Settings {
         register.is_some_and(|register| register.text.as_deref() == Some("on"))
     }
 
+    /// The buckets that are backed up, each with the time through which its last backup is complete. A backup needs the feed,
+    /// so a bucket whose feed is off does not count.
+    pub fn backup_times(&self) -> impl Iterator<Item = (&BucketName, WallTime)> {
+        self.buckets().filter_map(|(bucket, registers)| {
+            let millis = registers.get(AnySetting::LAST_BACKUP)?.text.as_deref()?.parse().ok()?;
+            self.has_feed(bucket).then_some((bucket, WallTime(millis)))
+        })
+    }
+
     /// Makes a change that is later than everything these settings contain.
     ///
     /// # Errors

@@ -1,11 +1,11 @@
 //! The messages of the control service about users, roles, tokens and keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use starling_core::access::{Access, InvalidChange, Permission, TokenId};
+use starling_core::access::{Access, Accounts, InvalidChange, Permission, TokenId};
 use starling_core::ids::ClusterId;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, KeyringSummary};
 use starling_core::name::{NodeName, RoleName, UserName};
@@ -66,7 +66,12 @@ impl LoginMethod {
     }
 }
 
+/// The accounts of a cluster, and the hash of each user's password.
+pub type ExportedAccounts = (Accounts<Permission>, BTreeMap<UserName, Secret>);
+
 /// A change that an administrator asks for. The node hashes the passwords, and makes the tokens and keys.
+///
+/// `RestoreUser` adds a user with a hash from a backup. If the user exists, the command changes nothing, unless `replaces` is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
     AddUser { user: UserName, roles: BTreeSet<RoleName>, password: Option<Secret> },
@@ -81,6 +86,7 @@ pub enum AccessCommand {
     AddKey(KeyPurpose),
     SwitchKey(KeyPurpose, Generation),
     RetireKeys(KeyPurpose),
+    RestoreUser { user: UserName, roles: BTreeSet<RoleName>, password_hash: Option<Secret>, replaces: bool },
 }
 
 /// Describes the command for the audit log, without secrets.
@@ -105,6 +111,11 @@ impl fmt::Display for AccessCommand {
             AccessCommand::AddKey(purpose) => write!(f, "add a {purpose}"),
             AccessCommand::SwitchKey(purpose, generation) => write!(f, "switch to {purpose} {generation}"),
             AccessCommand::RetireKeys(purpose) => write!(f, "retire the older {purpose}s"),
+            AccessCommand::RestoreUser { user, roles, password_hash, replaces } => {
+                let password = if password_hash.is_some() { " and a password" } else { "" };
+                let condition = if *replaces { "" } else { ", unless the user exists" };
+                write!(f, "restore user {user} with {}{password}{condition}", listed("roles", roles))
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use starling_core::ids::NodeId;
+use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::{NodeMetrics, PeerProbe};
 
@@ -35,6 +36,7 @@ pub fn examination(probes: &[NodeProbe]) -> Examination {
         layout: Some(layout()),
         is_ring_changing: false,
         names: Names::of_layout(&layout()),
+        settings: Some(Settings::default()),
         now: NOW,
     }
 }

@@ -3,6 +3,7 @@
 //! `probe.rs` asks each node. `diagnose` then runs the checks on the answers, without any connection. Each subject
 //! has its own file.
 
+mod backups;
 #[cfg(test)]
 pub(crate) mod examples;
 mod gossip;
@@ -25,6 +26,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::layout::Layout;
 use starling_core::ring::Phase;
+use starling_core::settings::Settings;
 use starling_core::wall::WallTime;
 use starling_proto::control::PeerView;
 
@@ -49,7 +51,7 @@ pub struct DoctorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Finding {
     /// `nodes`, `state`, `network`, `requests`, `siblings`, `gossip`, `clocks`, `disks`, `limits`, `restart`, `versions`,
-    /// `zones` or `security`.
+    /// `zones`, `backups` or `security`.
     pub check: &'static str,
     pub verdict: Verdict,
     /// What was found, for people. A key is named only to a user with the permission `list` on its bucket.
@@ -78,6 +80,8 @@ pub struct Examination {
     /// A change of the ring is under way, so `layout` may not be the newest layout.
     is_ring_changing: bool,
     names: Names,
+    /// The settings of all buckets, for the times of their backups. None if the node has not answered.
+    settings: Option<Settings>,
     now: WallTime,
 }
 
@@ -101,7 +105,8 @@ impl Surveyed for DoctorReport {
 
     async fn ask(survey: &Survey, _: Vec<NodeAddress>) -> Result<Examination, NoCluster> {
         let probes = join_all(survey.peers.iter().map(|peer| NodeProbe::ask(peer, &survey.ids)));
-        let (probes, transition) = tokio::join!(probes, survey.control.transition(STATUS_LIMIT));
+        let (probes, transition, settings) =
+            tokio::join!(probes, survey.control.transition(STATUS_LIMIT), survey.control.settings(STATUS_LIMIT));
         Ok(Examination {
             probes,
             strangers: survey.strangers.clone(),
@@ -109,6 +114,7 @@ impl Surveyed for DoctorReport {
             layout: survey.view.layout.clone(),
             is_ring_changing: transition.is_ok_and(|transition| transition.phase != Phase::Settled),
             names: survey.names(),
+            settings: settings.ok(),
             now: wall_time(),
         })
     }
@@ -157,6 +163,7 @@ impl Problem {
 /// Runs the checks. Each check has a name, a list of problems, and a finding to show if that list is empty.
 fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
     let (Examination { probes, names, now, .. }, layout) = (examination, examination.layout.as_ref());
+    let settings = examination.settings.as_ref();
     let all_answer = format!("{}, and all members answer", plural(probes.len(), "node"));
     let mut checks = [
         ("nodes", nodes::unanswering_nodes(probes, layout), all_answer),
@@ -175,6 +182,7 @@ fn diagnose(examination: &Examination, viewer: Viewer<'_>) -> Vec<Finding> {
         ("restart", Vec::new(), "no node reports that it would not start again".into()),
         ("versions", hosts::versions(probes), "all nodes run the same build".into()),
         ("zones", zones::zones(probes, layout), "the copies of an object are in different zones".into()),
+        ("backups", backups::overdue_backups(settings, *now), backups::last_backup(settings, *now)),
         ("security", security::security_problems(probes, *now), security::protection(probes)),
     ];
     for (check, problem) in probes.iter().flat_map(reported::reported_problems) {

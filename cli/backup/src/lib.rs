@@ -35,7 +35,7 @@ use starling_core::wall::WallTime;
 
 pub use self::catalog::{Check, GenerationReport, list};
 pub use self::create::{Backup, BackupOptions, Point};
-pub use self::definitions::Definitions;
+pub use self::definitions::{Definitions, record_backup};
 pub use self::encryption::{Identities, Recipients};
 pub use self::error::BackupError;
 pub use self::manifest::Scope;

@@ -16,6 +16,9 @@ pub enum AnySetting {
     Basic(Setting),
     /// Whether nodes log the changes of the bucket for its [feed](crate::feed): `on` or `off`.
     Feed,
+    /// The time through which the bucket's last backup is complete, in milliseconds since 1970. Backups set it, and reports do
+    /// not list it.
+    LastBackup,
 }
 
 /// Why a change of [`AnySetting`] was rejected.
@@ -26,11 +29,15 @@ pub enum SettingError {
     Basic(#[from] InvalidSetting),
     #[error("feed={0} is neither on nor off")]
     Feed(String),
+    #[error("last_backup={0} is not a number of milliseconds")]
+    LastBackup(String),
 }
 
 impl AnySetting {
     /// The name of [`AnySetting::Feed`].
     pub const FEED: &str = "feed";
+    /// The name of [`AnySetting::LastBackup`].
+    pub const LAST_BACKUP: &str = "last_backup";
 
     /// # Errors
     /// [`SettingError`] if the setting cannot have this value.
@@ -39,6 +46,8 @@ impl AnySetting {
             AnySetting::Basic(setting) => Ok(setting.check(text)?),
             AnySetting::Feed if matches!(text, "on" | "off") => Ok(()),
             AnySetting::Feed => Err(SettingError::Feed(text.to_owned())),
+            AnySetting::LastBackup if text.parse::<u64>().is_ok() => Ok(()),
+            AnySetting::LastBackup => Err(SettingError::LastBackup(text.to_owned())),
         }
     }
 }
@@ -47,6 +56,10 @@ impl FromStr for AnySetting {
     type Err = SettingError;
 
     fn from_str(name: &str) -> Result<AnySetting, SettingError> {
-        Ok(if name == AnySetting::FEED { AnySetting::Feed } else { AnySetting::Basic(name.parse()?) })
+        Ok(match name {
+            AnySetting::FEED => AnySetting::Feed,
+            AnySetting::LAST_BACKUP => AnySetting::LastBackup,
+            _ => AnySetting::Basic(name.parse()?),
+        })
     }
 }

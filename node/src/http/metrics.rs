@@ -47,6 +47,7 @@ pub async fn scrape(State(api): State<Arc<Api>>) -> Response {
     scrape.hints(node);
     scrape.store(node);
     scrape.feed(node);
+    scrape.backups(node);
     scrape.security(node);
     drop(tokio::time::timeout(DISK_TIMEOUT, scrape.disk(node)).await);
     scrape.0.retain(|family| !family.get_metric().is_empty());
@@ -208,6 +209,18 @@ impl Scrape {
     fn feed(&mut self, node: &Node) {
         self.0.extend(node.feed.metrics.collect());
         self.gauge("starling_feed_consumers", "Consumers that wait for a page", node.feed.consumers() as f64);
+    }
+
+    /// Without a backup the age is NaN, because 0 would look like a fresh backup.
+    fn backups(&mut self, node: &Node) {
+        let store = &node.cluster.store;
+        let oldest = store.settings().backup_times().map(|(_, time)| time).min();
+        let age = oldest.map_or(f64::NAN, |time| time.until(store.wall()).as_secs_f64());
+        self.gauge(
+            "starling_backup_age_seconds",
+            "Longest time since the last backup of a bucket that is backed up",
+            age,
+        );
     }
 
     /// A node without security exports these series too, with the value 0.

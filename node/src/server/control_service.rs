@@ -9,13 +9,13 @@ use std::time::Instant;
 use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
-use starling_core::layout::{Layout, LayoutChecksum, Member};
-use starling_core::name::{NodeName, ObjectKey};
+use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
+use starling_core::name::{BucketName, NodeName, ObjectKey};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
 use starling_proto::access::{
-    AccessCommand, AccessError, AccessReply, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
+    AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
 use starling_proto::calls::refusal;
 use starling_proto::compat::control::audit_name;
@@ -135,6 +135,11 @@ impl ControlService for Control {
     async fn commit(self, plan: LayoutChecksum) -> Result<Committed, ControlError> {
         let changes = Arc::clone(&self.node.ring_changes);
         self.finish(async move { changes.commit(plan).await }, ControlError::Internal).await
+    }
+
+    async fn change_rules(self, bucket: BucketName, rules: BucketRules) -> Result<Option<LayoutVersion>, ControlError> {
+        let (changes, change) = (Arc::clone(&self.node.ring_changes), Change::Bucket { bucket, rules });
+        self.finish(async move { changes.commit_alone(change).await }, ControlError::Internal).await
     }
 
     async fn transition(self) -> Result<Transition, ControlError> {
@@ -297,6 +302,10 @@ impl ControlService for Control {
 
     async fn accounts(self) -> Result<Accounts<Permission>, AccessError> {
         self.node.security.accounts()
+    }
+
+    async fn export_accounts(self) -> Result<ExportedAccounts, AccessError> {
+        self.node.security.export_accounts(&self.caller).await
     }
 
     async fn change_access(self, request: AccessCommand) -> Result<AccessReply, AccessError> {

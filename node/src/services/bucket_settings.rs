@@ -62,20 +62,29 @@ impl SettingsSync {
     /// # Errors
     /// [`ControlError::Invalid`] if the settings are invalid or this node does not serve, [`ControlError::Internal`] if
     /// they may not be durable.
-    pub async fn set(&self, SettingsChange { bucket, changes }: SettingsChange) -> Result<Registers, ControlError> {
+    pub async fn set(&self, SettingsChange { bucket, mut changes }: SettingsChange) -> Result<Registers, ControlError> {
         self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
         if let Some(member) = self.cluster.member_without(Features::FEED).filter(|_| turns_feed_on) {
-            return Err(ControlError::Invalid(format!("{member} runs a release without a change feed: upgrade it first")));
+            return Err(ControlError::Invalid(format!(
+                "{member} runs a release without a change feed: upgrade it first"
+            )));
         }
-        let names: Vec<String> = changes.keys().cloned().collect();
+        // A continuous backup records its time every minute, which would flood the log.
+        let names: Vec<String> = changes.keys().filter(|name| *name != AnySetting::LAST_BACKUP).cloned().collect();
+        // Otherwise the old backup would count as overdue when the feed is turned on again.
+        if changes.contains_key(AnySetting::FEED) && !turns_feed_on {
+            changes.insert(AnySetting::LAST_BACKUP.to_owned(), None);
+        }
         let (named, now) = (bucket.clone(), self.cluster.store.wall());
         let settings = self.cluster.store.change(move |store| store.set(&named, &changes, now)).await;
         let settings = settings.map_err(|error| match error {
             SetError::Invalid(error) => ControlError::Invalid(error.to_string()),
             SetError::Store(error) => ControlError::Internal(error.to_string()),
         })?;
-        tracing::info!(bucket = %bucket.as_str(), settings = ?names, "settings of a bucket were changed on this node");
+        if !names.is_empty() {
+            tracing::info!(bucket = %bucket.as_str(), settings = ?names, "settings of a bucket were changed on this node");
+        }
         Ok(settings.registers(&bucket).cloned().unwrap_or_default())
     }
 

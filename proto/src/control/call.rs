@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - `needs` says [who may make the call](super::Requirement).
-//! - `audit` is the text for the audit log, for a call that changes something. With `if`, only some of the calls are recorded.
+//! - `audit` is the text for the audit log, for a call that changes something or returns secrets. With `if`, only some of the calls are recorded.
 //! - The number, the arguments and the reply of a released call never change. To extend a call, add
 //!   [options](mod@starling_core::options) in brackets. With `REPLY_OPTIONS`, the reply becomes a
 //!   [`WithOptions`](crate::data::WithOptions).
@@ -19,8 +19,8 @@ use starling_core::access::Need::{Admin, Login, Metrics, Operate};
 use starling_core::access::{Accounts, Need, Permission};
 use starling_core::change::Change;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
-use starling_core::layout::{Layout, LayoutChecksum, Member};
-use starling_core::name::NodeName;
+use starling_core::layout::{BucketRules, Layout, LayoutChecksum, LayoutVersion, Member};
+use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
@@ -28,7 +28,9 @@ use starling_core::token::Partition;
 use super::Requirement::{CertifiedNode, Peer};
 use super::dispatch::calls;
 use super::*;
-use crate::access::{AccessCommand, AccessError, AccessReply, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply};
+use crate::access::{
+    AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
+};
 use crate::problems::NodeProblem;
 use crate::trace::Span;
 
@@ -90,6 +92,11 @@ calls! {
     /// Proposes the staged plan with this checksum as the next layout.
     10 => fn commit(plan: LayoutChecksum) -> Result<Committed, ControlError> {
         needs: Operate, audit: "commit the staged changes"
+    }
+    /// Proposes a layout with these rules for a bucket, and leaves the staged changes as they are. Returns the layout's
+    /// version, or none if another entry of the layout log came first.
+    49 => fn change_rules(bucket: BucketName, rules: BucketRules) -> Result<Option<LayoutVersion>, ControlError> {
+        needs: Operate, audit: format!("change the replicas or the sibling mode of `{bucket}`")
     }
     /// The progress of the current layout change.
     11 => fn transition() -> Result<Transition, ControlError> { needs: Metrics }
@@ -176,6 +183,8 @@ calls! {
     46 => fn oidc_login() -> Option<OidcLogin> { needs: Login }
     /// The users, roles and tokens that this node knows.
     41 => fn accounts() -> Result<Accounts<Permission>, AccessError> { needs: Admin }
+    /// Like [`accounts`], with the password hashes, for a backup.
+    48 => fn export_accounts() -> Result<ExportedAccounts, AccessError> { needs: Admin, audit: "read the password hashes" }
     /// Changes users, roles, tokens or keys on a majority of the members. The handler writes the audit record.
     42 => fn change_access(change: AccessCommand) -> Result<AccessReply, AccessError> { needs: Admin }
     /// The generations of the keys that this node has.

@@ -11,8 +11,8 @@ use starling_core::name::{RoleName, UserName};
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{
-    AccessCommand, AccessError, AccessReply, AccessRequest, KeySummaries, LoginMethod, NewToken, OidcLogin,
-    SecurityOffer, SecurityState, Whoami,
+    AccessCommand, AccessError, AccessReply, AccessRequest, ExportedAccounts, KeySummaries, LoginMethod, NewToken,
+    OidcLogin, SecurityOffer, SecurityState, Whoami,
 };
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::control::NodeStatus;
@@ -125,6 +125,7 @@ fn messages_show_no_secret() {
     let password = AccessRequest::SetPassword { user: alice(), password: Some(secret()) };
     let login = Login::Password { user: alice(), password: secret() };
     let shown = format!("{password} {:?}", (&password, request(), reply(), state(), login, Login::Token(secret())));
+    let shown = format!("{shown} {} {:?}", restore_user(), (restore_user(), exported_accounts()));
     assert!(!shown.contains(secret().expose()), "{shown}");
 }
 
@@ -151,6 +152,14 @@ fn a_command_has_the_bytes_of_its_frozen_view() {
 
 pub fn request() -> AccessRequest {
     AccessRequest::AddUser { user: alice(), roles: roles(), password: Some(secret()) }
+}
+
+pub fn restore_user() -> AccessCommand {
+    AccessCommand::RestoreUser { user: alice(), roles: roles(), password_hash: Some(secret()), replaces: true }
+}
+
+pub fn exported_accounts() -> ExportedAccounts {
+    (state().access.accounts(), [(alice(), secret())].into())
 }
 
 pub fn reply() -> AccessReply {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use starling_core::codec;
 use starling_core::ids::ClusterId;
-use starling_core::layout::LayoutChecksum;
+use starling_core::layout::{BucketRules, LayoutChecksum, LayoutVersion};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
@@ -38,6 +38,8 @@ fn the_control_calls_have_not_changed() {
     let (first, latest) = (Duration::from_secs(60), Duration::from_secs(3));
     let refusals = BucketRefusals { bucket: bucket(), key: None, limit: KeyLimit::Siblings, count: 22, first, latest };
     calls.add(&call::bucket_refusals(), &vec![refusals]);
+    calls.add(&call::export_accounts(), &Ok(access::exported_accounts()));
+    calls.add(&call::change_rules(bucket(), BucketRules::default()), &Ok(Some(LayoutVersion(2))));
 
     let mut table = calls.into_table();
     table.heading("Impact");
@@ -47,6 +49,8 @@ fn the_control_calls_have_not_changed() {
         Paused => Impact::Paused,
         Down => Impact::Down,
     });
+    table.heading("AccessCommand");
+    table.row("RestoreUser", &access::restore_user());
     table.compare("control.golden");
 }
 

@@ -1,5 +1,6 @@
 //! The CLI with secure clusters.
 
+mod backup;
 mod certs;
 mod local;
 mod users;

@@ -1,19 +1,20 @@
 //! Changes of users, roles and keys. This node applies a change, and answers when a majority of the members has stored
 //! it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use starling_core::access::{AccessChange, ChangeId, TokenRecord};
+use starling_core::access::{Access, AccessChange, ChangeId, InvalidChange, TokenRecord};
 use starling_core::expiry::ExpiryTime;
 use starling_core::keyring::{Generation, KeyPurpose, Keyring, SecretKey};
-use starling_core::name::{NodeName, UserName};
+use starling_core::name::{NodeName, RoleName, UserName};
 use starling_core::ring::Ring;
 use starling_core::secret::Secret;
 use starling_core::wall::WallTime;
 use starling_proto::access::{AccessCommand, AccessError, AccessReply, NewToken, SecurityOffer};
 
-use crate::support::security::{Caller, Security, TlsState, tokens};
+use crate::support::security::{Caller, Security, TlsState, passwords, tokens};
 
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
@@ -87,6 +88,12 @@ impl TlsState {
                 switched.map_err(|unknown| AccessError::NotFound(unknown.to_string()))?;
             }
             AccessCommand::RetireKeys(purpose) => self.change_keys(purpose, Keyring::retire_older),
+            AccessCommand::RestoreUser { user, roles, password_hash, replaces } => {
+                password_hash.as_ref().map_or(Ok(()), passwords::check_hash)?;
+                self.parts
+                    .store
+                    .update(|file| restore_user(&mut file.state.access, user, roles, password_hash, replaces))?;
+            }
         }
         Ok(reply)
     }
@@ -153,5 +160,51 @@ impl TlsState {
              are back",
             names.join(", ")
         )))
+    }
+}
+
+/// Adds the user, or with `replaces` gives an existing user exactly these roles and this password. An error changes nothing.
+fn restore_user(
+    access: &mut Access,
+    user: UserName,
+    roles: BTreeSet<RoleName>,
+    password_hash: Option<Secret>,
+    replaces: bool,
+) -> Result<(), InvalidChange> {
+    let changes = match access.incarnation_of(&user) {
+        None => vec![AccessChange::AddUser { user, roles, password_hash }],
+        Some(_) if replaces => vec![
+            AccessChange::RevokeRoles { user: user.clone(), roles: access.roles_of(&user) },
+            AccessChange::GrantRoles { user: user.clone(), roles },
+            AccessChange::SetPassword { user, password_hash },
+        ],
+        Some(_) => return Ok(()),
+    };
+    let mut restored = access.clone();
+    for change in changes {
+        restored.apply(change, ChangeId(rand::random()), WallTime(0))?;
+    }
+    *access = restored;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_existing_user_is_reset_only_on_request_and_never_in_part() {
+        let (mut access, alice) = (Access::default(), "alice".parse::<UserName>().unwrap());
+        let state = |role: &str| (BTreeSet::from([role.parse::<RoleName>().unwrap()]), Some(Secret::new(role)));
+        for (role, replaces, is_ok, expected) in [
+            ("writer", false, true, "writer"),
+            ("reader", false, true, "writer"),
+            ("missing", true, false, "writer"),
+            ("reader", true, true, "reader"),
+        ] {
+            let (roles, hash) = state(role);
+            assert_eq!(restore_user(&mut access, alice.clone(), roles, hash, replaces).is_ok(), is_ok);
+            assert_eq!((access.roles_of(&alice), access.password_hash(&alice).cloned()), state(expected));
+        }
     }
 }

@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use starling_core::access::{Accounts, Permission, Rights};
 use starling_gossip::seal::Rejection;
-use starling_proto::access::{AccessError, KeySummaries};
+use starling_proto::access::{AccessError, ExportedAccounts, KeySummaries, LoginMethod};
 use starling_proto::conditions::{Protection, SecurityConditions};
 use starling_proto::network::Network;
 use starling_security::NodeTls;
@@ -144,6 +144,32 @@ impl Security {
     /// TLS is off.
     pub fn accounts(&self) -> Result<Accounts<Permission>, AccessError> {
         Ok(self.tls_state()?.parts.store.current().state.access.accounts())
+    }
+
+    /// The caller needs the permission `admin`.
+    ///
+    /// # Errors
+    /// TLS is off, the caller uses plain text, or this node may have missed changes of users.
+    pub async fn export_accounts(&self, caller: &Caller) -> Result<ExportedAccounts, AccessError> {
+        let tls_state = self.tls_state()?;
+        // With `tls = "prefer"`, a node also serves callers that have not authenticated.
+        if caller.method() == LoginMethod::None {
+            return Err(AccessError::Invalid(
+                "password hashes are sent only over TLS: log in as an administrator".to_owned(),
+            ));
+        }
+        if !tls_state.sync.wait_until_caught_up().await {
+            let behind = "this node has synced users and roles with too few members: start those that are down";
+            return Err(AccessError::Unavailable(behind.to_owned()));
+        }
+        let access = &tls_state.parts.store.current().state.access;
+        let accounts = access.accounts();
+        let hashes = accounts
+            .users
+            .iter()
+            .filter_map(|user| Some((user.name.clone(), access.password_hash(&user.name)?.clone())));
+        let hashes = hashes.collect();
+        Ok((accounts, hashes))
     }
 
     /// # Errors

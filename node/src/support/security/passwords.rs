@@ -14,8 +14,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use argon2::{Argon2, PasswordHash};
 use aws_lc_rs::hmac;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -31,6 +31,10 @@ use crate::runtime::lock;
 use crate::support::security::throttle::Throttle;
 
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1024;
+/// The algorithm and the cost of the hashes that nodes make. If they ever change, hashes of this kind must stay acceptable,
+/// because backups contain them.
+const HASH_PREFIX: &str = "$argon2id$v=19$m=19456,t=2,p=1$";
+const HASH_OUTPUT_BYTES: usize = 32;
 /// The most passwords that wait to be verified. Further attempts are throttled.
 const MAX_WAITING: usize = 32;
 /// The most correct passwords that are cached, and the most wrong ones. A cache that reaches the limit is cleared.
@@ -188,6 +192,17 @@ impl Attempts {
     }
 }
 
+/// Accepts only a hash of the kind that nodes make. A higher cost would let each login exhaust the node's memory, and any other
+/// cost would show in the duration of a login that the user exists. The error leaves the hash out.
+pub fn check_hash(hash: &Secret) -> Result<(), AccessError> {
+    let parsed = hash.expose().starts_with(HASH_PREFIX).then(|| PasswordHash::new(hash.expose()));
+    if parsed.and_then(|parsed| parsed.ok()?.hash).is_some_and(|output| output.len() == HASH_OUTPUT_BYTES) {
+        return Ok(());
+    }
+    let message = "the password hash is not of the kind that nodes make: add the user with a new password instead";
+    Err(AccessError::Invalid(message.to_owned()))
+}
+
 fn hash_of(password: &Secret) -> Option<Secret> {
     let hash = Argon2::default().hash_password_with_salt(password.expose().as_bytes(), &rand::random::<[u8; 16]>());
     hash.ok().map(|hash| Secret::new(hash.to_string()))
@@ -223,6 +238,23 @@ mod tests {
         let hash = passwords.hash(password.clone()).await.unwrap();
         assert!(hash.expose().starts_with("$argon2id$v=19$m=19456,t=2,p=1$"));
         (passwords, "alice".parse().unwrap(), password, hash)
+    }
+
+    #[test]
+    fn only_a_complete_hash_with_the_usual_cost_is_accepted() {
+        let hash = hash_of(&Secret::new("correct horse")).unwrap();
+        assert_eq!(check_hash(&hash), Ok(()));
+        let hash = hash.expose();
+        for wrong in [
+            hash.replace("m=19456", "m=4000000"),
+            hash.replace("t=2", "t=1"),
+            hash.replace("argon2id", "argon2d"),
+            hash.rsplit_once('$').unwrap().0.to_owned(),
+            format!("{hash}{}", "A".repeat(1000)),
+            String::new(),
+        ] {
+            assert!(check_hash(&Secret::new(wrong.as_str())).is_err(), "{wrong}");
+        }
     }
 
     #[tokio::test]

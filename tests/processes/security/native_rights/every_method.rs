@@ -138,6 +138,7 @@ impl Right {
             | "stage"
             | "unstage"
             | "commit"
+            | "change_rules"
             | "repair"
             | "verify"
             | "force_plan"
@@ -147,7 +148,7 @@ impl Right {
             | "silence_connections"
             | "take_place"
             | "restore_copies" => Right::Operate,
-            "accounts" | "change_access" => Right::Admin,
+            "accounts" | "export_accounts" | "change_access" => Right::Admin,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
             | "exchange_security" => Right::Node,
             other => panic!("add the permission that `{other}` needs"),

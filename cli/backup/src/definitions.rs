@@ -1,0 +1,131 @@
+//! What a backup holds besides keys: the rules and settings of buckets, and the users and roles.
+//!
+//! The JSON of these types is part of the backup format. So they hold only text and numbers, and none of the cluster's own
+//! types. They have no `Debug`, because they contain password hashes.
+//!
+//! ```json
+//! {"buckets": {"carts": {"replicas": 2, "siblings": "keep", "settings": {"ttl": "60000"}}},
+//!  "access": {"roles": {"shop": ["read:carts"]}, "users": {"alice": {"roles": ["shop"], "password_hash": "$argon2id$…"}}}}
+//! ```
+
+mod access;
+mod bucket;
+mod spread;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use starling_client::ControlClient;
+use starling_client::proto::control::{SettingsChange, call};
+use starling_core::layout::Layout;
+use starling_core::name::BucketName;
+use starling_core::settings::AnySetting;
+
+use self::access::SavedAccess;
+use self::bucket::SavedBucket;
+use crate::{BackupError, Point};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Definitions {
+    /// Every bucket of the point, even if it has no rules or settings of its own.
+    buckets: BTreeMap<String, SavedBucket>,
+    access: Option<SavedAccess>,
+}
+
+impl Definitions {
+    pub(crate) async fn read(
+        control: &ControlClient,
+        buckets: &BTreeSet<BucketName>,
+        with_users: bool,
+    ) -> Result<Definitions, BackupError> {
+        let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
+        let access = if with_users { SavedAccess::read(control).await? } else { None };
+        let saved =
+            |name: &BucketName| (name.to_string(), SavedBucket::of(layout.rules(name), settings.registers(name)));
+        Ok(Definitions { buckets: buckets.iter().map(saved).collect(), access })
+    }
+
+    pub fn has_bucket(&self, bucket: &BucketName) -> bool {
+        self.buckets.contains_key(bucket.as_str())
+    }
+
+    /// None if the backup has no users: the cluster was open, only single buckets were backed up, or the user who took the
+    /// backup lacked the permission `admin`.
+    pub fn user_count(&self) -> Option<usize> {
+        self.access.as_ref().map(SavedAccess::user_count)
+    }
+
+    /// Gives `into` the settings and rules that `bucket` had, except its feed. Without `replaces`, `into` keeps the rules and
+    /// settings that it has set or cleared itself. Waits until the cluster uses the result. Returns notes for the user, such as
+    /// what could not be applied. Several workers may call this at once.
+    ///
+    /// # Errors
+    /// The cluster has failed, or a change is necessary and the user lacks the permission: `settings` for settings, and
+    /// `operate` for rules.
+    pub async fn restore_bucket(
+        &self,
+        control: &ControlClient,
+        bucket: &BucketName,
+        into: &BucketName,
+        replaces: bool,
+    ) -> Result<Vec<String>, BackupError> {
+        let saved = self.buckets.get(bucket.as_str()).ok_or_else(|| BackupError::NoBucket(bucket.clone()))?;
+        saved.restore(control, into, replaces).await
+    }
+
+    /// Adds the users and roles that the cluster lacks. With `replaces`, also resets those that it has, except the caller's own.
+    /// Never removes any. Returns notes for the user. Several workers may call this at once.
+    ///
+    /// # Errors
+    /// The cluster has failed or is open, or the user lacks the permission `admin`.
+    pub async fn restore_users(&self, control: &ControlClient, replaces: bool) -> Result<Vec<String>, BackupError> {
+        match &self.access {
+            Some(access) => access.restore(control, replaces).await,
+            None => Ok(vec!["the backup has no users or roles".to_owned()]),
+        }
+    }
+}
+
+/// Tells the cluster about a point, for `starling doctor` and the metric `starling_backup_age_seconds`. This changes a setting
+/// of each bucket, so call it at most once a minute.
+///
+/// # Errors
+/// The cluster has failed, or the user lacks the permission `settings` on a bucket.
+pub async fn record_backup(control: &ControlClient, point: &Point) -> Result<(), BackupError> {
+    for bucket in &point.buckets {
+        let changes = [(AnySetting::LAST_BACKUP.to_owned(), Some(point.complete_through.0.to_string()))].into();
+        control.change_settings(SettingsChange { bucket: bucket.clone(), changes }, CALL_TIMEOUT).await?;
+    }
+    Ok(())
+}
+
+async fn layout_of(control: &ControlClient) -> Result<Layout, BackupError> {
+    let layout = control.ask(call::layout(), CALL_TIMEOUT).await?;
+    let address = control.address();
+    layout.ok_or_else(|| {
+        BackupError::Invalid(format!("the node at {address} belongs to no cluster: name a member with `--node`"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_of_format_1_is_read_and_written_unchanged() {
+        let json = concat!(
+            r#"{"buckets":{"carts":{"replicas":2,"siblings":"last-write-wins","settings":{"ttl":"60000"}},"#,
+            r#""names":{"replicas":null,"siblings":"keep","settings":{}}},"#,
+            r#""access":{"roles":{"shop":["read:carts"]},"users":{"alice":{"roles":["shop"],"password_hash":"$x"}}}}"#
+        );
+        let definitions: Definitions = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&definitions).unwrap(), json);
+        assert_eq!(definitions.user_count(), Some(1));
+        assert!(
+            definitions.has_bucket(&"names".parse().unwrap()) && !definitions.has_bucket(&"other".parse().unwrap())
+        );
+    }
+}

@@ -1,0 +1,215 @@
+//! The rules and settings of one bucket.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use starling_admin::network::connect;
+use starling_client::proto::control::{SettingsChange, call};
+use starling_client::{ControlClient, ErrorKind, ring_change};
+use starling_core::layout::BucketRules;
+use starling_core::name::BucketName;
+use starling_core::object::SiblingMode;
+use starling_core::quorum::ReplicaCount;
+use starling_core::settings::{AnySetting, Changes, Registers};
+
+use super::{CALL_TIMEOUT, layout_of, spread};
+use crate::BackupError;
+
+/// How long a restore waits for one change of the ring. The restore then fails, and the change continues.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How often the rules are proposed. A proposal fails if another change of the ring comes first.
+const MAX_PROPOSALS: usize = 20;
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct SavedBucket {
+    /// None if the bucket had as many replicas as the cluster.
+    replicas: Option<u8>,
+    /// `keep` or `last-write-wins`.
+    siblings: String,
+    /// The settings that had a value, as the nodes store them.
+    settings: BTreeMap<String, String>,
+}
+
+impl SavedBucket {
+    pub fn of(rules: BucketRules, registers: Option<&Registers>) -> SavedBucket {
+        let saved = registers.into_iter().flatten().filter(|(name, _)| is_saved(name));
+        SavedBucket {
+            replicas: rules.replicas.map(u8::from),
+            siblings: rules.mode.flag().to_owned(),
+            settings: saved.filter_map(|(name, register)| Some((name.clone(), register.text.clone()?))).collect(),
+        }
+    }
+
+    pub async fn restore(
+        &self,
+        control: &ControlClient,
+        into: &BucketName,
+        replaces: bool,
+    ) -> Result<Vec<String>, BackupError> {
+        let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
+        let (own_rules, mut notes) = (layout.buckets().get(into).copied(), Vec::new());
+        let mut registers = settings.registers(into).cloned().unwrap_or_default();
+        let rules = self.rules_for(own_rules, layout.replicas(), replaces, &mut notes);
+        let changes = self.changes_for(&registers, replaces, &mut notes);
+        let needs_new_rules = rules != own_rules.unwrap_or_default();
+        if needs_new_rules {
+            change_rules(control, into, rules).await?;
+        }
+        if !changes.is_empty() {
+            registers = control.change_settings(SettingsChange { bucket: into.clone(), changes }, CALL_TIMEOUT).await?;
+        }
+        registers.retain(|name, _| is_saved(name));
+        // Wait even if nothing was changed here, because another worker may have made the change a moment ago.
+        if needs_new_rules || own_rules.is_some() || !registers.is_empty() {
+            notes.extend(spread::wait_for_members(control, into, &registers).await?);
+        }
+        Ok(notes.into_iter().map(|note| format!("bucket {into}: {note}")).collect())
+    }
+
+    /// The rules that the bucket should have, in a cluster that keeps `most` replicas.
+    fn rules_for(
+        &self,
+        own: Option<BucketRules>,
+        most: ReplicaCount,
+        replaces: bool,
+        notes: &mut Vec<String>,
+    ) -> BucketRules {
+        let modes = [SiblingMode::Keep, SiblingMode::LastWriteWins];
+        let Some(mode) = modes.into_iter().find(|mode| mode.flag() == self.siblings) else {
+            notes.push(format!(
+                "its rules are not restored, because this build lacks the sibling mode {:?}",
+                self.siblings
+            ));
+            return own.unwrap_or_default();
+        };
+        let possible =
+            self.replicas.and_then(|count| ReplicaCount::try_from(count).ok()).filter(|count| *count <= most);
+        let saved = BucketRules { replicas: possible, mode };
+        if let Some(own) = own.filter(|own| !replaces && *own != saved) {
+            notes.push("it keeps its own replicas and sibling mode, which differ from those in the backup".to_owned());
+            return own;
+        }
+        if let (Some(count), None) = (self.replicas, possible) {
+            notes.push(format!("it had {count} replicas, but this cluster keeps only {most}"));
+        }
+        saved
+    }
+
+    /// The changes for a bucket that has the settings `own`.
+    fn changes_for(&self, own: &Registers, replaces: bool, notes: &mut Vec<String>) -> Changes {
+        let mut changes = Changes::new();
+        for (name, text) in self.settings.iter().filter(|(name, _)| is_saved(name)) {
+            let is_valid = name.parse::<AnySetting>().is_ok_and(|setting| setting.check(text).is_ok());
+            match own.get(name) {
+                Some(register) if register.text.as_ref() == Some(text) => {}
+                _ if !is_valid => {
+                    notes.push(format!("{name:?} is not restored, because this build cannot set it to {text:?}"))
+                }
+                Some(_) if !replaces => notes.push(format!("it keeps its own `{name}`, which is {text} in the backup")),
+                Some(_) | None => {
+                    changes.insert(name.clone(), Some(text.clone()));
+                }
+            }
+        }
+        for (name, register) in own {
+            let is_added = register.text.is_some() && !self.settings.contains_key(name);
+            if replaces && is_added && is_saved(name) && name.parse::<AnySetting>().is_ok() {
+                changes.insert(name.clone(), None);
+            }
+        }
+        changes
+    }
+}
+
+/// A backup sets the feed and its own time, so these two settings say nothing about what the operator wanted.
+fn is_saved(setting: &str) -> bool {
+    setting != AnySetting::FEED && setting != AnySetting::LAST_BACKUP
+}
+
+/// Nothing is staged, so an operator's staged changes are neither committed nor lost. If several workers propose the same
+/// rules, one proposal is chosen, and the other workers find the rules in place.
+async fn change_rules(control: &ControlClient, bucket: &BucketName, rules: BucketRules) -> Result<(), BackupError> {
+    let mut reason = "other changes of the ring came first".to_owned();
+    for _ in 0..MAX_PROPOSALS {
+        let newest = control.transition(CALL_TIMEOUT).await?.newest;
+        ring_change::wait_settled(|| connect(control.address()), newest, Instant::now() + SETTLE_TIMEOUT, |_| {})
+            .await?;
+        if layout_of(control).await?.rules(bucket) == rules {
+            return Ok(());
+        }
+        match control.try_ask(call::change_rules(bucket.clone(), rules), ring_change::COMMIT_TIMEOUT).await {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Invalid => reason = error.to_string(),
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(BackupError::Invalid(format!(
+        "cannot restore the replicas and the sibling mode of bucket {bucket}: {reason}; set them with `starling bucket set`, and \
+         run the restore again"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_core::ids::DirectoryId;
+    use starling_core::settings::{Register, Version};
+    use starling_core::wall::WallTime;
+
+    use super::*;
+
+    fn registers(texts: &[(&str, Option<&str>)]) -> Registers {
+        let version = Version { at: WallTime(1), by: DirectoryId(1) };
+        let register = |text: Option<&str>| Register { version, text: text.map(str::to_owned) };
+        texts.iter().map(|(name, text)| ((*name).to_owned(), register(*text))).collect()
+    }
+
+    fn changes(texts: &[(&str, Option<&str>)]) -> Changes {
+        registers(texts).into_iter().map(|(name, register)| (name, register.text)).collect()
+    }
+
+    fn rules(replicas: Option<u8>, mode: SiblingMode) -> BucketRules {
+        BucketRules { replicas: replicas.map(|count| ReplicaCount::try_from(count).unwrap()), mode }
+    }
+
+    #[test]
+    fn the_feed_and_the_time_of_the_last_backup_are_not_saved() {
+        let set = registers(&[("feed", Some("on")), ("last_backup", Some("7")), ("r", Some("one")), ("w", None)]);
+        assert_eq!(Vec::from_iter(SavedBucket::of(BucketRules::default(), Some(&set)).settings.keys()), ["r"]);
+    }
+
+    #[test]
+    fn only_a_replacing_restore_changes_what_the_bucket_has_set_or_cleared() {
+        let set = registers(&[("r", Some("one")), ("w", Some("all")), ("ttl", Some("60000")), ("later", Some("x"))]);
+        let saved = SavedBucket::of(BucketRules::default(), Some(&set));
+        let own = registers(&[("w", Some("one")), ("ttl", None), ("max_siblings", Some("5")), ("feed", Some("on"))]);
+        let mut notes = Vec::new();
+        assert_eq!(saved.changes_for(&own, false, &mut notes), changes(&[("r", Some("one"))]));
+        assert_eq!(notes.len(), 3, "{notes:?}");
+        let all = changes(&[("r", Some("one")), ("w", Some("all")), ("ttl", Some("60000")), ("max_siblings", None)]);
+        assert_eq!(saved.changes_for(&own, true, &mut notes), all);
+    }
+
+    #[test]
+    fn only_a_replacing_restore_changes_the_rules_of_a_bucket_that_has_its_own() {
+        let (before, own) = (rules(Some(2), SiblingMode::LastWriteWins), rules(None, SiblingMode::Keep));
+        let saved = SavedBucket::of(before, None);
+        let restored = |own, replaces| saved.rules_for(own, ReplicaCount::DEFAULT, replaces, &mut Vec::new());
+        assert_eq!(
+            [restored(None, false), restored(Some(own), false), restored(Some(own), true)],
+            [before, own, before]
+        );
+    }
+
+    #[test]
+    fn a_smaller_cluster_gives_the_bucket_all_the_replicas_that_it_keeps() {
+        let (saved, mut notes) = (SavedBucket::of(rules(Some(5), SiblingMode::LastWriteWins), None), Vec::new());
+        assert_eq!(
+            saved.rules_for(None, ReplicaCount::DEFAULT, false, &mut notes),
+            rules(None, SiblingMode::LastWriteWins)
+        );
+        assert_eq!(notes, ["it had 5 replicas, but this cluster keeps only 3"]);
+    }
+}
