@@ -40,6 +40,8 @@ const MAX_CATCH_UP: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 /// A checkpoint of an older scan is ignored. Its files may have been pruned, and its cursors may have expired.
 pub(crate) const MAX_CHECKPOINT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Settings and users are read again only after this time, because each reading of the users is a line in the audit log.
+const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct BackupOptions {
@@ -64,8 +66,8 @@ pub struct Backup {
     progress: Progress,
     /// The last point, with the name of its manifest.
     last: Option<(String, Manifest)>,
-    /// The definitions in the last point, if this process has written them.
-    definitions: Option<Definitions>,
+    /// The definitions in the last point and when they were read, if this process has written that point.
+    definitions: Option<(Definitions, Instant)>,
 }
 
 /// A restore point that was written.
@@ -141,7 +143,7 @@ impl Backup {
         }
         draft.manifest.buckets.retain(|name, _| !gaps.contains(name));
         self.scan_all(&mut draft, &gaps).await?;
-        let definitions = Definitions::read(control, &buckets, self.scope.buckets.is_none()).await?;
+        let definitions = self.definitions(control, &buckets).await?;
         let point = self.close(draft.manifest, definitions).await?;
         Ok(Point { is_resumed, rescanned: gaps, ..point })
     }
@@ -265,10 +267,24 @@ impl Backup {
         records
     }
 
-    async fn close(&mut self, mut manifest: Manifest, definitions: Definitions) -> Result<Point, BackupError> {
+    async fn definitions(
+        &self,
+        control: &ControlClient,
+        buckets: &BTreeSet<BucketName>,
+    ) -> Result<(Definitions, Instant), BackupError> {
+        let is_current = |(known, read_at): &(Definitions, Instant)| {
+            read_at.elapsed() < DEFINITIONS_INTERVAL && buckets.iter().all(|bucket| known.has_bucket(bucket))
+        };
+        match self.definitions.clone().filter(is_current) {
+            Some(known) => Ok(known),
+            None => Ok((Definitions::read(control, buckets, self.scope.buckets.is_none()).await?, Instant::now())),
+        }
+    }
+
+    async fn close(&mut self, mut manifest: Manifest, (definitions, read_at): (Definitions, Instant)) -> Result<Point, BackupError> {
         // The name of a later point has to sort later, even if this machine's clock was set back.
         manifest.closed = now().max(manifest.closed.after(Duration::from_millis(1)));
-        if manifest.definitions.is_none() || self.definitions.as_ref() != Some(&definitions) {
+        if manifest.definitions.is_none() || self.definitions.as_ref().is_none_or(|(known, _)| *known != definitions) {
             let contents = serde_json::to_vec(&definitions).expect("definitions have only text as keys");
             let file = DataFile::write(&self.target, &manifest.generation.name, self.recipients.clone(), contents);
             manifest.definitions = Some(file.await?);
@@ -288,7 +304,7 @@ impl Backup {
             keys: manifest.files().map(|file| file.records).sum(),
             bytes: manifest.files().map(|file| file.bytes).sum(),
         };
-        (self.last, self.definitions) = (Some((name, manifest)), Some(definitions));
+        (self.last, self.definitions) = (Some((name, manifest)), Some((definitions, read_at)));
         self.checkpoint.remove().map(|()| point)
     }
 
