@@ -2,6 +2,7 @@
 
 mod acknowledged_writes;
 mod anti_entropy;
+mod backup;
 mod bucket_settings;
 mod bulk_clients;
 mod bulk_requests;

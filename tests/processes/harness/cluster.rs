@@ -21,7 +21,7 @@ use starling_proto::network::Network;
 use starling_recorder::DirectClient;
 use starling_security::Folder;
 
-pub use self::builder::Builder;
+pub use self::builder::{Builder, copy_directory};
 pub use self::security::password_login;
 use crate::cleanup::remove_old_clusters;
 use crate::dialer::Dialer;
@@ -35,6 +35,7 @@ pub const PATIENT_NODES: [&str; 4] = ["--replica-timeout", "30s", "--request-tim
 const PATIENT_CLIENT: ClientOptions =
     ClientOptions { timeout: Duration::from_secs(60), patience: Duration::from_secs(60) };
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const PARTITIONS: u32 = 64;
 
 /// A cluster of node processes. Nodes are numbered from 1; node 1 has the name `n1`.
 pub struct Cluster {
@@ -52,6 +53,8 @@ pub struct Cluster {
     launch: Launch,
     /// Environment variables for the nodes. They are kept when the flags change.
     variables: BTreeMap<String, String>,
+    /// The size of the ring that [`Cluster::init`] creates.
+    partitions: u32,
 }
 
 impl Cluster {
@@ -145,6 +148,7 @@ impl Cluster {
             certs: OnceLock::new(),
             launch,
             variables: BTreeMap::new(),
+            partitions: PARTITIONS,
         }
     }
 

@@ -23,14 +23,14 @@ mod wrong_clock;
 
 use std::path::PathBuf;
 
-pub use cluster::{Builder, Cluster, PATIENT_NODES, password_login};
+pub use cluster::{Builder, Cluster, PATIENT_NODES, copy_directory, password_login};
 pub use http::{Http, HttpConnection, Reply};
 pub use load::Load;
 pub use local::Local;
 pub use recorder::{RecordedCluster, Recorder};
 pub use relay::{Connections, Forgotten, Ways};
 pub use small_disk::SmallDisk;
-pub use starling::{CommandOutput, Starling, list, program, text};
+pub use starling::{CommandOutput, Process, Starling, list, program, text};
 use starling_client::Fetched;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;

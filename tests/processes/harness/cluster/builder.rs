@@ -9,12 +9,13 @@ use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_local::Launch;
 
-use super::Cluster;
+use super::{Cluster, PARTITIONS};
 
 #[must_use]
 pub struct Builder {
     nodes: usize,
     members: usize,
+    partitions: u32,
     flags: Vec<String>,
     variables: BTreeMap<String, String>,
     buckets: BTreeMap<BucketName, BucketRules>,
@@ -27,6 +28,7 @@ impl Cluster {
         Builder {
             nodes,
             members: nodes,
+            partitions: PARTITIONS,
             flags: Vec::new(),
             variables: BTreeMap::new(),
             buckets: BTreeMap::new(),
@@ -74,6 +76,10 @@ impl Builder {
         Builder { members, ..self }
     }
 
+    pub fn partitions(self, partitions: u32) -> Builder {
+        Builder { partitions, ..self }
+    }
+
     /// Returns when all members serve.
     pub async fn start(mut self) -> Cluster {
         let buckets = std::mem::take(&mut self.buckets);
@@ -107,6 +113,7 @@ impl Builder {
             Cluster::create(self.nodes, Launch { binary: self.program, args: self.flags, ..Launch::default() });
         cluster.up = (1..=self.members).collect();
         cluster.variables = self.variables;
+        cluster.partitions = self.partitions;
         cluster.set_launch(cluster.launch.clone());
         if self.is_secure {
             cluster.set_tls("require");
@@ -118,7 +125,7 @@ impl Builder {
 
 /// Makes the copies private to their owner, because a node requires this for `security.json` and git does not keep file
 /// modes.
-fn copy_directory(from: &Path, to: &Path) {
+pub fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let copy = to.join(entry.file_name());

@@ -32,7 +32,7 @@ impl Cluster {
         let init = Init {
             members: self.up.iter().copied().map(Cluster::name).collect(),
             weights: BTreeMap::new(),
-            partitions: PartitionCount::try_from(64).unwrap(),
+            partitions: PartitionCount::try_from(self.partitions).unwrap(),
             replicas: ReplicaCount::DEFAULT,
             buckets,
         };

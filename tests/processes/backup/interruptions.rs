@@ -1,0 +1,98 @@
+//! A backup or a restore is killed, or a prune runs beside a backup.
+
+use std::fs;
+use std::process::Stdio;
+
+use bytes::Bytes;
+use serde_json::Value;
+use starling_tests::{Process, Starling, eventually, text};
+
+use super::{Target, contents, path_in, set, single_node};
+
+/// Values of 1 MiB. They fill five files, and take ten seconds at [`RATE`].
+const VALUES: u8 = 40;
+const RATE: [&str; 2] = ["--rate", "4MiB"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_restore_continue_after_sigkill() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, large) = (Target::new(&starling, "backups"), client.bucket("large").unwrap());
+    for n in 0..VALUES {
+        large.put(vec![n], value(n)).await.unwrap();
+    }
+    let file = path_in(&starling, "checkpoint");
+
+    let create = target.backup_args("create", &["--checkpoint", file.as_str()]);
+    let running = spawn(&starling, &[&create[..], &RATE].concat());
+    let saved = wait_for_checkpoint(&file, |_| true).await;
+    drop(running);
+    assert_eq!(target.generations(0, "list", &[])[0]["points"], 0, "there is no half point");
+    let first_file = text(&saved["manifest"]["buckets"]["large"]["scan"][0]["name"]);
+    let point = starling.json(0, &create);
+    assert!(point["resumed"] == true && first_file.starts_with(text(&point["generation"])), "{point}");
+    assert_eq!(point["keys"], VALUES, "no key is scanned twice");
+
+    let restore = target.restore_args(&["--into", "copy", "--checkpoint", file.as_str()]);
+    let running = spawn(&starling, &[&restore[..], &RATE].concat());
+    wait_for_checkpoint(&file, |saved| saved["files_done"].as_u64() > Some(0)).await;
+    drop(running);
+    let resumed = starling.json(0, &restore);
+    assert!(resumed["resumed"] == true && resumed["created"].as_u64() < Some(VALUES.into()), "{resumed}");
+    let copy = client.bucket("copy").unwrap();
+    for n in 0..VALUES {
+        let found = copy.get(vec![n]).await.unwrap();
+        assert!(found.values().eq([&value(n)]), "key {n} has {} siblings", found.siblings().len());
+    }
+    assert!(!fs::exists(&file).unwrap(), "the next restore begins anew");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prune_keeps_the_times_within_keep_and_the_files_of_a_running_backup() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, carts) = (Target::new(&starling, "backups"), client.bucket("carts").unwrap());
+    set(&carts, "alice", "apples").await;
+    let old = target.create(&[])["generation"].clone();
+    set(&carts, "alice", "beans").await;
+    target.create(&[]);
+    let current = target.create(&["--full"])["generation"].clone();
+
+    // This backup uploads the file of `carts`, and then waits for many minutes because of its rate.
+    client.bucket("large").unwrap().put("key", value(0)).await.unwrap();
+    let file = path_in(&starling, "checkpoint");
+    let create = target.backup_args("create", &["--full", "--checkpoint", file.as_str()]);
+    let running = spawn(&starling, &[&create[..], &["--rate", "1KiB"]].concat());
+    wait_for_checkpoint(&file, |_| true).await;
+
+    assert!(target.generations(0, "prune", &["--keep", "14d"]).is_empty());
+    eventually("the old generation is older than a second", || async {
+        let obsolete = target.generations(0, "prune", &["--keep", "1s", "--dry-run"]);
+        if obsolete.is_empty() { Err("it is still needed".to_owned()) } else { Ok(()) }
+    })
+    .await;
+    assert_eq!(target.generations(0, "list", &[]).len(), 3, "a dry run deletes nothing");
+    let pruned = target.generations(0, "prune", &["--keep", "1s"]);
+    assert!(pruned.len() == 1 && pruned[0]["name"] == old, "{pruned:?}");
+    let left = target.generations(0, "verify", &[]);
+    assert!(left.len() == 2 && left.iter().any(|generation| generation["name"] == current), "{left:?}");
+
+    drop(running);
+    assert_eq!(starling.json(0, &create)["resumed"], true, "the files of the running backup are still there");
+    target.restore(&["--bucket", "carts", "--into", "copy"]);
+    assert_eq!(contents(&client, "copy").await, ["alice=beans"]);
+}
+
+fn value(n: u8) -> Bytes {
+    vec![n; 1 << 20].into()
+}
+
+fn spawn(starling: &Starling, args: &[&str]) -> Process {
+    Process(starling.command(args).stdout(Stdio::null()).spawn().unwrap())
+}
+
+async fn wait_for_checkpoint(file: &str, is_far_enough: fn(&Value) -> bool) -> Value {
+    eventually("the command saves its progress", || async move {
+        let saved: Value = serde_json::from_slice(&fs::read(file).map_err(|error| error.to_string())?).unwrap();
+        if is_far_enough(&saved) { Ok(saved) } else { Err(saved.to_string()) }
+    })
+    .await
+}
