@@ -6,11 +6,15 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::BackupError;
+
+/// An older checkpoint is ignored. The files, the cursors or the keys that it counts on may be gone.
+pub(crate) const MAX_CHECKPOINT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) struct Checkpoint(pub PathBuf);
 

@@ -22,7 +22,7 @@ use starling_core::settings::AnySetting;
 use starling_core::wall::WallTime;
 
 use crate::catalog::Catalog;
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::{DataFile, Record};
 use crate::error::utc;
 use crate::manifest::{BucketPart, FORMAT, Generation, Manifest, Scope, partitions_in};
@@ -38,10 +38,10 @@ const MIN_OUTGROWN_BYTES: u64 = 64 << 20;
 const MAX_CATCH_UP: Duration = Duration::from_secs(60);
 /// The pause while a feed waits for a write to reach a majority.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A checkpoint of an older scan is ignored. Its files may have been pruned, and its cursors may have expired.
-pub(crate) const MAX_CHECKPOINT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Settings and users are read again only after this time, because each reading of the users is a line in the audit log.
 const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(60);
+/// A checkpoint names all files so far, so it is not written after each file.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct BackupOptions {
@@ -127,6 +127,7 @@ impl Backup {
     /// The cluster or the target has failed.
     pub async fn take_point(&mut self, control: &ControlClient) -> Result<Point, BackupError> {
         let (mut draft, is_resumed) = self.draft().await?;
+        draft.manifest.listed = self.scope.buckets.is_none().then(now);
         let buckets = self.buckets(&draft.manifest).await?;
         turn_feeds_on(control, &buckets).await?;
         let is_unscanned = |name: &&BucketName| !draft.manifest.buckets.contains_key(*name);
@@ -209,6 +210,7 @@ impl Backup {
         let mut cursor = draft.scanning.as_ref().and_then(|(_, cursor)| cursor.as_ref()?.parse().ok());
         let mut uploads = Uploads::new(self.destination(&draft.manifest.generation), name.clone());
         let (mut pages, mut outage, mut partition) = (pages_after(&cursor), Outage::default(), self.scope.first_partition);
+        let mut saved = None::<Instant>;
         while let Some(page) = pages.next().await {
             let page = match page {
                 Ok(page) => page,
@@ -226,7 +228,10 @@ impl Backup {
             cursor = page.next;
             if let Some((file, next)) = uploads.add(records, cursor.clone()).await? {
                 draft.add_scanned(name, [file], next.map(|next| (name.clone(), Some(next.to_string()))));
-                self.checkpoint.save(draft)?;
+                if saved.is_none_or(|at| at.elapsed() >= CHECKPOINT_INTERVAL) {
+                    self.checkpoint.save(draft)?;
+                    saved = Some(Instant::now());
+                }
             }
         }
         self.progress.advance(u64::from(self.scope.last_partition - partition) + 1);
@@ -293,6 +298,14 @@ impl Backup {
         *(if is_full { &mut manifest.generation.base_bytes } else { &mut manifest.generation.later_bytes }) += plain_bytes;
         let (name, contents) = manifest.encode();
         self.target.put(&name, contents.into()).await?;
+        // A prune may have deleted the generation meanwhile. The next point then begins a new one.
+        if let Some(parent) = &manifest.parent
+            && !self.target.exists(parent).await?
+        {
+            self.last = None;
+            self.target.delete(vec![name]).await?;
+            return Err(BackupError::Missing { file: parent.clone() });
+        }
         let point = Point {
             generation: manifest.generation.name.clone(),
             is_full,
@@ -357,6 +370,7 @@ fn first_point(scope: &Scope) -> Manifest {
         sequence: 0,
         parent: None,
         closed: WallTime(0),
+        listed: None,
         definitions: None,
         buckets: BTreeMap::new(),
     }

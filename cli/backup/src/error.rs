@@ -42,6 +42,13 @@ pub enum BackupError {
          restore only some partitions with `--partitions`"
     )]
     Uncovered { first: u16, count: usize },
+    #[error("{target} holds backups of several clusters: choose one by a time with `--at`, which `starling backup list` shows")]
+    SeveralClusters { target: String },
+    #[error(
+        "all else is restored, but the cluster has refused {values} of the values: raise the limit, and run the same command \
+         again: {example}"
+    )]
+    Refused { values: u64, example: starling_client::Error },
     #[error("cannot keep the progress in {}: {source}", path.display())]
     Checkpoint { path: PathBuf, source: io::Error },
 }

@@ -30,6 +30,8 @@ pub(crate) struct Manifest {
     pub parent: Option<String>,
     /// Nothing that was written after this time is in the point.
     pub closed: WallTime,
+    /// A bucket that got its first key after this time may be missing. None if the scope names the buckets.
+    pub listed: Option<WallTime>,
     /// The settings of buckets, and the users. It may be a file of an earlier point.
     pub definitions: Option<DataFile>,
     pub buckets: BTreeMap<BucketName, BucketPart>,
@@ -112,7 +114,7 @@ impl Manifest {
     }
 
     pub fn complete_through(&self) -> WallTime {
-        self.buckets.values().map(|part| part.complete_through).min().unwrap_or(self.closed)
+        self.buckets.values().map(|part| part.complete_through).chain(self.listed).min().unwrap_or(self.closed)
     }
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::catalog::{Catalog, Check, Files, GenerationReport, list};
-use crate::create::MAX_CHECKPOINT_AGE;
+use crate::checkpoint::MAX_CHECKPOINT_AGE;
 use crate::{BackupError, Progress, Target, now};
 
 /// A generation that was deleted, or that would be deleted.
@@ -48,7 +48,7 @@ fn is_obsolete(report: &GenerationReport, files: &Files, all: &[GenerationReport
         let covers = report.scope.as_ref().zip(newer.scope.as_ref()).is_some_and(|(old, new)| new.covers(old));
         covers && newer.restorable.is_some_and(|(first, end)| first <= oldest_kept && last.closed < end)
     };
-    last.closed < oldest_kept && all.iter().any(replaces)
+    last.closed.max(files.modified) < oldest_kept && all.iter().any(replaces)
 }
 
 /// Deletes the first manifest last of all manifests, and the data after that. An interrupted prune then leaves no point that lacks

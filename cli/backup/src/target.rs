@@ -1,6 +1,7 @@
 //! Where backups are kept: a directory, or an object store.
 
 use std::error::Error;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 use std::{fmt, fs, io, iter};
 
@@ -41,12 +42,12 @@ impl Target {
         Ok(Target { store: store.map_err(|error| failure(name, error))?, name: name.to_owned() })
     }
 
-    /// Like [`Target::open`], but makes a missing directory.
+    /// Like [`Target::open`], but makes a missing directory, which only its owner can read.
     ///
     /// # Errors
     /// As for [`Target::open`], or the directory cannot be made.
     pub fn create(name: &str) -> Result<Target, BackupError> {
-        if let Some(Err(error)) = directory_of(name).map(fs::create_dir_all) {
+        if let Some(Err(error)) = directory_of(name).map(|path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path)) {
             return Err(failure(name, object_store::Error::Generic { store: "directory", source: error.into() }));
         }
         Target::open(name)

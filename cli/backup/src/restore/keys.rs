@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use starling_client::{Bucket, Context, Delete, Error, Fetched, Many, Put};
+use starling_client::{Bucket, Context, Delete, Error, ErrorKind, Fetched, Many, Put};
 use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::quorum::Level;
@@ -39,13 +39,19 @@ pub struct Counts {
     pub expired: u64,
 }
 
+/// Values that exceed a limit of the cluster. Merges between replicas can make such objects, and they must not stop the rest of
+/// the restore.
+#[derive(Default)]
+pub(super) struct Refusals {
+    pub values: u64,
+    pub example: Option<Error>,
+}
+
 /// How the keys of one bucket are restored.
 pub(super) struct KeyWriter {
     pub bucket: Bucket,
     pub replaces: bool,
     pub is_dry_run: bool,
-    /// Whether the bucket had no keys when the restore began, so that nothing has to be read.
-    pub is_empty: bool,
     /// Whether an earlier run may have written only some siblings of a key.
     pub is_resumed: bool,
     /// Values that have expired since this time get the TTL that they had left then.
@@ -62,22 +68,25 @@ struct Writes {
 }
 
 impl KeyWriter {
-    pub async fn restore(&self, mut records: Vec<Record>) -> Result<Counts, Error> {
+    pub async fn restore(&self, mut records: Vec<Record>) -> Result<(Counts, Refusals), Error> {
         let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
         records.retain(|record| self.replaces || !record.siblings.is_empty());
-        let (mut outage, mut first_counts) = (Outage::default(), None);
+        let (mut outage, mut first_counts, mut refusals) = (Outage::default(), None, Refusals::default());
         loop {
             let attempt = async {
                 let Writes { puts, deletes, counts } = self.compare(&records, first_counts.is_some()).await?;
                 let counts = *first_counts.get_or_insert(counts);
                 if !self.is_dry_run {
-                    Many::from(puts).await.into_iter().try_for_each(|stored| stored.map(drop))?;
+                    let failures = Many::from(puts).await.into_iter().filter_map(Result::err).map(Error::from);
+                    let (refused, failed): (Vec<Error>, Vec<Error>) = failures.partition(|error| error.kind() == ErrorKind::Invalid);
+                    failed.into_iter().next().map_or(Ok(()), Err)?;
+                    refusals = Refusals { values: refused.len() as u64, example: refused.into_iter().next() };
                     Many::from(deletes).await.into_iter().try_for_each(|stored| stored.map(drop))?;
                 }
                 Ok::<Counts, Error>(counts)
             };
             match attempt.await {
-                Ok(counts) => return Ok(Counts { expired, ..counts }),
+                Ok(counts) => return Ok((Counts { expired, ..counts }, refusals)),
                 Err(error) => outage.wait(error).await?,
             }
         }
@@ -97,10 +106,6 @@ impl KeyWriter {
 
     async fn compare(&self, records: &[Record], is_retry: bool) -> Result<Writes, Error> {
         let mut writes = Writes::default();
-        if self.is_empty && !is_retry {
-            records.iter().for_each(|record| self.plan(record, Vec::new(), None, false, &mut writes));
-            return Ok(writes);
-        }
         let gets = self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
         let mut found = std::pin::pin!(gets.outcomes());
         for record in records {
@@ -153,6 +158,13 @@ impl AddAssign for Counts {
         self.unchanged += other.unchanged;
         self.kept += other.kept;
         self.expired += other.expired;
+    }
+}
+
+impl AddAssign for Refusals {
+    fn add_assign(&mut self, other: Refusals) {
+        self.values += other.values;
+        self.example = self.example.take().or(other.example);
     }
 }
 

@@ -18,20 +18,21 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use starling_client::scan::{Cursor, Scan};
 use starling_client::{Bucket, Client};
+use starling_core::codec;
 use starling_core::name::BucketName;
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::xxh3_128;
 
 pub use self::keys::Counts;
-use self::keys::KeyWriter;
+use self::keys::{KeyWriter, Refusals};
 use self::plan::{BucketFiles, Source};
 use crate::catalog::{Catalog, at_once};
-use crate::checkpoint::Checkpoint;
-use crate::data_file::{DataFile, FileReader, Record};
+use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
+use crate::data_file::{DataFile, FileReader, Record, checksum};
 use crate::retry::Outage;
 use crate::uploads::partition_of;
-use crate::{BackupError, Definitions, Identities, Progress, Target};
+use crate::{BackupError, Definitions, Identities, Progress, Target, now};
 
 /// A slice has about this many keys to remember, which take 140 MB.
 const KEYS_PER_SLICE: u64 = 4_000_000;
@@ -53,7 +54,7 @@ pub struct RestoreOptions {
     /// Gives values that have expired in the backup the TTL that they had left.
     pub revives_expired: bool,
     pub identities: Identities,
-    /// A local file for the progress. Use one file for each command line and cluster.
+    /// A local file for the progress.
     pub checkpoint: PathBuf,
 }
 
@@ -70,6 +71,9 @@ pub struct Restore {
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Saved {
+    /// See [`RestoreOptions::fingerprint`].
+    restore: String,
+    saved_at: WallTime,
     at: WallTime,
     points: Vec<String>,
     /// The files are restored in a fixed order, and this many are done.
@@ -77,9 +81,11 @@ struct Saved {
 }
 
 /// One reading of all files.
+#[derive(Default)]
 struct Pass {
     is_dry_run: bool,
     counts: Counts,
+    refusals: Refusals,
     files_done: usize,
 }
 
@@ -101,6 +107,8 @@ impl Restore {
         let catalog = Catalog::read(&target).await?;
         // A backup may have added points since the interrupted run, which has to end with the time that it began with.
         let saved: Option<Saved> = Checkpoint(options.checkpoint.clone()).load();
+        let is_same = |saved: &Saved| saved.restore == options.fingerprint(&client);
+        let saved = saved.filter(|saved| is_same(saved) && saved.saved_at.until(now()) < MAX_CHECKPOINT_AGE);
         let at = options.at.or(saved.as_ref().map(|saved| saved.at));
         let sources = plan::choose(&catalog, at, options.buckets.as_ref(), options.partitions.clone()).await?;
         let resumed = saved.filter(|saved| saved.points.iter().eq(sources.iter().map(|source| &source.name)));
@@ -122,7 +130,9 @@ impl Restore {
         let of_buckets = self.sources.iter().flat_map(|Source { point, buckets, .. }| {
             buckets.keys().map(|name| point.buckets.get(name).map_or(point.complete_through(), |part| part.complete_through))
         });
-        of_buckets.min().unwrap_or(self.closed())
+        // A restore of all buckets also lacks a bucket that appeared after a point had listed them.
+        let listed = self.sources.iter().filter(|_| self.options.buckets.is_none()).filter_map(|source| source.point.listed);
+        of_buckets.chain(listed).min().unwrap_or(self.closed())
     }
 
     /// Nothing that was written after this time is restored.
@@ -172,7 +182,7 @@ impl Restore {
     /// # Errors
     /// As for [`Restore::verify`], or the cluster has failed.
     pub async fn count(&self) -> Result<Counts, BackupError> {
-        self.pass("comparing", true).await
+        Ok(self.pass("comparing", true).await?.counts)
     }
 
     /// Restores the keys. The counts leave out what an interrupted run has done.
@@ -181,17 +191,21 @@ impl Restore {
     /// As for [`Restore::count`]. Some keys are restored then, and the same restore continues from its checkpoint.
     pub async fn write(&self) -> Result<Counts, BackupError> {
         self.save(self.files_done_before())?;
-        let counts = self.pass("restoring", false).await?;
+        let Pass { counts, refusals: Refusals { values, example }, .. } = self.pass("restoring", false).await?;
+        if let Some(example) = example {
+            // The next run compares all keys again, and completes those that have only some of their siblings.
+            self.save(0)?;
+            return Err(BackupError::Refused { values, example });
+        }
         Checkpoint(self.options.checkpoint.clone()).remove().map(|()| counts)
     }
 
-    async fn pass(&self, step: &'static str, is_dry_run: bool) -> Result<Counts, BackupError> {
-        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass { is_dry_run, counts: Counts::default(), files_done: 0 });
+    async fn pass(&self, step: &'static str, is_dry_run: bool) -> Result<Pass, BackupError> {
+        let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass { is_dry_run, ..Pass::default() });
         self.progress.begin(step, total_bytes(&slices));
         for slice in &slices {
             let bucket = self.client.bucket(self.options.into.as_ref().unwrap_or(slice.bucket).as_str())?;
             let writer = KeyWriter {
-                is_empty: self.is_empty(&bucket, slice).await?,
                 bucket,
                 replaces: self.options.replaces,
                 is_dry_run,
@@ -200,11 +214,11 @@ impl Restore {
                 run: rand::random(),
             };
             let seen = self.restore_files(slice, &writer, &mut pass).await?;
-            if self.options.replaces && !writer.is_empty {
+            if self.options.replaces {
                 pass.counts += self.delete_others(slice, &writer, &seen).await?;
             }
         }
-        Ok(pass.counts)
+        Ok(pass)
     }
 
     /// Returns the hashes of the keys that it has remembered.
@@ -223,14 +237,15 @@ impl Restore {
                 if is_remembered { seen.insert(hash) } else { !seen.contains(&hash) }
             };
             let records: Vec<Record> = selected.filter(|record| is_first(record) && !is_done).collect();
-            async move { self.restore_records(writer, records).await.map(|counts| (counts, bytes)) }
+            async move { self.restore_records(writer, records).await.map(|done| (done, bytes)) }
         };
         {
             let files = stream::iter(slice.files.iter().copied().enumerate()).map(read).buffered(at_once);
             let mut restored = std::pin::pin!(files.map_ok(latest).try_buffered(at_once));
-            while let Some((counts, bytes)) = restored.try_next().await? {
+            while let Some(((counts, refusals), bytes)) = restored.try_next().await? {
                 self.progress.advance(bytes);
                 pass.counts += counts;
+                pass.refusals += refusals;
                 pass.files_done += 1;
                 if !pass.is_dry_run && pass.files_done > self.files_done_before() {
                     self.save(pass.files_done)?;
@@ -240,14 +255,16 @@ impl Restore {
         Ok(seen)
     }
 
-    async fn restore_records(&self, writer: &KeyWriter, mut records: Vec<Record>) -> Result<Counts, BackupError> {
-        let mut counts = Counts::default();
+    async fn restore_records(&self, writer: &KeyWriter, mut records: Vec<Record>) -> Result<(Counts, Refusals), BackupError> {
+        let (mut counts, mut refusals) = (Counts::default(), Refusals::default());
         while !records.is_empty() {
             let batch = records.split_off(records.len().saturating_sub(BATCH_KEYS));
             self.progress.pass(batch.len(), batch.iter().map(Record::bytes).sum()).await;
-            counts += writer.restore(batch).await?;
+            let (restored, refused) = writer.restore(batch).await?;
+            counts += restored;
+            refusals += refused;
         }
-        Ok(counts)
+        Ok((counts, refusals))
     }
 
     /// Deletes the keys of the slice that the backup has not named.
@@ -256,21 +273,11 @@ impl Restore {
         loop {
             let (records, next) = self.live_keys(&writer.bucket, slice, cursor).await?;
             let others = records.into_iter().filter(|record| !seen.contains(&xxh3_128(&record.key))).collect();
-            counts += self.restore_records(writer, others).await?;
+            counts += self.restore_records(writer, others).await?.0;
             if next.is_none() {
                 return Ok(counts);
             }
             cursor = next;
-        }
-    }
-
-    async fn is_empty(&self, bucket: &Bucket, slice: &Slice<'_>) -> Result<bool, BackupError> {
-        let mut cursor = None;
-        loop {
-            match self.live_keys(bucket, slice, cursor).await? {
-                (records, Some(next)) if records.is_empty() => cursor = Some(next),
-                (records, _) => return Ok(records.is_empty()),
-            }
         }
     }
 
@@ -332,7 +339,17 @@ impl Restore {
 
     fn save(&self, files_done: usize) -> Result<(), BackupError> {
         let points = self.sources.iter().map(|source| source.name.clone()).collect();
-        Checkpoint(self.options.checkpoint.clone()).save(&Saved { at: self.closed(), points, files_done })
+        let restore = self.options.fingerprint(&self.client);
+        let saved = Saved { restore, saved_at: now(), at: self.closed(), points, files_done };
+        Checkpoint(self.options.checkpoint.clone()).save(&saved)
+    }
+}
+
+impl RestoreOptions {
+    /// A hash of the cluster, and of the options that decide what is written there.
+    fn fingerprint(&self, client: &Client) -> String {
+        let RestoreOptions { buckets, prefix, partitions, into, replaces, revives_expired, .. } = self;
+        checksum(&codec::encode(&(client.layout().cluster(), buckets, prefix, partitions, into, replaces, revives_expired)))
     }
 }
 

@@ -46,6 +46,9 @@ pub(super) async fn choose(
     buckets: Option<&BTreeSet<BucketName>>,
     partitions: Option<RangeInclusive<u16>>,
 ) -> Result<Vec<Source>, BackupError> {
+    if at.is_none() {
+        check_one_cluster(catalog).await?;
+    }
     let (mut sources, mut uncovered) = (Vec::<Source>::new(), None::<Uncovered>);
     for (name, files) in candidates(catalog, at)? {
         let point = Manifest::load(&catalog.target, &name.file).await?;
@@ -68,6 +71,15 @@ pub(super) async fn choose(
     }
     let has_all_buckets = sources.iter().any(|source| source.point.scope.buckets.is_none());
     uncovered.map_or(Ok(()), |uncovered| uncovered.check(has_all_buckets)).map(|()| sources)
+}
+
+/// After the loss of a cluster, a timer may back up its empty successor. The latest point would then restore nothing.
+async fn check_one_cluster(catalog: &Catalog) -> Result<(), BackupError> {
+    let mut clusters = BTreeSet::new();
+    for files in catalog.generations.values() {
+        clusters.extend(catalog.scope_of(files).await?.map(|scope| scope.cluster));
+    }
+    if clusters.len() > 1 { Err(BackupError::SeveralClusters { target: catalog.target.to_string() }) } else { Ok(()) }
 }
 
 /// The last point of each generation that was closed by that time, the newest first.
