@@ -50,7 +50,8 @@ impl Bucket {
     /// ```
     pub fn watch(&self) -> Watch {
         let request = FeedRequest { wait: DEFAULT_WAIT, ..FeedRequest::new(self.name.clone()) };
-        let route = ObjectKey::new(self.name.clone(), rand::random::<u64>().to_string()).expect("a number is a valid key");
+        let route =
+            ObjectKey::new(self.name.clone(), rand::random::<u64>().to_string()).expect("a number is a valid key");
         Watch { client: self.client.clone(), request, route, retry_for: DEFAULT_RETRY_FOR }
     }
 }

@@ -162,7 +162,8 @@ impl Drop for Reserved {
 impl Feeds {
     /// Notes in the batch that begins a run that this run logs.
     pub fn begin_run(engine: &dyn Engine, batch: &mut Batch, run: u64) -> Result<(), EngineError> {
-        let feeds = Feeds::read(engine, run - 1)?.following(&meta::read_settings(engine)?, LogPosition { run, number: 0 });
+        let feeds =
+            Feeds::read(engine, run - 1)?.following(&meta::read_settings(engine)?, LogPosition { run, number: 0 });
         if !feeds.is_empty() {
             Feeds { run, ..feeds }.write(batch);
         }

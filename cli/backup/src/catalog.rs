@@ -82,7 +82,8 @@ impl Catalog {
             let files = generations.entry(name.to_owned()).or_default();
             files.points.extend(PointName::parse(file));
             files.sizes.insert(file.to_owned(), object.size);
-            files.modified = files.modified.max(WallTime(object.last_modified.timestamp_millis().try_into().unwrap_or(0)));
+            files.modified =
+                files.modified.max(WallTime(object.last_modified.timestamp_millis().try_into().unwrap_or(0)));
         }
         Ok(Catalog { target: target.clone(), generations })
     }
@@ -184,7 +185,11 @@ impl Catalog {
             let at_once = at_once(&files);
             let read = async |file: DataFile| {
                 let bytes = file.bytes;
-                if can_decode { reader.contents(file).await.map(drop)? } else { reader.check(file).await? }
+                if can_decode {
+                    reader.contents(file).await.map(drop)?
+                } else {
+                    reader.check(file).await?
+                }
                 progress.advance(bytes);
                 progress.pass(0, bytes as usize).await;
                 Ok::<(), BackupError>(())
@@ -203,7 +208,9 @@ impl Catalog {
         let generation = file.name.split_once('/').and_then(|(name, _)| self.generations.get(name));
         match generation.and_then(|files| files.sizes.get(&file.name)) {
             Some(size) if *size == file.bytes => Ok(()),
-            Some(size) => Err(BackupError::damaged(&file.name, format!("it has {size} bytes instead of {}", file.bytes))),
+            Some(size) => {
+                Err(BackupError::damaged(&file.name, format!("it has {size} bytes instead of {}", file.bytes)))
+            }
             None => Err(BackupError::Missing { file: file.name.clone() }),
         }
     }

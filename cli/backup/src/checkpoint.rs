@@ -25,7 +25,8 @@ impl Checkpoint {
     }
 
     pub fn save(&self, state: &impl Serialize) -> Result<(), BackupError> {
-        self.replace(&serde_json::to_vec(state).expect("a checkpoint has only text as keys")).map_err(|error| self.failed(error))
+        self.replace(&serde_json::to_vec(state).expect("a checkpoint has only text as keys"))
+            .map_err(|error| self.failed(error))
     }
 
     pub fn remove(&self) -> Result<(), BackupError> {

@@ -104,7 +104,12 @@ impl Backup {
     ///
     /// # Errors
     /// The target cannot be read, or the cluster lacks the partitions.
-    pub async fn open(client: Client, target: Target, options: BackupOptions, progress: Progress) -> Result<Backup, BackupError> {
+    pub async fn open(
+        client: Client,
+        target: Target,
+        options: BackupOptions,
+        progress: Progress,
+    ) -> Result<Backup, BackupError> {
         let layout = client.layout();
         let partitions = partitions_in(options.partitions, layout.partitions())?;
         let scope = Scope {
@@ -157,7 +162,8 @@ impl Backup {
         {
             self.last = None;
         }
-        let manifest = self.last.as_ref().map_or_else(|| first_point(&self.scope), |(name, last)| point_after(name, last));
+        let manifest =
+            self.last.as_ref().map_or_else(|| first_point(&self.scope), |(name, last)| point_after(name, last));
         let fits = |draft: &Draft| {
             let is_recent = draft.saved_at.until(now()) < MAX_CHECKPOINT_AGE;
             is_recent && draft.manifest.scope == self.scope && draft.manifest.parent == manifest.parent
@@ -206,10 +212,12 @@ impl Backup {
     /// Continues the scan of `draft.scanning`.
     async fn scan(&self, draft: &mut Draft, name: &BucketName) -> Result<(), BackupError> {
         let scan = self.bucket(name)?.scan().partitions(self.scope.partitions()).values();
-        let pages_after = |cursor: &Option<scan::Cursor>| cursor.iter().cloned().fold(scan.clone(), scan::Scan::after).pages();
+        let pages_after =
+            |cursor: &Option<scan::Cursor>| cursor.iter().cloned().fold(scan.clone(), scan::Scan::after).pages();
         let mut cursor = draft.scanning.as_ref().and_then(|(_, cursor)| cursor.as_ref()?.parse().ok());
         let mut uploads = Uploads::new(self.destination(&draft.manifest.generation), name.clone());
-        let (mut pages, mut outage, mut partition) = (pages_after(&cursor), Outage::default(), self.scope.first_partition);
+        let (mut pages, mut outage, mut partition) =
+            (pages_after(&cursor), Outage::default(), self.scope.first_partition);
         let mut saved = None::<Instant>;
         while let Some(page) = pages.next().await {
             let page = match page {
@@ -250,7 +258,9 @@ impl Backup {
                 page => page?,
             };
             let change = |event| if let Event::Change(entry) = event { Some(entry) } else { None };
-            let Some(entries) = page.events.into_iter().map(change).collect::<Option<Vec<Entry>>>() else { return Ok(false) };
+            let Some(entries) = page.events.into_iter().map(change).collect::<Option<Vec<Entry>>>() else {
+                return Ok(false);
+            };
             let is_empty = entries.is_empty();
             part.changes.extend(uploads.add(self.records_of(entries).await, ()).await?.map(|(file, ())| file));
             part.cursor = page.cursor.to_string();
@@ -286,7 +296,11 @@ impl Backup {
         }
     }
 
-    async fn close(&mut self, mut manifest: Manifest, (definitions, read_at): (Definitions, Instant)) -> Result<Point, BackupError> {
+    async fn close(
+        &mut self,
+        mut manifest: Manifest,
+        (definitions, read_at): (Definitions, Instant),
+    ) -> Result<Point, BackupError> {
         // The name of a later point has to sort later, even if this machine's clock was set back.
         manifest.closed = now().max(manifest.closed.after(Duration::from_millis(1)));
         if manifest.definitions.is_none() || self.definitions.as_ref().is_none_or(|(known, _)| *known != definitions) {
@@ -294,8 +308,10 @@ impl Backup {
             let file = DataFile::write(&self.target, &manifest.generation.name, self.recipients.clone(), contents);
             manifest.definitions = Some(file.await?);
         }
-        let (is_full, plain_bytes) = (manifest.parent.is_none(), manifest.files().map(|file| file.plain_bytes).sum::<u64>());
-        *(if is_full { &mut manifest.generation.base_bytes } else { &mut manifest.generation.later_bytes }) += plain_bytes;
+        let (is_full, plain_bytes) =
+            (manifest.parent.is_none(), manifest.files().map(|file| file.plain_bytes).sum::<u64>());
+        *(if is_full { &mut manifest.generation.base_bytes } else { &mut manifest.generation.later_bytes }) +=
+            plain_bytes;
         let (name, contents) = manifest.encode();
         self.target.put(&name, contents.into()).await?;
         // A prune may have deleted the generation meanwhile. The next point then begins a new one.
@@ -326,7 +342,12 @@ impl Backup {
     }
 
     fn watch(&self, name: &BucketName) -> Result<Watch, BackupError> {
-        Ok(self.bucket(name)?.watch().partitions(self.scope.partitions()).wait(Duration::ZERO).retry_for(LONGEST_OUTAGE))
+        Ok(self
+            .bucket(name)?
+            .watch()
+            .partitions(self.scope.partitions())
+            .wait(Duration::ZERO)
+            .retry_for(LONGEST_OUTAGE))
     }
 
     fn destination(&self, generation: &Generation) -> Destination {
@@ -361,7 +382,8 @@ impl Generation {
 
 fn first_point(scope: &Scope) -> Manifest {
     let began = now();
-    let time: String = utc(began).chars().take_while(|letter| *letter != '.').filter(char::is_ascii_alphanumeric).collect();
+    let time: String =
+        utc(began).chars().take_while(|letter| *letter != '.').filter(char::is_ascii_alphanumeric).collect();
     let name = format!("{time}Z-{:08x}", rand::random::<u32>());
     Manifest {
         format: FORMAT,

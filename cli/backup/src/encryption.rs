@@ -27,7 +27,8 @@ impl Recipients {
         if texts.len() > MAX_RECIPIENTS {
             return Err(BackupError::Invalid(format!("a backup has at most {MAX_RECIPIENTS} recipients")));
         }
-        let invalid = |_| BackupError::Invalid("a recipient is a public key `age1…`, as `age-keygen` prints it".to_owned());
+        let invalid =
+            |_| BackupError::Invalid("a recipient is a public key `age1…`, as `age-keygen` prints it".to_owned());
         Ok(Recipients(texts.iter().map(|text| text.parse().map_err(invalid)).collect::<Result<_, _>>()?))
     }
 
@@ -53,7 +54,11 @@ impl Identities {
     /// The text has no private key.
     pub fn parse(text: &str) -> Result<Identities, BackupError> {
         let identities = IdentityFile::from_buffer(text.as_bytes()).ok().and_then(|file| file.into_identities().ok());
-        let invalid = || BackupError::Invalid("an identity file has a line `AGE-SECRET-KEY-1…`, as `age-keygen` writes it".to_owned());
+        let invalid = || {
+            BackupError::Invalid(
+                "an identity file has a line `AGE-SECRET-KEY-1…`, as `age-keygen` writes it".to_owned(),
+            )
+        };
         Ok(Identities(identities.filter(|identities| !identities.is_empty()).ok_or_else(invalid)?.into()))
     }
 

@@ -17,7 +17,9 @@ pub enum BackupError {
     /// An option cannot be used.
     #[error("{0}")]
     Invalid(String),
-    #[error("{target} refuses the credentials: check them, and their permissions to list, read and write there: {source}")]
+    #[error(
+        "{target} refuses the credentials: check them, and their permissions to list, read and write there: {source}"
+    )]
     Denied { target: String, source: Box<object_store::Error> },
     #[error("{target} is full: free some space, for example with `starling backup prune`, and run the command again")]
     Full { target: String, source: Box<object_store::Error> },
@@ -25,11 +27,15 @@ pub enum BackupError {
     Target { target: String, source: Box<object_store::Error> },
     #[error("the file {file} of the backup is missing: `starling backup list` shows which times can still be restored")]
     Missing { file: String },
-    #[error("the file {file} of the backup is damaged, because {reason}: `starling backup verify` shows which times can still be restored")]
+    #[error(
+        "the file {file} of the backup is damaged, because {reason}: `starling backup verify` shows which times can still be restored"
+    )]
     Damaged { file: String, reason: String },
     #[error("the file {file} has backup format {format}, and this build reads format {FORMAT}: use a newer `starling`")]
     NewerFormat { file: String, format: u32 },
-    #[error("the backup is encrypted, and no key fits: pass the age identity file for one of its recipients with `--identity`")]
+    #[error(
+        "the backup is encrypted, and no key fits: pass the age identity file for one of its recipients with `--identity`"
+    )]
     NoIdentity,
     #[error("{target} holds no backup: check the path, or run `starling backup create`")]
     NoBackup { target: String },
@@ -42,7 +48,9 @@ pub enum BackupError {
          restore only some partitions with `--partitions`"
     )]
     Uncovered { first: u16, count: usize },
-    #[error("{target} holds backups of several clusters: choose one by a time with `--at`, which `starling backup list` shows")]
+    #[error(
+        "{target} holds backups of several clusters: choose one by a time with `--at`, which `starling backup list` shows"
+    )]
     SeveralClusters { target: String },
     #[error(
         "all else is restored, but the cluster has refused {values} of the values: raise the limit, and run the same command \

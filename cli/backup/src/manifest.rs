@@ -129,8 +129,10 @@ impl Scope {
 
     /// Whether this scope has all keys of the other one. A backup of a new cluster never replaces that of a lost cluster.
     pub(crate) fn covers(&self, other: &Scope) -> bool {
-        let has_buckets = other.buckets.as_ref().map_or(self.buckets.is_none(), |of| of.iter().all(|name| self.includes(name)));
-        let has_partitions = self.first_partition <= other.first_partition && other.last_partition <= self.last_partition;
+        let has_buckets =
+            other.buckets.as_ref().map_or(self.buckets.is_none(), |of| of.iter().all(|name| self.includes(name)));
+        let has_partitions =
+            self.first_partition <= other.first_partition && other.last_partition <= self.last_partition;
         self.cluster == other.cluster && has_buckets && has_partitions
     }
 

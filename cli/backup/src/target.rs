@@ -47,7 +47,9 @@ impl Target {
     /// # Errors
     /// As for [`Target::open`], or the directory cannot be made.
     pub fn create(name: &str) -> Result<Target, BackupError> {
-        if let Some(Err(error)) = directory_of(name).map(|path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path)) {
+        if let Some(Err(error)) =
+            directory_of(name).map(|path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
+        {
             return Err(failure(name, object_store::Error::Generic { store: "directory", source: error.into() }));
         }
         Target::open(name)
@@ -115,7 +117,9 @@ fn open_remote(name: &str) -> Result<object_store::Result<Arc<dyn ObjectStore>>,
     // An address with credentials is refused without being repeated, because errors and reports show the address.
     let is_plain = !bucket.is_empty() && !rest.contains(['@', '?']);
     Ok(match scheme {
-        "s3" if is_plain => AmazonS3Builder::from_env().with_bucket_name(bucket).build().map(|store| below(store, prefix)),
+        "s3" if is_plain => {
+            AmazonS3Builder::from_env().with_bucket_name(bucket).build().map(|store| below(store, prefix))
+        }
         "gs" if is_plain => {
             GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).build().map(|store| below(store, prefix))
         }
@@ -124,7 +128,9 @@ fn open_remote(name: &str) -> Result<object_store::Result<Arc<dyn ObjectStore>>,
         }
         _ => {
             let forms = "a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
-            return Err(BackupError::Invalid(format!("a target is {forms}; credentials and endpoints go into the environment")));
+            return Err(BackupError::Invalid(format!(
+                "a target is {forms}; credentials and endpoints go into the environment"
+            )));
         }
     })
 }

@@ -49,13 +49,17 @@ struct Reader {
 /// Why a cursor was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCursor {
-    #[error("this is not a cursor of a feed, or it is damaged: use `now`, `start`, or a whole cursor that the feed has returned")]
+    #[error(
+        "this is not a cursor of a feed, or it is damaged: use `now`, `start`, or a whole cursor that the feed has returned"
+    )]
     Damaged,
     #[error("the cursor has version {0}, which this build does not know: upgrade the node")]
     UnknownVersion(u8),
     #[error("the cursor comes from another cluster: watch from `start`")]
     OtherCluster,
-    #[error("the cursor belongs to another bucket, prefix or range of partitions: use the same ones, or watch from `start`")]
+    #[error(
+        "the cursor belongs to another bucket, prefix or range of partitions: use the same ones, or watch from `start`"
+    )]
     OtherSelection,
 }
 

@@ -127,11 +127,8 @@ impl<'a> Round<'a> {
         if !read.covers_all(clock) && !is_gone() {
             return false;
         }
-        let is_news = if read.is_empty() {
-            !fault::is_on(Fault::FeedSkipsReaped)
-        } else {
-            !self.delivered.covers(&key, read)
-        };
+        let is_news =
+            if read.is_empty() { !fault::is_on(Fault::FeedSkipsReaped) } else { !self.delivered.covers(&key, read) };
         self.delivered.note(&key, read);
         self.delivered.note(&key, clock);
         events.extend(is_news.then_some(key));

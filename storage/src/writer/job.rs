@@ -123,7 +123,8 @@ impl Job {
                 Outcome::Minted(minted, reply)
             }
             Change::Merge { gc_fence, object, role, arrival, reply } => {
-                let merge = |replica: &mut Replica, batch: &mut BatchContext| replica.merge(batch, gc_fence, &object, role);
+                let merge =
+                    |replica: &mut Replica, batch: &mut BatchContext| replica.merge(batch, gc_fence, &object, role);
                 let merged = match arrival {
                     Arrival::Replicated => records.write(at, merge),
                     Arrival::BulkCopy => records.apply(at, merge),

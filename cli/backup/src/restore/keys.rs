@@ -78,7 +78,8 @@ impl KeyWriter {
                 let counts = *first_counts.get_or_insert(counts);
                 if !self.is_dry_run {
                     let failures = Many::from(puts).await.into_iter().filter_map(Result::err).map(Error::from);
-                    let (refused, failed): (Vec<Error>, Vec<Error>) = failures.partition(|error| error.kind() == ErrorKind::Invalid);
+                    let (refused, failed): (Vec<Error>, Vec<Error>) =
+                        failures.partition(|error| error.kind() == ErrorKind::Invalid);
                     failed.into_iter().next().map_or(Ok(()), Err)?;
                     refusals = Refusals { values: refused.len() as u64, example: refused.into_iter().next() };
                     Many::from(deletes).await.into_iter().try_for_each(|stored| stored.map(drop))?;
@@ -106,7 +107,8 @@ impl KeyWriter {
 
     async fn compare(&self, records: &[Record], is_retry: bool) -> Result<Writes, Error> {
         let mut writes = Writes::default();
-        let gets = self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
+        let gets =
+            self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
         let mut found = std::pin::pin!(gets.outcomes());
         for record in records {
             let live = found.next().await.expect("each get has an outcome")?;
@@ -115,7 +117,14 @@ impl KeyWriter {
         Ok(writes)
     }
 
-    fn plan(&self, record: &Record, live: Vec<Sibling>, context: Option<Context>, may_be_partial: bool, writes: &mut Writes) {
+    fn plan(
+        &self,
+        record: &Record,
+        live: Vec<Sibling>,
+        context: Option<Context>,
+        may_be_partial: bool,
+        writes: &mut Writes,
+    ) {
         let Writes { puts, deletes, counts } = writes;
         let all = || (0..record.siblings.len()).collect();
         let (count, siblings, context) = match missing(&record.siblings, &live) {
@@ -169,7 +178,11 @@ impl AddAssign for Refusals {
 }
 
 fn siblings_of(live: &Fetched) -> Vec<Sibling> {
-    let sibling = |(at, value): (usize, &Bytes)| Sibling { value: value.clone(), expires: live.expires(at), metadata: live.metadata(at) };
+    let sibling = |(at, value): (usize, &Bytes)| Sibling {
+        value: value.clone(),
+        expires: live.expires(at),
+        metadata: live.metadata(at),
+    };
     live.values().enumerate().map(sibling).collect()
 }
 

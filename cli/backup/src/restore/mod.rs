@@ -103,7 +103,12 @@ impl Restore {
     ///
     /// # Errors
     /// The backup does not reach the time, lacks a bucket or a partition, or has a broken chain.
-    pub async fn plan(client: Client, target: Target, options: RestoreOptions, progress: Progress) -> Result<Restore, BackupError> {
+    pub async fn plan(
+        client: Client,
+        target: Target,
+        options: RestoreOptions,
+        progress: Progress,
+    ) -> Result<Restore, BackupError> {
         let catalog = Catalog::read(&target).await?;
         // A backup may have added points since the interrupted run, which has to end with the time that it began with.
         let saved: Option<Saved> = Checkpoint(options.checkpoint.clone()).load();
@@ -114,7 +119,9 @@ impl Restore {
         let resumed = saved.filter(|saved| saved.points.iter().eq(sources.iter().map(|source| &source.name)));
         let restore = Restore { client, catalog, sources, options, progress, resumed };
         if restore.options.into.is_some() && restore.buckets().len() != 1 {
-            return Err(BackupError::Invalid("`--into` takes the keys of one bucket: name it with `--bucket`".to_owned()));
+            return Err(BackupError::Invalid(
+                "`--into` takes the keys of one bucket: name it with `--bucket`".to_owned(),
+            ));
         }
         Ok(restore)
     }
@@ -128,10 +135,13 @@ impl Restore {
     /// Every write that was acknowledged at the default quorums before this time is restored.
     pub fn complete_through(&self) -> WallTime {
         let of_buckets = self.sources.iter().flat_map(|Source { point, buckets, .. }| {
-            buckets.keys().map(|name| point.buckets.get(name).map_or(point.complete_through(), |part| part.complete_through))
+            buckets
+                .keys()
+                .map(|name| point.buckets.get(name).map_or(point.complete_through(), |part| part.complete_through))
         });
         // A restore of all buckets also lacks a bucket that appeared after a point had listed them.
-        let listed = self.sources.iter().filter(|_| self.options.buckets.is_none()).filter_map(|source| source.point.listed);
+        let listed =
+            self.sources.iter().filter(|_| self.options.buckets.is_none()).filter_map(|source| source.point.listed);
         of_buckets.chain(listed).min().unwrap_or(self.closed())
     }
 
@@ -150,9 +160,14 @@ impl Restore {
     /// A file is missing or damaged, or no identity fits.
     pub async fn definitions(&self) -> Result<Vec<Definitions>, BackupError> {
         let mut all = Vec::new();
-        for (source, file) in self.sources.iter().filter_map(|source| Some((source, source.point.definitions.as_ref()?))) {
+        for (source, file) in
+            self.sources.iter().filter_map(|source| Some((source, source.point.definitions.as_ref()?)))
+        {
             let contents = self.reader(source).contents(file.clone()).await?;
-            all.push(serde_json::from_slice(&contents).map_err(|_| BackupError::damaged(&file.name, "it is not valid JSON"))?);
+            all.push(
+                serde_json::from_slice(&contents)
+                    .map_err(|_| BackupError::damaged(&file.name, "it is not valid JSON"))?,
+            );
         }
         Ok(all)
     }
@@ -222,9 +237,15 @@ impl Restore {
     }
 
     /// Returns the hashes of the keys that it has remembered.
-    async fn restore_files(&self, slice: &Slice<'_>, writer: &KeyWriter, pass: &mut Pass) -> Result<HashSet<u128>, BackupError> {
+    async fn restore_files(
+        &self,
+        slice: &Slice<'_>,
+        writer: &KeyWriter,
+        pass: &mut Pass,
+    ) -> Result<HashSet<u128>, BackupError> {
         let (reader, mut seen) = (self.reader(slice.source), HashSet::new());
-        let (at_once, skipped) = (at_once(&slice.owned_files()), self.files_done_before().saturating_sub(pass.files_done));
+        let (at_once, skipped) =
+            (at_once(&slice.owned_files()), self.files_done_before().saturating_sub(pass.files_done));
         let read = async |(number, (file, is_remembered)): (usize, (&DataFile, bool))| {
             let is_done = number < skipped;
             let records = if is_done && !is_remembered { Vec::new() } else { reader.records(file.clone()).await? };
@@ -255,7 +276,11 @@ impl Restore {
         Ok(seen)
     }
 
-    async fn restore_records(&self, writer: &KeyWriter, mut records: Vec<Record>) -> Result<(Counts, Refusals), BackupError> {
+    async fn restore_records(
+        &self,
+        writer: &KeyWriter,
+        mut records: Vec<Record>,
+    ) -> Result<(Counts, Refusals), BackupError> {
         let (mut counts, mut refusals) = (Counts::default(), Refusals::default());
         while !records.is_empty() {
             let batch = records.split_off(records.len().saturating_sub(BATCH_KEYS));
@@ -268,7 +293,12 @@ impl Restore {
     }
 
     /// Deletes the keys of the slice that the backup has not named.
-    async fn delete_others(&self, slice: &Slice<'_>, writer: &KeyWriter, seen: &HashSet<u128>) -> Result<Counts, BackupError> {
+    async fn delete_others(
+        &self,
+        slice: &Slice<'_>,
+        writer: &KeyWriter,
+        seen: &HashSet<u128>,
+    ) -> Result<Counts, BackupError> {
         let (mut counts, mut cursor) = (Counts::default(), None);
         loop {
             let (records, next) = self.live_keys(&writer.bucket, slice, cursor).await?;
@@ -314,7 +344,8 @@ impl Restore {
             for (bucket, BucketFiles { partitions, changes, scan }) in &source.buckets {
                 let changes = changes.iter().map(|file| (file, true));
                 let files: Vec<_> = changes.chain(scan.iter().map(|file| (file, self.options.replaces))).collect();
-                let keys: u64 = files.iter().filter(|(_, is_remembered)| *is_remembered).map(|(file, _)| file.records).sum();
+                let keys: u64 =
+                    files.iter().filter(|(_, is_remembered)| *is_remembered).map(|(file, _)| file.records).sum();
                 let count = keys.div_ceil(keys_per_slice).max(1) as usize;
                 for partitions in Vec::from_iter(partitions.clone()).chunks(partitions.len().div_ceil(count)) {
                     let partitions = BTreeSet::from_iter(partitions.iter().copied());
@@ -349,7 +380,15 @@ impl RestoreOptions {
     /// A hash of the cluster, and of the options that decide what is written there.
     fn fingerprint(&self, client: &Client) -> String {
         let RestoreOptions { buckets, prefix, partitions, into, replaces, revives_expired, .. } = self;
-        checksum(&codec::encode(&(client.layout().cluster(), buckets, prefix, partitions, into, replaces, revives_expired)))
+        checksum(&codec::encode(&(
+            client.layout().cluster(),
+            buckets,
+            prefix,
+            partitions,
+            into,
+            replaces,
+            revives_expired,
+        )))
     }
 }
 
@@ -361,7 +400,8 @@ impl Slice<'_> {
     /// The partitions of another ring that hold the keys of the slice. A partition is the highest bits of a token.
     fn range_in(&self, other: PartitionCount) -> RangeInclusive<u16> {
         let own = self.source.point.scope.partition_count.get();
-        let (first, last) = (self.partitions.first().copied().unwrap_or(0), self.partitions.last().copied().unwrap_or(0));
+        let (first, last) =
+            (self.partitions.first().copied().unwrap_or(0), self.partitions.last().copied().unwrap_or(0));
         let (start, end) = (u32::from(first) * other.get() / own, ((u32::from(last) + 1) * other.get()).div_ceil(own));
         start as u16..=(end - 1) as u16
     }

@@ -123,8 +123,10 @@ impl Uncovered {
             covers_others = scope.buckets.is_none() && !take(others).is_empty();
         }
         let included = self.of_buckets.iter_mut().filter(|(bucket, _)| scope.includes(bucket));
-        let taken = included.map(|(bucket, open)| (bucket.clone(), BucketFiles { partitions: take(open), ..BucketFiles::default() }));
-        let taken: BTreeMap<BucketName, BucketFiles> = taken.filter(|(_, files)| !files.partitions.is_empty()).collect();
+        let taken = included
+            .map(|(bucket, open)| (bucket.clone(), BucketFiles { partitions: take(open), ..BucketFiles::default() }));
+        let taken: BTreeMap<BucketName, BucketFiles> =
+            taken.filter(|(_, files)| !files.partitions.is_empty()).collect();
         (covers_others || !taken.is_empty()).then_some(taken)
     }
 
@@ -150,7 +152,8 @@ impl Source {
         let mut manifests = std::pin::pin!(catalog.manifests(generation.points.range(..=last).rev()));
         let mut wanted = self.name.clone();
         while !open.is_empty() {
-            let (name, manifest) = manifests.next().await.ok_or_else(|| BackupError::Missing { file: wanted.clone() })?;
+            let (name, manifest) =
+                manifests.next().await.ok_or_else(|| BackupError::Missing { file: wanted.clone() })?;
             if name != wanted {
                 continue;
             }

@@ -78,7 +78,15 @@ fn downgrade(response: Response, wrap: &Wrap) -> OldResponse {
                 expressible(reply).map(|reply| PutReplyWithExpiry { expiry: reply.expiry, written: reply.into() });
             wrap(reply)
         }
-        (Response::Get(_) | Response::Put(_) | Response::GetMany(_) | Response::PutMany(_) | Response::Scan(_) | Response::Feed(_), _) => {
+        (
+            Response::Get(_)
+            | Response::Put(_)
+            | Response::GetMany(_)
+            | Response::PutMany(_)
+            | Response::Scan(_)
+            | Response::Feed(_),
+            _,
+        ) => {
             unreachable!("a response has the method of its request")
         }
         (Response::Keys(reply), _) => OldResponse::Keys(expressible(reply).map(|reply| reply.body)),

@@ -26,8 +26,8 @@ use starling_core::tree::{Answer, Branch, Comparison, Difference, Fingerprint, P
 use starling_proto::hello::Class;
 use starling_proto::peer::{BranchSum, MAX_BRANCHES, Store};
 use starling_proto::trace::Trace;
-use starling_storage::StoreError;
 use starling_storage::Arrival;
+use starling_storage::StoreError;
 
 use crate::cluster::Cluster;
 use crate::cluster::link::Link;

@@ -40,19 +40,28 @@ impl Feed {
         let (mut states, keys) = (KeyStates::default(), round.keys_to_read(limit));
         self.read_together(request, keys.clone(), round, &mut states).await;
         let missed = self.ask_own_copies(request, round).await;
-        let those = |is_ahead| keys.iter().filter(|key| missed.get(*key) == Some(&is_ahead)).cloned().collect::<Vec<_>>();
+        let those =
+            |is_ahead| keys.iter().filter(|key| missed.get(*key) == Some(&is_ahead)).cloned().collect::<Vec<_>>();
         self.read_together(request, those(false), round, &mut states).await;
         self.read_fully(request, those(true), round, &mut states).await;
         states
     }
 
-    async fn read_together(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
+    async fn read_together(
+        &self,
+        request: &Request,
+        keys: Vec<ObjectKey>,
+        round: &mut Round<'_>,
+        states: &mut KeyStates,
+    ) {
         if keys.is_empty() {
             return;
         }
         let gets = keys.iter().cloned().map(strict_get).collect();
         match Arc::clone(&self.coordinator).get_many(request.clone(), gets).await {
-            Ok(found) => keys.into_iter().zip(found).for_each(|(key, found)| self.note_state(key, found, round, states)),
+            Ok(found) => {
+                keys.into_iter().zip(found).for_each(|(key, found)| self.note_state(key, found, round, states))
+            }
             Err(error) => drop(states.failure.get_or_insert(error)),
         }
     }
@@ -62,7 +71,8 @@ impl Feed {
     async fn ask_own_copies(&self, request: &Request, round: &mut Round<'_>) -> BTreeMap<ObjectKey, bool> {
         let ask = |(directory, keys): (DirectoryId, BTreeSet<ObjectKey>)| async move {
             let keys = Vec::from_iter(keys);
-            let node = request.ring.members().into_keys().find(|node| request.ring.directory_of(*node) == Some(directory));
+            let node =
+                request.ring.members().into_keys().find(|node| request.ring.directory_of(*node) == Some(directory));
             let replies = self.coordinator.read_many_from(request, node?, keys.clone(), true).await.ok()?;
             Some((directory, keys, replies))
         };
@@ -80,7 +90,10 @@ impl Feed {
     /// A full read asks every replica, and repairs the others. Even if its answer misses the write, the next round finds it.
     async fn read_fully(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
         let read = |key: ObjectKey| {
-            Arc::clone(&self.coordinator).read(request.clone(), strict_get(key.clone())).map(|found| (key, found)).boxed()
+            Arc::clone(&self.coordinator)
+                .read(request.clone(), strict_get(key.clone()))
+                .map(|found| (key, found))
+                .boxed()
         };
         let (mut reads, mut bytes) = (stream::iter(keys).map(read).buffered(FULL_READS_AT_ONCE), 0);
         while bytes < MAX_BULK_BYTES
@@ -91,7 +104,13 @@ impl Feed {
         }
     }
 
-    fn note_state(&self, key: ObjectKey, found: Result<Found, RequestError>, round: &mut Round<'_>, states: &mut KeyStates) {
+    fn note_state(
+        &self,
+        key: ObjectKey,
+        found: Result<Found, RequestError>,
+        round: &mut Round<'_>,
+        states: &mut KeyStates,
+    ) {
         match found.and_then(|found| found.into_reply(&key, &self.cluster.expiry_time(), MAX_LARGE_BYTES)) {
             Ok(reply) => {
                 round.note_read(key.clone(), reply.clock.clone());

@@ -38,13 +38,19 @@ pub(super) struct Answers<T> {
 impl<T> Answers<T> {
     /// # Errors
     /// The answers lack a majority of the primaries of a selected partition.
-    pub fn check_coverage(&self, cluster: &Cluster, request: &Request, selection: &Selection) -> Result<(), RequestError> {
+    pub fn check_coverage(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        selection: &Selection,
+    ) -> Result<(), RequestError> {
         if self.has_majorities(request, selection) {
             return Ok(());
         }
         let reasons = self.failed.iter().map(|(node, failure)| format!("{} {failure}", cluster.name_of(*node)));
         let reasons = reasons.collect::<Vec<_>>().join("; ");
-        let message = format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
+        let message =
+            format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
         Err(refusal("no_majority", Effect::TryElsewhere, message))
     }
 
@@ -90,7 +96,8 @@ impl Feed {
             }
         };
         let is_patient = rand::random_ratio(1, PATIENT_ROUNDS);
-        let mut logs = self.ask_members(request, read, |logs| !is_patient && logs.has_majorities(request, selection)).await;
+        let mut logs =
+            self.ask_members(request, read, |logs| !is_patient && logs.has_majorities(request, selection)).await;
         // A small page has no room for the changes of every log, so another log comes first each time.
         let first = rand::random_range(0..logs.replies.len().max(1));
         logs.replies.rotate_left(first);
@@ -108,7 +115,8 @@ impl Feed {
     ) {
         let epoch = request.ring.epoch();
         let await_log = |(node, directory): (NodeId, DirectoryId)| async move {
-            let read = ends.get(&directory).map(|from| ReadLog { epoch, selection: selection.clone(), from: *from, limit: 1 });
+            let read =
+                ends.get(&directory).map(|from| ReadLog { epoch, selection: selection.clone(), from: *from, limit: 1 });
             let has_changed = match read {
                 Some(read) if node == self.cluster.id() => self.cluster.store.await_log(read).await.is_ok(),
                 Some(read) => match self.link_to(node) {
@@ -182,7 +190,12 @@ impl Feed {
         Ok(reply.end)
     }
 
-    async fn read_log(&self, request: &Request, node: NodeId, read: ReadLog) -> Result<Result<LogPage, LogGap>, Failure> {
+    async fn read_log(
+        &self,
+        request: &Request,
+        node: NodeId,
+        read: ReadLog,
+    ) -> Result<Result<LogPage, LogGap>, Failure> {
         if node == self.cluster.id() {
             return self.cluster.store.read_log(read).await.map_err(store_failure);
         }

@@ -81,7 +81,8 @@ struct Progress {
 
 impl Feed {
     pub fn new(cluster: Arc<Cluster>, coordinator: Arc<Coordinator>, admission: Arc<Admission>) -> Arc<Feed> {
-        let (consumers, sessions, metrics) = (Semaphore::new(MAX_CONSUMERS), Sessions::default(), FeedMetrics::default());
+        let (consumers, sessions, metrics) =
+            (Semaphore::new(MAX_CONSUMERS), Sessions::default(), FeedMetrics::default());
         Arc::new(Feed { cluster, coordinator, admission, consumers, sessions, metrics })
     }
 
@@ -99,7 +100,9 @@ impl Feed {
             FeedStart::After(text) => {
                 let mut cursor = decode(text, &request.ring, &query.selection)?;
                 match cursor.scan.take() {
-                    Some((partition, key)) => self.scan(request, &query, cursor, ScanPosition { partition, key }).await?,
+                    Some((partition, key)) => {
+                        self.scan(request, &query, cursor, ScanPosition { partition, key }).await?
+                    }
                     None => self.follow(&query, cursor).await?,
                 }
             }
@@ -117,7 +120,8 @@ impl Feed {
     async fn begin(&self, request: &Request, selection: &Selection) -> Result<Cursor, RequestError> {
         if !self.has_feed(request, selection).await? {
             let bucket = &selection.bucket;
-            let message = format!("the feed of bucket {bucket} is off: turn it on with `starling bucket set {bucket} --feed on`");
+            let message =
+                format!("the feed of bucket {bucket} is off: turn it on with `starling bucket set {bucket} --feed on`");
             return Err(refusal(FEED_OFF, Effect::NothingDone, message));
         }
         let ends = self.log_ends(request, selection).await;
@@ -190,7 +194,8 @@ impl Feed {
                 None => last_success = Instant::now(),
             }
             if is_caught_up {
-                let ends = read_to_end.into_iter().filter_map(|directory| Some((directory, cursor.position(directory)?)));
+                let ends =
+                    read_to_end.into_iter().filter_map(|directory| Some((directory, cursor.position(directory)?)));
                 self.await_change(&request, &query.selection, &ends.collect(), time_left.min(MAX_QUIET)).await;
                 (pause, last_success) = (PAUSES.0, Instant::now());
             } else if !has_more {
@@ -212,7 +217,8 @@ impl Feed {
         let logs = self.read_logs(request, selection, cursor, *limit).await;
         let uncovered = logs.check_coverage(&self.cluster, request, selection).err();
         let Answers { replies, .. } = logs;
-        let (answered, mut pages) = (replies.iter().map(|(directory, _)| *directory).collect::<BTreeSet<_>>(), Vec::new());
+        let (answered, mut pages) =
+            (replies.iter().map(|(directory, _)| *directory).collect::<BTreeSet<_>>(), Vec::new());
         for (directory, page) in replies {
             match page {
                 Ok(page) => pages.push((directory, page)),

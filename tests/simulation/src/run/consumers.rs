@@ -61,9 +61,12 @@ impl Simulation {
 
     fn difference(&self, key: &ObjectKey, copy: &CopyState) -> Option<String> {
         let witness = lock(&self.witness);
-        let (stored, copied) = (witness.live_values(key, &BTreeSet::new(), time::wall()), copy.values(key, time::wall()));
+        let (stored, copied) =
+            (witness.live_values(key, &BTreeSet::new(), time::wall()), copy.values(key, time::wall()));
         let loses_data = self.scenario.faults.iter().any(|scheduled| scheduled.fault.loses_data());
-        let is_excused = (loses_data && copy.is_from_scan(key) && !copied.is_subset(&stored)) || witness.may_return(key);
-        (stored != copied && !is_excused).then(|| format!("{} is {copied:?} in its copy, and {stored:?} in the cluster", names::key(key)))
+        let is_excused =
+            (loses_data && copy.is_from_scan(key) && !copied.is_subset(&stored)) || witness.may_return(key);
+        (stored != copied && !is_excused)
+            .then(|| format!("{} is {copied:?} in its copy, and {stored:?} in the cluster", names::key(key)))
     }
 }

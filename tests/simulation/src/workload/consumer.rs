@@ -65,7 +65,12 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    pub fn new(bucket: &'static str, scenario: Arc<Scenario>, network: NetworkHandle, transcript: Transcript) -> Consumer {
+    pub fn new(
+        bucket: &'static str,
+        scenario: Arc<Scenario>,
+        network: NetworkHandle,
+        transcript: Transcript,
+    ) -> Consumer {
         let rng = rng_for(scenario.seed, &format!("consumer of {bucket}"));
         Consumer { bucket, scenario, network, transcript, rng, copy: ConsumerCopy::default() }
     }
@@ -83,7 +88,8 @@ impl Consumer {
                 watch = self.watch(&bucket);
             }
             let is_final = self.copy.lock().must_finish;
-            let mut next = cursor.clone().map_or_else(|| watch.clone().with_scan(), |cursor| watch.clone().after(cursor));
+            let mut next =
+                cursor.clone().map_or_else(|| watch.clone().with_scan(), |cursor| watch.clone().after(cursor));
             match next.page().await {
                 Ok(_) if self.rng.random_bool(0.1) => self.note("loses a page"),
                 Ok(page) => {
@@ -125,7 +131,9 @@ impl Consumer {
         let address = HostId(self.rng.random_range(0..self.scenario.members)).address().to_string();
         let changes = [(AnySetting::FEED.to_owned(), Some("on".to_owned()))].into();
         let change = SettingsChange { bucket: bucket.name().clone(), changes };
-        let set = async { ControlClient::connect_over(&self.network, &address).await?.change_settings(change, TIMEOUT).await };
+        let set = async {
+            ControlClient::connect_over(&self.network, &address).await?.change_settings(change, TIMEOUT).await
+        };
         if set.await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
@@ -167,7 +175,10 @@ impl CopyState {
     /// The values that have not expired. Expiry causes no event.
     pub fn values(&self, key: &ObjectKey, now: WallTime) -> BTreeSet<Bytes> {
         let siblings = self.keys.get(key.key()).into_iter().flat_map(Entry::siblings);
-        siblings.filter(|sibling| sibling.expires.is_none_or(|at| now < at)).map(|sibling| sibling.value.clone()).collect()
+        siblings
+            .filter(|sibling| sibling.expires.is_none_or(|at| now < at))
+            .map(|sibling| sibling.value.clone())
+            .collect()
     }
 
     pub fn is_from_scan(&self, key: &ObjectKey) -> bool {
@@ -180,7 +191,8 @@ impl CopyState {
             Event::Scanned => self.is_scanning = false,
             Event::Change(entry) => {
                 let key = entry.key().clone();
-                let was_scanned = if self.is_scanning { !self.scanned.insert(key.clone()) } else { self.scanned.remove(&key) };
+                let was_scanned =
+                    if self.is_scanning { !self.scanned.insert(key.clone()) } else { self.scanned.remove(&key) };
                 if !was_scanned && self.keys.get(&key).is_some_and(|before| is_older(&entry, before)) {
                     self.regressions.push(format!("an event of {} is older than the previous one", key.escape_ascii()));
                 }
@@ -193,7 +205,10 @@ impl CopyState {
 
 /// The clock of a key that tombstone GC has removed is empty, and is not older.
 fn is_older(entry: &Entry, before: &Entry) -> bool {
-    entry.clock().zip(before.clock()).is_some_and(|(now, before)| !now.is_empty() && now != before && before.covers_all(now))
+    entry
+        .clock()
+        .zip(before.clock())
+        .is_some_and(|(now, before)| !now.is_empty() && now != before && before.covers_all(now))
 }
 
 fn describe(bucket: &str, event: &Event) -> String {
