@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
-use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, x25519};
+use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient};
 
 use crate::BackupError;
 
@@ -14,7 +14,7 @@ const MAX_RECIPIENTS: usize = 16;
 
 /// The public keys that can read a backup. Without any, the backup is not encrypted.
 #[derive(Clone, Default)]
-pub struct Recipients(Arc<[x25519::Recipient]>);
+pub struct Recipients(Arc<[(String, Box<dyn Recipient + Send + Sync>)]>);
 
 /// The private keys for reading a backup.
 #[derive(Clone, Default)]
@@ -27,23 +27,31 @@ impl Recipients {
         if texts.len() > MAX_RECIPIENTS {
             return Err(BackupError::Invalid(format!("a backup has at most {MAX_RECIPIENTS} recipients")));
         }
-        let invalid =
-            |_| BackupError::Invalid("a recipient is a public key `age1…`, as `age-keygen` prints it".to_owned());
-        Ok(Recipients(texts.iter().map(|text| text.parse().map_err(invalid)).collect::<Result<_, _>>()?))
+        let invalid = |message: &str| BackupError::Invalid(message.to_owned());
+        let named = |text: &String| Some((text.to_lowercase(), recipient_of(text)?));
+        let recipients = texts.iter().map(named).collect::<Option<_>>().map(Recipients);
+        let recipients = recipients.ok_or_else(|| invalid("a recipient is a public key `age1…`, as `age-keygen` prints it"))?;
+        if !texts.is_empty() && recipients.encryptor().is_none() {
+            return Err(invalid("either all recipients or none have to be post-quantum keys (`age1pq1…`)"));
+        }
+        Ok(recipients)
     }
 
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        self.0.iter().map(ToString::to_string).collect()
+        self.0.iter().map(|(name, _)| name.clone()).collect()
     }
 
     pub(crate) fn encrypt(&self, plain: Vec<u8>) -> Vec<u8> {
         if self.0.is_empty() {
             return plain;
         }
-        let encryptor = Encryptor::with_recipients(self.0.iter().map(|recipient| recipient as &dyn age::Recipient));
-        let writer = encryptor.expect("there are recipients of one kind").wrap_output(Vec::with_capacity(plain.len()));
+        let writer = self.encryptor().expect("the recipients were checked").wrap_output(Vec::with_capacity(plain.len()));
         let encrypted = writer.and_then(|mut writer| writer.write_all(&plain).and_then(|()| writer.finish()));
         encrypted.expect("writing to memory does not fail")
+    }
+
+    fn encryptor(&self) -> Option<Encryptor> {
+        Encryptor::with_recipients(self.0.iter().map(|(_, recipient)| &**recipient as &dyn Recipient)).ok()
     }
 }
 
@@ -76,5 +84,13 @@ impl Identities {
         let mut plain = Vec::with_capacity(encrypted.len());
         reader.read_to_end(&mut plain).map_err(|_| BackupError::damaged(file, "it cannot be decrypted"))?;
         Ok(plain)
+    }
+}
+
+#[allow(deprecated, reason = "age prefers post-quantum keys, but most existing keys are X25519")]
+fn recipient_of(text: &str) -> Option<Box<dyn Recipient + Send + Sync>> {
+    match text.parse::<age::pq::Recipient>() {
+        Ok(recipient) => Some(Box::new(recipient)),
+        Err(_) => Some(Box::new(text.parse::<age::x25519::Recipient>().ok()?)),
     }
 }

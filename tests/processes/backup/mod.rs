@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use age::secrecy::ExposeSecret as _;
-use age::x25519::Identity;
+use age::pq::Identity;
 use futures::TryStreamExt as _;
 use serde_json::Value;
 use starling_client::scan::Entry;

@@ -81,7 +81,8 @@ impl Feed {
             for (key, reply) in keys.into_iter().zip(replies) {
                 let Ok(reply) = reply else { continue };
                 let clock = reply.content.map(Content::into_clock).unwrap_or_default();
-                *missed.entry(key.clone()).or_insert(false) |= round.note_held(directory, key, clock);
+                let is_ahead = round.note_held(directory, key.clone(), clock);
+                *missed.entry(key).or_insert(false) |= is_ahead;
             }
         }
         missed
