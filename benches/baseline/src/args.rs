@@ -94,7 +94,7 @@ pub struct CompareArgs {
 
 #[derive(Debug, Args)]
 pub struct ScenarioArgs {
-    /// The number of records of the scenarios bulk and tenfold, each of --value-size
+    /// The number of records of the scenarios bulk, tenfold and backup, each of --value-size
     #[arg(long, value_name = "N", default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(256..=20_000_000))]
     pub records: u64,
     /// Operations per second before and during the rebuild under load, in the scenario bulk

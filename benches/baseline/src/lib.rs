@@ -6,8 +6,9 @@
 //! - *RocksDB group commit* (`local_store.rs`): synced batches without a network.
 //!
 //! `compare.rs` runs the same workloads on all of them in turn, so that changes of the machine's speed affect all
-//! systems alike. `scenarios/` measures bulk operations, etcd and Valkey, larger clusters, faulty nodes and more data.
-//! `builds.rs` measures the effect of a change. `docs/reference/performance.md` explains the result.
+//! systems alike. `scenarios/` measures bulk operations, the change feed, backups, etcd and Valkey, larger clusters,
+//! faulty nodes and more data. `builds.rs` measures the effect of a change.
+//! `docs/reference/performance.md` explains the result.
 //!
 //! Where to read next: `systems/` starts what is measured, `measure.rs` makes one run, `report.rs` writes the table.
 //!

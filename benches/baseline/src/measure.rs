@@ -51,14 +51,23 @@ pub struct Run {
 
 /// Preloads the system with all keys.
 pub async fn filled<S: System>(system: S, keys: u64) -> anyhow::Result<S> {
+    write_keys(&system, 0..keys).await?;
+    Ok(system)
+}
+
+/// Writes each of the keys once.
+pub async fn write_keys<S: System>(
+    system: &S,
+    keys: impl Iterator<Item = u64> + Clone + Send + 'static,
+) -> anyhow::Result<()> {
     let mut preloading = JoinSet::new();
     for (first, client) in system.clients(PRELOAD_CLIENTS).await?.into_iter().enumerate() {
-        preloading.spawn(write_each(client, (first as u64..keys).step_by(PRELOAD_CLIENTS)));
+        preloading.spawn(write_each(client, keys.clone().skip(first).step_by(PRELOAD_CLIENTS)));
     }
     while let Some(filled) = preloading.join_next().await {
         filled?.with_context(|| format!("cannot fill {}", S::NAME.text()))?;
     }
-    Ok(system)
+    Ok(())
 }
 
 async fn write_each<C: Store<ErrorKind = ()>>(mut client: C, keys: impl Iterator<Item = u64>) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod conditions;
+mod feed;
 mod peers;
 mod steady;
 
@@ -25,6 +26,10 @@ pub enum Scenario {
     Peers,
     /// Puts at half of the peak rate, for the time of --steady
     Steady,
+    /// The cost of the change feed, the delay of its events, and a consumer at the peak rate of puts
+    Feed,
+    /// Backups and a restore of --records, beside an export and an import
+    Backup,
     /// Clusters of 3, 5, 9 and 15 nodes
     Growth,
     /// One of three nodes is paused, or has a slow disk
@@ -76,6 +81,8 @@ impl Scenario {
             Scenario::Tenfold => bulk::tenfold(load, args, data).await,
             Scenario::Peers => peers::measure(load, data).await,
             Scenario::Steady => steady::measure(load, args.steady).await,
+            Scenario::Feed => feed::measure(load).await,
+            Scenario::Backup => bulk::backup::measure(load, args, data).await,
             Scenario::Growth => conditions::growth(load).await,
             Scenario::Faults => conditions::faults(load).await,
             Scenario::Large => conditions::large(load, data).await,

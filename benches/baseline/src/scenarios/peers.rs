@@ -20,7 +20,7 @@ const GETS: Case = Case { operation: Operation::Get, clients: 64, rate: None };
 /// The condition of Starling's gets that read one copy, as those of Valkey do.
 const R_ONE: &str = "Starling, r=one";
 /// A system that writes nothing for this long has finished its compactions.
-const QUIET: Duration = Duration::from_millis(250);
+pub const QUIET: Duration = Duration::from_millis(250);
 
 const PUT_AIMS: [(Column, Bound); 3] =
     [(RATE, Bound::AtLeast(1.2)), (CPU, Bound::AtMost(1.0)), (P99, Bound::AtMost(1.0))];
@@ -69,7 +69,8 @@ fn note(peer: Name, version: Option<&str>) -> String {
     }
 }
 
-async fn ready<S: System>(system: S, args: &LoadArgs) -> anyhow::Result<S> {
+/// Preloads the system, and waits until it is idle.
+pub async fn ready<S: System>(system: S, args: &LoadArgs) -> anyhow::Result<S> {
     let system = filled(system, args.keys).await?;
     wait_until_idle(&system.pids(), QUIET).await?;
     Ok(system)
@@ -99,10 +100,19 @@ impl Systems {
     }
 }
 
-/// Makes a run. The work that puts leave behind, such as a compaction, counts as their CPU time, and has ended before
-/// the next system's turn.
 async fn turn<S: System>(system: &S, case: Case, args: &LoadArgs) -> anyhow::Result<Sample> {
-    let mut sample = Sample::take(system, S::NAME.text(), case, args.keys, args.duration()).await?;
+    take_until_idle(system, S::NAME.text(), case, args).await
+}
+
+/// Makes a run. The work that puts leave behind, such as a compaction, counts as their CPU time, and has ended before
+/// the next run.
+pub async fn take_until_idle(
+    system: &impl System,
+    condition: &str,
+    case: Case,
+    args: &LoadArgs,
+) -> anyhow::Result<Sample> {
+    let mut sample = Sample::take(system, condition, case, args.keys, args.duration()).await?;
     if case.operation == Operation::Put {
         let pids = system.pids();
         let before = Usage::of(&pids)?;

@@ -72,7 +72,7 @@ fn version_of(program: &str) -> Option<String> {
     Some(number.unwrap_or(&line).to_owned())
 }
 
-fn failed(error: impl Display) -> StoreError<()> {
+pub fn failed(error: impl Display) -> StoreError<()> {
     StoreError { kind: (), message: error.to_string() }
 }
 

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use starling_client::{Bucket, Context, ControlClient};
+use starling_core::name::BucketName;
 use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::settings::AnySetting;
 use starling_core::token::{Partition, PartitionCount};
 use starling_load::{Store, StoreError, Values};
 use starling_local::{EphemeralCluster, Launch, NodeState, Ports, Shape};
-use starling_proto::control::{Init, InjectedFaults, NodeStanding};
+use starling_proto::control::{Init, InjectedFaults, NodeStanding, SettingsChange};
 use starling_recorder::retry_until;
 
 use crate::local_store::CACHE_BYTES;
@@ -64,7 +66,7 @@ pub struct StarlingCluster {
     pids: Mutex<Vec<u32>>,
     /// The read quorum of the gets of new clients.
     pub r: Level,
-    bucket: Bucket,
+    pub bucket: Bucket,
     contexts: Arc<Contexts>,
     values: Values,
 }
@@ -124,6 +126,20 @@ impl StarlingCluster {
     /// Makes the next put of each key read the key first. Call this after another program has written the keys.
     pub fn forget_contexts(&self) {
         (0..self.contexts.0.len() as u64).for_each(|key| *self.contexts.of(key) = LastWrite::Unknown);
+    }
+
+    /// Turns the feed of a bucket on or off. Returns when all nodes have the setting.
+    pub async fn set_feed(&self, bucket: &str, is_on: bool) -> anyhow::Result<()> {
+        let bucket: BucketName = bucket.parse()?;
+        let text = if is_on { "on" } else { "off" };
+        let changes = BTreeMap::from([(AnySetting::FEED.to_owned(), Some(text.to_owned()))]);
+        let change = SettingsChange { bucket: bucket.clone(), changes };
+        ControlClient::connect(&self.addresses[0]).await?.change_settings(change, CALL_LIMIT).await?;
+        let deadline = Instant::now() + START_LIMIT;
+        for address in &self.addresses {
+            retry_until(deadline, || check_feed(address, &bucket, is_on)).await?;
+        }
+        Ok(())
     }
 
     /// Kills a node, and starts it on an empty directory. Returns when it serves. Nodes are numbered from 1.
@@ -233,6 +249,12 @@ async fn check_serving(address: &str, others: usize) -> anyhow::Result<()> {
     ensure!(status.standing == NodeStanding::Serving, "{address} does not serve: {:?}", status.standing);
     let connected = status.connected.len();
     ensure!(connected >= others, "{address} is connected to {connected} of {others} nodes");
+    Ok(())
+}
+
+async fn check_feed(address: &str, bucket: &BucketName, is_on: bool) -> anyhow::Result<()> {
+    let settings = ControlClient::connect(address).await?.settings(CALL_LIMIT).await?;
+    ensure!(settings.has_feed(bucket) == is_on, "{address} lacks the new setting `feed` of the bucket {bucket}");
     Ok(())
 }
 

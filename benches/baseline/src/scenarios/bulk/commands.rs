@@ -1,10 +1,10 @@
-//! Runs `starling import`, `export` and `keys` with their default flags, and checks what they have done.
+//! Runs `starling import`, `export`, `keys`, `backup create` and `restore`, and checks what they have done.
 
 use std::env;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -30,19 +30,22 @@ impl Commands<'_> {
     /// Returns the import, and the time after it until the nodes are idle and each of them has all records.
     pub async fn import(&self) -> anyhow::Result<(Step, Step)> {
         let import = self.run("import", Some(&self.records.path), Stdio::null()).await?;
-        let meter = Meter::of_nodes(self.cluster.pids())?;
-        let (copies, mut deadline) = (self.records.count * NODES as u64, None);
-        loop {
-            wait_until_idle(&self.cluster.pids(), QUIET).await?;
-            let compaction = meter.stop("import: until idle", self.records.count)?;
-            let stored = try_join_all((1..=NODES).map(|node| self.cluster.count_records(node))).await?;
-            if stored.iter().all(|stored| *stored == self.records.count) {
-                return Ok((import, compaction));
-            }
-            let shortfall = format!("after the import, the nodes hold {stored:?} records, and should hold {copies}");
-            ensure!(Instant::now() < *deadline.get_or_insert(Instant::now() + REPAIR_LIMIT), shortfall);
-            eprintln!("{shortfall}; waiting for the repair");
-        }
+        Ok((import, self.until_idle("import: until idle").await?))
+    }
+
+    /// Restores the last point before `at`. Returns the same two steps as an import.
+    pub async fn restore(&self, target: &Path, at: SystemTime) -> anyhow::Result<(Step, Step)> {
+        let mut command = self.cli()?;
+        command.arg("restore").arg(target).arg(format!("--at={}", humantime::format_rfc3339_millis(at)));
+        let restore = self.time("restore", command, Stdio::null(), self.records.count).await?;
+        Ok((restore, self.until_idle("restore: until idle").await?))
+    }
+
+    /// `records` is the number of records that the backup has to store.
+    pub async fn backup(&self, name: &'static str, target: &Path, records: u64) -> anyhow::Result<Step> {
+        let mut command = self.cli()?;
+        command.args(["backup", "create"]).arg(target);
+        self.time(name, command, Stdio::null(), records).await
     }
 
     pub async fn export(&self) -> anyhow::Result<Step> {
@@ -61,15 +64,48 @@ impl Commands<'_> {
         Ok(step)
     }
 
-    /// Runs the `starling` beside this binary.
+    /// Waits until the nodes are idle and each of them has all records.
+    async fn until_idle(&self, name: &'static str) -> anyhow::Result<Step> {
+        let meter = Meter::of_nodes(self.cluster.pids())?;
+        let (copies, mut deadline) = (self.records.count * NODES as u64, None);
+        loop {
+            wait_until_idle(&self.cluster.pids(), QUIET).await?;
+            let compaction = meter.stop(name, self.records.count)?;
+            let stored = try_join_all((1..=NODES).map(|node| self.cluster.count_records(node))).await?;
+            if stored.iter().all(|stored| *stored == self.records.count) {
+                return Ok(compaction);
+            }
+            let shortfall = format!("{name}: the nodes hold {stored:?} records, and should hold {copies}");
+            ensure!(Instant::now() < *deadline.get_or_insert(Instant::now() + REPAIR_LIMIT), shortfall);
+            eprintln!("{shortfall}; waiting for the repair");
+        }
+    }
+
+    /// Runs the command `name` on the bucket.
     async fn run(&self, name: &'static str, file: Option<&Path>, output: Stdio) -> anyhow::Result<Step> {
+        let mut command = self.cli()?;
+        command.args([name, BUCKET]).args(file);
+        self.time(name, command, output, self.records.count).await
+    }
+
+    /// The `starling` beside this binary.
+    fn cli(&self) -> anyhow::Result<Command> {
         let mut command = Command::new(env::current_exe()?.with_file_name("starling"));
         // The user's configuration, credentials and record of interrupted imports must play no part.
         command.env_clear().env("HOME", self.data);
-        command.args([name, BUCKET]).args(file);
+        Ok(command)
+    }
+
+    async fn time(
+        &self,
+        name: &'static str,
+        mut command: Command,
+        output: Stdio,
+        records: u64,
+    ) -> anyhow::Result<Step> {
         command.args(self.cluster.addresses.iter().flat_map(|address| ["--node", address]));
         let meter = Meter::of_nodes(self.cluster.pids())?;
         Process::run(&mut command, output, STEP_LIMIT).await?;
-        meter.stop(name, self.records.count)
+        meter.stop(name, records)
     }
 }
