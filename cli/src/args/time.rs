@@ -7,11 +7,18 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use starling_core::wall::WallTime;
 
 use crate::args::parse_duration;
+use crate::report::backup::in_zone;
 
 /// Reports round times up to the second, so a time that was just shown can lie this far in the future.
 const ROUNDING_MS: i64 = 1000;
 const EXPECTED: &str = "expected a time such as '2026-12-26 09:00', '2026-12-26 09:00 +01:00', 2026-12-26T09:00:00Z, \
                         09:00, 'yesterday 18:30', '2h ago' or now";
+
+/// The zone is unknown if `TZ` cannot be resolved. A machine without any zone, such as a container, uses UTC.
+pub fn local_zone() -> TimeZone {
+    let zone = TimeZone::system();
+    if zone.is_unknown() && std::env::var_os("TZ").is_none() { TimeZone::UTC } else { zone }
+}
 
 /// A time without a zone is in the zone `local`. A time of day without a date is the last such moment.
 pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTime, String> {
@@ -22,6 +29,7 @@ pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTim
     if text == "now" {
         return Ok(now);
     }
+    let present = now;
     let now = i64::try_from(now.0).ok().and_then(|now| Timestamp::from_millisecond(now).ok());
     let now = now.ok_or("the clock of this machine is wrong")?;
     let (day, rest) = split_day(&text);
@@ -29,6 +37,9 @@ pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTim
         return Err(format!("a day is not a moment: add the time of day, as in '{day} 09:00'"));
     }
     let (time, zone) = time_and_zone(rest, local).ok_or(EXPECTED)?;
+    if zone.is_unknown() {
+        return Err("TZ names no time zone that this machine knows: correct it, or add `UTC` or an offset".to_owned());
+    }
     let is_future = |at: Timestamp| at.as_millisecond() > now.as_millisecond() + ROUNDING_MS;
     let on = |date: Date| zone.to_ambiguous_timestamp(date.to_datetime(time));
     let today = zone.to_datetime(now).date();
@@ -52,8 +63,8 @@ pub fn parse_time(text: &str, now: WallTime, local: &TimeZone) -> Result<WallTim
         }
     };
     if is_future(at) {
-        let offset = zone.to_offset(at);
-        return Err(format!("that time is in the future at the offset {offset}: check the date and the time zone"));
+        let present = in_zone(present, zone.clone());
+        return Err(format!("that time is in the future, as it is now {present}: check the date and the time zone"));
     }
     u64::try_from(at.as_millisecond()).map(WallTime).map_err(|_| "that time is before 1970: check the year".to_owned())
 }
@@ -85,7 +96,6 @@ mod tests {
     use starling_admin::units::{moment, parse_moment};
 
     use super::*;
-    use crate::report::backup::in_zone;
 
     fn berlin() -> TimeZone {
         TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()
@@ -126,7 +136,7 @@ mod tests {
         for (text, reason) in [
             ("2026-12-26", "as in '2026-12-26 09:00'"),
             ("yesterday", "add the time of day"),
-            ("today 12:01", "in the future"),
+            ("today 12:01", "in the future, as it is now 2026-12-27 12:00:00 +01:00"),
             ("2026-10-25 02:30", "+02 for the first time, or +01 for the second"),
             ("2026-03-29 02:30", "skipped"),
             ("2026-02-30 09:00", "there is no date 2026-02-30"),
@@ -139,6 +149,15 @@ mod tests {
             assert_eq!(parsed(text).unwrap_err(), EXPECTED, "{text}");
         }
         assert_eq!(parsed("2026-10-25 02:30 +02").unwrap(), "2026-10-25T00:30:00.000Z");
+    }
+
+    #[test]
+    fn an_unknown_zone_refuses_only_local_times() {
+        let now = parse_moment("2026-12-27T11:00:00Z").unwrap();
+        assert!(parse_time("09:00", now, &TimeZone::unknown()).unwrap_err().contains("TZ"));
+        for text in ["09:00 UTC", "09:00 +01:00", "2h ago"] {
+            assert!(parse_time(text, now, &TimeZone::unknown()).is_ok(), "{text}");
+        }
     }
 
     #[test]

@@ -217,7 +217,11 @@ impl Report for RestoredReport {
         }
         if self.kept > 0 {
             let kept = plural(self.kept, "key");
-            page.next(format!("kept {kept} with other values than in the backup; `--replace` overwrites such keys"));
+            let note = format!("kept {kept} with other values than in the backup; `--replace` overwrites such keys");
+            page.labelled("note:", Tone::Warn, note);
+        }
+        if !self.resumed && [self.created, self.changed, self.deleted] == [0; 3] {
+            page.labelled("note:", Tone::Warn, "no key to write; if you expected some, check `--at` and `--prefix`");
         }
         if self.expired > 0 {
             let expired = plural(self.expired, "expired value");
@@ -232,6 +236,12 @@ impl Report for RestoredReport {
 pub fn both_times(complete_through: &str, closed: &str) -> String {
     let complete_through = in_zone(parse_moment(complete_through).unwrap_or_default(), TimeZone::system());
     format!("complete through {complete_through}, closed {}", rounded_up(closed))
+}
+
+/// The message for a time before the first restore point. The exact time in UTC is for scripts.
+pub fn too_early(at: WallTime, first: WallTime) -> String {
+    let (at, first) = (in_zone(at, TimeZone::system()), moment(first));
+    format!("the backup has no restore point at or before {at}; its first one is at {} ({first})", rounded_up(&first))
 }
 
 /// `2026-12-26 09:00:00 +01:00`, which `--at` accepts. Fractions of a second are dropped.
@@ -330,5 +340,11 @@ pub mod tests {
         assert!(text.contains("kept 2 keys") && text.contains("`--replace`"), "{text}");
         assert!(text.contains("1 expired value;") && text.contains("`--revive-expired`"), "{text}");
         assert!(!RestoredReport { kept: 0, expired: 0, ..restored() }.text().contains("next:"));
+    }
+
+    #[test]
+    fn a_restore_that_writes_nothing_suggests_a_check_of_its_flags() {
+        assert!(RestoredReport { created: 0, ..restored() }.text().contains("note: no key to write"));
+        assert!(!restored().text().contains("no key to write"));
     }
 }

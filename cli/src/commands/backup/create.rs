@@ -5,11 +5,12 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use jiff::tz::TimeZone;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::wall_time;
 use starling_backup::{Backup, BackupError, BackupOptions, Point, Progress, Recipients, Target, record_backup};
-use starling_client::{ControlClient, ErrorKind};
-use starling_core::access::Permission;
+use starling_client::ControlClient;
+use starling_core::access::{BucketPattern, Permission};
 use starling_core::wall::WallTime;
 use starling_proto::control::call;
 use tokio::signal::unix::{SignalKind, signal};
@@ -20,7 +21,7 @@ use super::progress::with_bar;
 use crate::args::{Global, parse_duration};
 use crate::connect::login;
 use crate::output::{Failure, Kind, Out, listen_for_ctrl_c};
-use crate::report::backup::PointReport;
+use crate::report::backup::{PointReport, in_zone};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -48,6 +49,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const RECORD_EVERY: Duration = Duration::from_secs(60);
 /// With `--follow`, the text shows a point that lacks the writes of this long before it was closed.
 const NOTABLE_LAG: Duration = Duration::from_secs(60);
+/// With `--follow`, a point that makes no progress for this long gets a note. The library waits out an outage in silence.
+const NOTABLE_STALL: Duration = Duration::from_secs(30);
 
 /// Back up the cluster while it serves: everything at first, and later only the changes
 #[derive(Debug, Args)]
@@ -94,7 +97,7 @@ pub async fn run(args: CreateArgs, global: &Global, out: &Out) -> Result<(), Fai
         _ = interrupts.recv() => {}
         _ = terminations.recv() => {}
     }
-    out.note("stopped; the same command continues after the last restore point");
+    out.note(with_time("stopped; the same command continues after the last restore point"));
     Ok(())
 }
 
@@ -102,6 +105,9 @@ impl<'a> Job<'a> {
     async fn open(args: &CreateArgs, global: &Global, out: &'a Out) -> Result<Job<'a>, Failure> {
         let recipients = Recipients::parse(&args.encrypt_to)?;
         let cluster = Cluster::connect(global).await?;
+        if args.job.buckets().is_none() {
+            require_all_buckets(&cluster).await?;
+        }
         let options = BackupOptions {
             buckets: args.job.buckets(),
             partitions: args.job.partitions.clone(),
@@ -122,7 +128,7 @@ impl<'a> Job<'a> {
         let Some(wanted) = args.buckets() else { return };
         let Ok(listed) = self.cluster.client.buckets().await else { return };
         for bucket in wanted.iter().filter(|bucket| !listed.contains(bucket)) {
-            self.out.warn(format!("the bucket {bucket} has no keys: compare its name with `starling buckets`"));
+            self.warn(&format!("the bucket {bucket} has no keys: compare its name with `starling buckets`"));
         }
     }
 
@@ -133,12 +139,9 @@ impl<'a> Job<'a> {
             return;
         };
         if args.buckets().is_some() {
-            self.out.warn("the backup has no users and roles, because it has only the buckets of --bucket");
+            self.warn("the backup has no users and roles, because it has only the buckets of --bucket");
         } else if !whoami.grants.iter().any(|grant| grant.includes(&Permission::Admin)) {
-            self.out.warn(
-                "the backup has no users and roles, and only the buckets that you may list, because you lack the permission \
-                 `admin`",
-            );
+            self.warn("the backup has no users and roles, because you lack the permission `admin`");
         }
     }
 
@@ -162,13 +165,18 @@ impl<'a> Job<'a> {
 
     /// Ends only with a failure.
     async fn follow(mut self, interval: Duration) -> Result<(), Failure> {
-        self.out.note(format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
+        self.note(&format!("taking a restore point every {}, until ctrl-C", humantime::format_duration(interval)));
         let (mut next_record, mut may_record) = (Instant::now(), true);
         loop {
             let (began, is_first) = (Instant::now(), !self.has_point);
-            let point = self.next_point().await?;
+            let (progress, out) = (self.progress.clone(), self.out);
+            let point = tokio::select! {
+                point = self.next_point() => point?,
+                () = warn_of_stalls(&progress, out) => unreachable!("stalls are reported until the point ends"),
+            };
             let lags = point.complete_through.until(point.closed) >= NOTABLE_LAG;
-            if self.out.is_json() || is_first || point.is_full || !point.rescanned.is_empty() || lags {
+            let is_trouble = lags || !point.rescanned.is_empty() || began.elapsed() >= NOTABLE_STALL;
+            if self.out.is_json() || is_first || point.is_full || is_trouble {
                 self.out.print(&PointReport::from(&point))?;
             }
             if may_record && next_record <= Instant::now() {
@@ -186,7 +194,7 @@ impl<'a> Job<'a> {
             let error = match self.attempt(failures).await {
                 Ok(point) => {
                     if failures > 0 {
-                        self.out.note("the backup works again");
+                        self.note("the backup works again");
                     }
                     self.has_point = true;
                     return Ok(point);
@@ -199,7 +207,7 @@ impl<'a> Job<'a> {
                 return Err(error.into());
             }
             if failures == 1 {
-                self.out.warn(format!("{error}; trying again for {}", humantime::format_duration(retry_for)));
+                self.warn(&format!("{error}; trying again for {}", humantime::format_duration(retry_for)));
             }
             tokio::time::sleep((PAUSE_STEP * failures).min(LONGEST_PAUSE)).await;
         }
@@ -217,9 +225,9 @@ impl<'a> Job<'a> {
 
     fn is_temporary(&self, error: &BackupError) -> bool {
         match error {
-            BackupError::Cluster(error) => {
-                !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::Unsupported)
-            }
+            BackupError::Cluster(error) => error.kind().is_temporary(),
+            // A prune has deleted the generation. The next attempt begins a new generation.
+            BackupError::Missing { .. } => true,
             // The client of an object store has retried already.
             BackupError::Target { .. } => self.follows,
             // Before the first point, these errors are mistakes of the setup.
@@ -232,9 +240,57 @@ impl<'a> Job<'a> {
     async fn record(&self, point: &Point) -> bool {
         let Some(control) = &self.control else { return true };
         let Err(error) = record_backup(control, point).await else { return true };
-        self.out.warn(format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
+        self.warn(&format!("the restore point is stored, but `starling doctor` does not know of it: {error}"));
         self.is_temporary(&error)
     }
+
+    fn note(&self, text: &str) {
+        self.out.note(if self.follows { with_time(text) } else { text.to_owned() });
+    }
+
+    fn warn(&self, text: &str) {
+        self.out.warn(if self.follows { with_time(text) } else { text.to_owned() });
+    }
+}
+
+/// The cluster lists only the buckets that a user may list. A backup of these buckets would count as a backup of all buckets.
+async fn require_all_buckets(cluster: &Cluster) -> Result<(), Failure> {
+    if login::tls().is_none() {
+        return Ok(());
+    }
+    let control = cluster.control(0).await?;
+    let whoami = control.ask(call::whoami(), STATUS_LIMIT).await.map_err(BackupError::from)?;
+    let is_open = whoami.user.is_none() && whoami.grants.is_empty();
+    let needed = [Permission::Read(BucketPattern::ALL), Permission::List(BucketPattern::ALL)];
+    if is_open || needed.iter().all(|need| whoami.grants.iter().any(|grant| grant.includes(need))) {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Denied, "a backup of all buckets needs the permissions `read:*` and `list:*`")
+        .hint("name the buckets with --bucket; `starling whoami` shows your permissions"))
+}
+
+/// Never ends. Prints one note each time that the progress stops.
+async fn warn_of_stalls(progress: &Progress, out: &Out) {
+    let (mut last, mut since, mut has_warned) = (progress.report(), Instant::now(), false);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let report = progress.report();
+        if report != last {
+            (last, since, has_warned) = (report, Instant::now(), false);
+        } else if !has_warned && since.elapsed() >= NOTABLE_STALL {
+            has_warned = true;
+            out.warn(with_time(&format!(
+                "the backup has made no progress for {}, and keeps trying; `starling cluster status` shows whether nodes \
+                 are down",
+                humantime::format_duration(NOTABLE_STALL)
+            )));
+        }
+    }
+}
+
+/// The notes of `--follow` are read hours later, in a log.
+fn with_time(text: &str) -> String {
+    format!("{}: {text}", in_zone(wall_time(), TimeZone::system()))
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {

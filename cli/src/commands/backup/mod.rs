@@ -30,7 +30,7 @@ Examples:
   starling backup list s3://backups/shop
   starling backup verify s3://backups/shop
   starling backup prune s3://backups/shop --keep 14d
-  starling restore s3://backups/shop --at '2h ago'
+  starling restore s3://backups/shop --at '2026-12-26 09:00'
 
 The credentials of an object store come from AWS_*, GOOGLE_* or AZURE_* variables, or from the role of the machine. See \
 docs/guide/backup.md.";

@@ -70,9 +70,12 @@ impl IdentityArg {
     pub fn read(&self) -> Result<Identities, Failure> {
         let Some(file) = &self.identity else { return Ok(Identities::default()) };
         forbid_core_dumps();
-        let text =
-            read_secret_bytes(file, MAX_IDENTITY_BYTES).map_err(|error| wrong_secret_file("--identity", error))?;
-        Ok(Identities::parse(&String::from_utf8_lossy(&text))?)
+        // A user may pass the private key in place of its path. An error must not repeat the key.
+        let name = file.display().to_string();
+        let is_key = name.to_ascii_uppercase().contains("AGE-SECRET-KEY-");
+        let option = if is_key { "--identity".to_owned() } else { format!("--identity {name}") };
+        let text = read_secret_bytes(file, MAX_IDENTITY_BYTES).map_err(|error| wrong_secret_file(&option, error))?;
+        Identities::parse(&String::from_utf8_lossy(&text)).map_err(|error| Failure::usage(format!("{option}: {error}")))
     }
 }
 

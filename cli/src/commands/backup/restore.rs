@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
-use jiff::tz::TimeZone;
 use starling_admin::units::{moment, plural, wall_time};
 use starling_backup::{BackupError, Counts, Definitions, Restore, RestoreOptions};
 use starling_core::name::BucketName;
@@ -12,7 +11,7 @@ use starling_core::name::BucketName;
 use super::Cluster;
 use super::options::{IdentityArg, JobArgs};
 use super::progress::with_bar;
-use crate::args::time::parse_time;
+use crate::args::time::{local_zone, parse_time};
 use crate::args::{Global, bytes_parser};
 use crate::output::{Failure, Kind, Out};
 use crate::report::backup::{RestoredReport, both_times};
@@ -21,13 +20,14 @@ const EXAMPLES: &str = "\
 Examples:
   starling restore /mnt/backups --users    into a new cluster
   starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts
-  starling restore /mnt/backups --at '2h ago' --bucket carts --replace
+  starling restore /mnt/backups --at '2026-12-26 09:00' --bucket carts --replace
   starling restore /mnt/backups --at 09:00 --bucket carts --into carts-old
 
 The command restores the last point that was closed by the time of --at. A time without an offset or `UTC` is in the zone of \
 this machine. Without --replace, only keys that have no value are written. After an interruption, the same command continues.";
 
 const CONTINUES: &str = "a part may be restored already; the same command continues";
+const RESTORES_SETTINGS: &str = "--replace also restores the rules and settings of each bucket";
 
 /// Restore buckets from a backup, as they were at a point in time
 #[derive(Debug, Args)]
@@ -67,10 +67,15 @@ impl RestoreArgs {
     pub fn interrupt_hint(&self) -> Option<String> {
         (!self.dry_run).then(|| CONTINUES.to_owned())
     }
+
+    /// Settings also apply to the keys outside a prefix.
+    fn replaces_settings(&self) -> bool {
+        self.replace && self.prefix.is_empty()
+    }
 }
 
 pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let at = args.at.as_deref().map(|text| parse_time(text, wall_time(), &TimeZone::system())).transpose();
+    let at = args.at.as_deref().map(|text| parse_time(text, wall_time(), &local_zone())).transpose();
     let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
     if args.replace && !args.dry_run && !args.yes && !out.can_ask() {
         return Err(Failure::usage("there is no terminal to ask for a confirmation")
@@ -109,7 +114,8 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
 
     if args.dry_run {
         let counts = with_bar(restore.count(), &progress, out).await?;
-        out.print(&report(&args, &restore, counts, Vec::new()))?;
+        let notes = Vec::from_iter(args.replaces_settings().then(|| RESTORES_SETTINGS.to_owned()));
+        out.print(&report(&args, &restore, counts, notes))?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.replace {
@@ -118,7 +124,7 @@ pub async fn run(args: RestoreArgs, global: &Global, out: &Out) -> Result<ExitCo
         with_bar(restore.verify(), &progress, out).await?;
     }
 
-    let notes = define(&args, &cluster, &restore, &definitions, users).await.map_err(ended_early)?;
+    let notes = restore_definitions(&args, &cluster, &restore, &definitions, users).await.map_err(ended_early)?;
     let counts = with_bar(restore.write(), &progress, out).await.map_err(ended_early)?;
     out.print(&report(&args, &restore, counts, notes))?;
     Ok(ExitCode::SUCCESS)
@@ -128,12 +134,15 @@ fn confirm(args: &RestoreArgs, counts: Counts, out: &Out) -> Result<(), Failure>
     let [created, changed, deleted] = [counts.created, counts.changed, counts.deleted].map(|keys| plural(keys, "key"));
     let users = if args.users { ", and reset the users and roles that the backup has" } else { "" };
     out.note(format!("the restore will create {created}, change {changed} and delete {deleted}{users}"));
+    if args.replaces_settings() {
+        out.note(RESTORES_SETTINGS);
+    }
     if args.yes { Ok(()) } else { out.confirm("Restore?", "nothing was changed") }
 }
 
 /// Restores the settings of the buckets and the users, and returns notes. The settings come before the keys, because they
 /// decide which values a bucket accepts.
-async fn define(
+async fn restore_definitions(
     args: &RestoreArgs,
     cluster: &Cluster,
     restore: &Restore,
@@ -141,9 +150,10 @@ async fn define(
     users: Option<&Definitions>,
 ) -> Result<Vec<String>, BackupError> {
     let (control, mut notes) = (cluster.control(0).await?, Vec::new());
-    // Settings also apply to the keys outside a prefix.
-    let replaces_settings = args.replace && args.prefix.is_empty();
-    for (bucket, into) in restore.buckets() {
+    let replaces_settings = args.replaces_settings();
+    // A bucket that has keys is in use. A restored TTL or sibling mode would change what its next writes do.
+    let in_use = if replaces_settings { Vec::new() } else { cluster.client.buckets().await? };
+    for (bucket, into) in restore.buckets().into_iter().filter(|(_, into)| !in_use.contains(into)) {
         if let Some(definitions) = definitions.iter().find(|definitions| definitions.has_bucket(bucket)) {
             notes.extend(definitions.restore_bucket(&control, bucket, into, replaces_settings).await?);
         }

@@ -103,11 +103,10 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
 
 /// Reads one page. After a temporary failure, it tells the user and keeps trying.
 async fn next_page(mut watch: Watch, args: &WatchArgs, session: &Session, out: &Out) -> Result<Page, Failure> {
-    let failure = match watch.page().await {
+    let (is_temporary, failure) = match watch.page().await {
         Ok(page) => return Ok(page),
-        Err(error) => args.failure(error, session),
+        Err(error) => (error.kind().is_temporary(), args.failure(error, session)),
     };
-    let is_temporary = failure.kind.is_transient() || failure.kind == Kind::Incomplete;
     if !is_temporary {
         return Err(failure);
     }

@@ -21,6 +21,8 @@ async fn a_removed_user_returns_with_its_password_and_role_only_if_the_restore_a
     root.json(0, &["role", "set", "carts", "read:carts"]);
     root.json(0, &["user", "add", "alice", "--role", "carts", "--new-password-file", &password]);
     root.json(0, &["backup", "create", target]);
+    let limited = root.run(&["backup", "create", target, "--user", "alice", "--password-file", &password]);
+    assert!(limited.code != Some(0) && limited.stderr.contains("--bucket"), "{}", limited.stderr);
     let doctor = root.run(&["doctor"]).text();
     assert!(doctor.contains("ok: backups: the last backup of 1 bucket is at most "), "{doctor}");
     root.json(0, &["user", "remove", "alice"]);
