@@ -56,6 +56,16 @@ pub enum ErrorKind {
     CursorExpired,
 }
 
+impl ErrorKind {
+    /// Whether the same request may succeed later. Repeat a write only with its request id.
+    pub fn is_temporary(self) -> bool {
+        matches!(
+            self,
+            ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DeadlinePassed | ErrorKind::OutcomeUnknown
+        )
+    }
+}
+
 impl Error {
     pub fn kind(&self) -> ErrorKind {
         self.kind

@@ -17,7 +17,7 @@ use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::retry::Access;
 use crate::router::Target;
 use crate::scan::Entry;
@@ -144,7 +144,7 @@ impl Watch {
     /// Without a cursor, the first page comes at once and has no changes.
     ///
     /// # Errors
-    /// [`Error`], of the kind [`ErrorKind::CursorExpired`] if the watch has to begin again [with a scan](Watch::with_scan).
+    /// [`Error`], of the kind [`CursorExpired`](crate::ErrorKind::CursorExpired) if the watch has to begin again [with a scan](Watch::with_scan).
     pub async fn page(&mut self) -> Result<Page, Error> {
         let Watch { client, request, route, .. } = self.clone();
         let wait = if matches!(request.from, FeedStart::After(_)) { request.wait } else { Duration::ZERO };
@@ -169,7 +169,7 @@ impl Watch {
         let (mut pause, mut first_failure) = (PAUSES.0, None);
         loop {
             match self.page().await {
-                Err(error) if is_temporary(&error) => {
+                Err(error) if error.kind().is_temporary() => {
                     if first_failure.get_or_insert_with(tokio::time::Instant::now).elapsed() >= self.retry_for {
                         return Err(error);
                     }
@@ -208,17 +208,5 @@ impl From<String> for Cursor {
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-fn is_temporary(error: &Error) -> bool {
-    match error.kind() {
-        ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DeadlinePassed | ErrorKind::OutcomeUnknown => true,
-        ErrorKind::Invalid
-        | ErrorKind::Denied
-        | ErrorKind::Unsupported
-        | ErrorKind::ConditionNotMet
-        | ErrorKind::Internal
-        | ErrorKind::CursorExpired => false,
     }
 }

@@ -18,8 +18,8 @@
 
 use std::time::Duration;
 
-/// The share of the capacity that background work always gets. A share of one half can saturate the CPUs of a busy node,
-/// and requests then wait many times longer.
+/// Background work always gets at least this share of the capacity. The share is small, because one half can saturate a
+/// busy node's CPUs and multiply the latency of requests.
 pub const LEAST_SHARE: f64 = 1.0 / 8.0;
 /// Period over which delays and throughput are averaged.
 pub const WINDOW: Duration = Duration::from_millis(200);

@@ -108,7 +108,7 @@ impl ChangeLog {
         if buckets_with_feed(settings).eq(present.since.keys()) {
             return None;
         }
-        // Skip a number. A cursor from an earlier time of the same feed then lies before the new start, even in a quiet log.
+        // Skip one number, so that a cursor from before the feed was turned off expires even if nothing was logged since.
         let now = if has_ring { self.reserve(1).start.plus(1) } else { LogPosition::START };
         Some(present.following(settings, now))
     }
@@ -160,7 +160,7 @@ impl Drop for Reserved {
 }
 
 impl Feeds {
-    /// Notes in the batch that begins a run that this run logs.
+    /// Records that this run writes a change log, in the batch that starts the run.
     pub fn begin_run(engine: &dyn Engine, batch: &mut Batch, run: u64) -> Result<(), EngineError> {
         let feeds =
             Feeds::read(engine, run - 1)?.following(&meta::read_settings(engine)?, LogPosition { run, number: 0 });

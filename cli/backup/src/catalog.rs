@@ -12,6 +12,7 @@ use crate::manifest::{Manifest, PointName, Scope};
 use crate::{BackupError, Identities, Progress, Target};
 
 const MANIFESTS_AT_ONCE: usize = 32;
+pub(crate) const MAX_FILES_AT_ONCE: usize = 16;
 /// Files below this size are read with more concurrency, because their time is the round trip.
 const SMALL_FILE_BYTES: u64 = 1 << 20;
 
@@ -34,6 +35,7 @@ pub struct GenerationReport {
     /// Of the last point that can be restored.
     pub complete_through: Option<WallTime>,
     pub buckets: BTreeSet<BucketName>,
+    pub has_users: bool,
     /// The points that can be restored.
     pub points: usize,
     /// The size of all files.
@@ -104,6 +106,12 @@ impl Catalog {
         Ok(None)
     }
 
+    /// Whether the newest generation is encrypted.
+    pub async fn is_encrypted(&self) -> Result<bool, BackupError> {
+        let Some(newest) = self.generations.values().rfind(|files| !files.points.is_empty()) else { return Ok(false) };
+        Ok(self.scope_of(newest).await?.is_some_and(|scope| scope.is_encrypted()))
+    }
+
     /// None if the last manifest of the generation is missing or unreadable.
     pub async fn scope_of(&self, files: &Files) -> Result<Option<Scope>, BackupError> {
         let Some(last) = files.points.last() else { return Ok(None) };
@@ -125,7 +133,7 @@ impl Catalog {
 
     /// Also returns the last point that can be restored. Two backups may have continued the same point, so a point is intact if
     /// its own parent is.
-    async fn examine(
+    pub async fn examine(
         &self,
         name: &str,
         files: &Files,
@@ -161,6 +169,7 @@ impl Catalog {
             restorable: first.zip(manifest.map(|last| last.closed)),
             complete_through: manifest.map(Manifest::complete_through),
             buckets: manifest.iter().flat_map(|last| last.buckets.keys().cloned()).collect(),
+            has_users: manifest.is_some_and(|last| last.has_users),
             points: intact.len(),
             bytes: files.sizes.values().sum(),
             problem,
@@ -218,7 +227,7 @@ impl Catalog {
 
 /// How many of these files are read at once.
 pub(crate) fn at_once(files: &[DataFile]) -> usize {
-    if files.iter().all(|file| file.plain_bytes < SMALL_FILE_BYTES) { 16 } else { 3 }
+    if files.iter().all(|file| file.plain_bytes < SMALL_FILE_BYTES) { MAX_FILES_AT_ONCE } else { 3 }
 }
 
 /// Whether a directory has a name like `20261226T090000Z-1a2b3c4d`.

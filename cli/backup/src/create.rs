@@ -18,7 +18,7 @@ use starling_client::scan::{self, Entry};
 use starling_client::watch::{Event, Watch};
 use starling_client::{Bucket, Client, ControlClient, ErrorKind};
 use starling_core::name::BucketName;
-use starling_core::settings::AnySetting;
+use starling_core::settings::{AnySetting, BucketSettings};
 use starling_core::wall::WallTime;
 
 use crate::catalog::Catalog;
@@ -28,11 +28,11 @@ use crate::error::utc;
 use crate::manifest::{BucketPart, FORMAT, Generation, Manifest, Scope, partitions_in};
 use crate::retry::{LONGEST_OUTAGE, Outage};
 use crate::uploads::{Destination, Uploads, partition_of};
-use crate::{BackupError, Definitions, Progress, Recipients, Target, now};
+use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target, now};
 
 /// A new generation begins after this time. Otherwise a prune could never free anything.
 const MAX_GENERATION_AGE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// A new generation also begins when the later points outgrow the first one, and this size.
+/// A new generation also begins when the later points together exceed both the first point and this size.
 const MIN_OUTGROWN_BYTES: u64 = 64 << 20;
 /// A point stops reading a feed after this time, even if it has not caught up. The next point continues there.
 const MAX_CATCH_UP: Duration = Duration::from_secs(60);
@@ -42,7 +42,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(60);
 /// A checkpoint names all files so far, so it is not written after each file.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct BackupOptions {
     /// None for all buckets, including those that appear later.
@@ -121,6 +120,10 @@ impl Backup {
             recipients: options.recipients.names(),
         };
         let catalog = Catalog::read(&target).await?;
+        if !scope.is_encrypted() && !options.is_full && catalog.is_encrypted().await? {
+            let advice = "pass `--encrypt-to`, or `--full` to begin a generation without encryption";
+            return Err(BackupError::Invalid(format!("the last backup in {target} is encrypted: {advice}")));
+        }
         let last = if options.is_full { None } else { catalog.last_intact_point(&scope).await? };
         let (recipients, checkpoint) = (options.recipients, Checkpoint(options.checkpoint));
         Ok(Backup { client, target, scope, recipients, checkpoint, progress, last, definitions: None })
@@ -133,7 +136,10 @@ impl Backup {
     pub async fn take_point(&mut self, control: &ControlClient) -> Result<Point, BackupError> {
         let (mut draft, is_resumed) = self.draft().await?;
         draft.manifest.listed = self.scope.buckets.is_none().then(now);
-        let buckets = self.buckets(&draft.manifest).await?;
+        let buckets = self.buckets(control).await?;
+        draft.manifest.buckets.retain(|name, _| buckets.contains(name));
+        draft.scanning.take_if(|(name, _)| !buckets.contains(name));
+        self.target.prepare(&draft.manifest.generation.name)?;
         turn_feeds_on(control, &buckets).await?;
         let is_unscanned = |name: &&BucketName| !draft.manifest.buckets.contains_key(*name);
         let interrupted = draft.scanning.iter().map(|(name, _)| name);
@@ -176,19 +182,25 @@ impl Backup {
         Ok((Draft { manifest, saved_at: now(), scanning: None }, false))
     }
 
-    /// A bucket whose last key is gone is no longer listed, but its feed still has the deletes.
-    async fn buckets(&self, manifest: &Manifest) -> Result<BTreeSet<BucketName>, BackupError> {
+    /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
+    /// until its feed is turned off.
+    async fn buckets(&self, control: &ControlClient) -> Result<BTreeSet<BucketName>, BackupError> {
+        if let Some(buckets) = &self.scope.buckets {
+            return Ok(buckets.clone());
+        }
         let mut outage = Outage::default();
         let listed = loop {
-            match &self.scope.buckets {
-                Some(buckets) => break Vec::from_iter(buckets.clone()),
-                None => match self.client.buckets().await {
-                    Ok(listed) => break listed,
-                    Err(error) => outage.wait(error.into()).await?,
-                },
+            match self.client.buckets().await {
+                Ok(listed) => break listed,
+                Err(error) => outage.wait(error.into()).await?,
             }
         };
-        Ok(listed.into_iter().chain(manifest.buckets.keys().cloned()).collect())
+        let settings = control.settings(CALL_TIMEOUT).await?;
+        let has_settings =
+            |bucket: &&BucketName| settings.has_feed(bucket) || settings.of(bucket) != BucketSettings::default();
+        let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
+        let layout = self.client.layout();
+        Ok(listed.iter().chain(with_settings).chain(layout.buckets().keys()).cloned().collect())
     }
 
     async fn scan_all(&self, draft: &mut Draft, buckets: &[BucketName]) -> Result<(), BackupError> {
@@ -303,6 +315,7 @@ impl Backup {
     ) -> Result<Point, BackupError> {
         // The name of a later point has to sort later, even if this machine's clock was set back.
         manifest.closed = now().max(manifest.closed.after(Duration::from_millis(1)));
+        manifest.has_users = definitions.user_count().is_some();
         if manifest.definitions.is_none() || self.definitions.as_ref().is_none_or(|(known, _)| *known != definitions) {
             let contents = serde_json::to_vec(&definitions).expect("definitions have only text as keys");
             let file = DataFile::write(&self.target, &manifest.generation.name, self.recipients.clone(), contents);
@@ -394,6 +407,7 @@ fn first_point(scope: &Scope) -> Manifest {
         closed: WallTime(0),
         listed: None,
         definitions: None,
+        has_users: false,
         buckets: BTreeMap::new(),
     }
 }

@@ -13,7 +13,6 @@ mod bucket;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use starling_client::ControlClient;
@@ -24,9 +23,7 @@ use starling_core::settings::AnySetting;
 
 use self::access::SavedAccess;
 use self::bucket::SavedBucket;
-use crate::{BackupError, Point};
-
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::{BackupError, CALL_TIMEOUT, Point};
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Definitions {

@@ -30,7 +30,8 @@ impl Recipients {
         let invalid = |message: &str| BackupError::Invalid(message.to_owned());
         let named = |text: &String| Some((text.to_lowercase(), recipient_of(text)?));
         let recipients = texts.iter().map(named).collect::<Option<_>>().map(Recipients);
-        let recipients = recipients.ok_or_else(|| invalid("a recipient is a public key `age1…`, as `age-keygen` prints it"))?;
+        let recipients =
+            recipients.ok_or_else(|| invalid("a recipient is a public key `age1…`, as `age-keygen` prints it"))?;
         if !texts.is_empty() && recipients.encryptor().is_none() {
             return Err(invalid("either all recipients or none have to be post-quantum keys (`age1pq1…`)"));
         }
@@ -45,7 +46,8 @@ impl Recipients {
         if self.0.is_empty() {
             return plain;
         }
-        let writer = self.encryptor().expect("the recipients were checked").wrap_output(Vec::with_capacity(plain.len()));
+        let writer =
+            self.encryptor().expect("the recipients were checked").wrap_output(Vec::with_capacity(plain.len()));
         let encrypted = writer.and_then(|mut writer| writer.write_all(&plain).and_then(|()| writer.finish()));
         encrypted.expect("writing to memory does not fail")
     }
@@ -62,11 +64,7 @@ impl Identities {
     /// The text has no private key.
     pub fn parse(text: &str) -> Result<Identities, BackupError> {
         let identities = IdentityFile::from_buffer(text.as_bytes()).ok().and_then(|file| file.into_identities().ok());
-        let invalid = || {
-            BackupError::Invalid(
-                "an identity file has a line `AGE-SECRET-KEY-1…`, as `age-keygen` writes it".to_owned(),
-            )
-        };
+        let invalid = || BackupError::Invalid("it has no private key of age: make one with `age-keygen`".to_owned());
         Ok(Identities(identities.filter(|identities| !identities.is_empty()).ok_or_else(invalid)?.into()))
     }
 

@@ -25,10 +25,10 @@ pub enum BackupError {
     Full { target: String, source: Box<object_store::Error> },
     #[error("cannot use {target}: {source}")]
     Target { target: String, source: Box<object_store::Error> },
-    #[error("the file {file} of the backup is missing: `starling backup list` shows which times can still be restored")]
+    #[error("the file {file} of the backup is missing: restore an earlier time with `--at`, and take a new backup")]
     Missing { file: String },
     #[error(
-        "the file {file} of the backup is damaged, because {reason}: `starling backup verify` shows which times can still be restored"
+        "the file {file} of the backup is damaged, because {reason}: restore an earlier time with `--at`, and take a new backup with `--full`"
     )]
     Damaged { file: String, reason: String },
     #[error("the file {file} has backup format {format}, and this build reads format {FORMAT}: use a newer `starling`")]

@@ -29,7 +29,7 @@ mod retry;
 mod target;
 mod uploads;
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use starling_core::wall::WallTime;
 
@@ -43,6 +43,9 @@ pub use self::progress::{Progress, ProgressReport};
 pub use self::prune::{Pruned, prune};
 pub use self::restore::{Counts, Restore, RestoreOptions};
 pub use self::target::Target;
+
+/// The time limit of a call of the control service.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The times of a backup come from the clock of the machine that takes it.
 fn now() -> WallTime {

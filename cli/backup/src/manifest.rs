@@ -34,6 +34,8 @@ pub(crate) struct Manifest {
     pub listed: Option<WallTime>,
     /// The settings of buckets, and the users. It may be a file of an earlier point.
     pub definitions: Option<DataFile>,
+    /// Whether the definitions have the users and roles.
+    pub has_users: bool,
     pub buckets: BTreeMap<BucketName, BucketPart>,
 }
 

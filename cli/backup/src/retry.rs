@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use starling_client::{Error, ErrorKind};
+use starling_client::Error;
 
 /// How long the cluster may fail without a success in between.
 pub(crate) const LONGEST_OUTAGE: Duration = Duration::from_secs(5 * 60);
@@ -19,9 +19,7 @@ impl Outage {
     /// # Errors
     /// `error`, if no retry can fix it or the outage has lasted too long.
     pub async fn wait(&mut self, error: Error) -> Result<(), Error> {
-        use ErrorKind::{DeadlinePassed, OutcomeUnknown, Overloaded, Unavailable};
-        let is_temporary = matches!(error.kind(), Unavailable | Overloaded | DeadlinePassed | OutcomeUnknown);
-        if !is_temporary || self.since.get_or_insert_with(Instant::now).elapsed() > LONGEST_OUTAGE {
+        if !error.kind().is_temporary() || self.since.get_or_insert_with(Instant::now).elapsed() > LONGEST_OUTAGE {
             return Err(error);
         }
         tokio::time::sleep(PAUSE).await;

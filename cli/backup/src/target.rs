@@ -47,12 +47,12 @@ impl Target {
     /// # Errors
     /// As for [`Target::open`], or the directory cannot be made.
     pub fn create(name: &str) -> Result<Target, BackupError> {
-        if let Some(Err(error)) =
-            directory_of(name).map(|path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
-        {
-            return Err(failure(name, object_store::Error::Generic { store: "directory", source: error.into() }));
-        }
-        Target::open(name)
+        make_directory(name, "").and_then(|()| Target::open(name))
+    }
+
+    /// In a directory, makes the directory of a generation. Its files are then private, whatever the umask is.
+    pub(crate) fn prepare(&self, generation: &str) -> Result<(), BackupError> {
+        make_directory(&self.name, generation)
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<ObjectMeta>, BackupError> {
@@ -105,7 +105,18 @@ impl fmt::Display for Target {
 }
 
 fn directory_of(name: &str) -> Option<&str> {
-    name.strip_prefix("file://").or((!name.contains("://")).then_some(name))
+    name.strip_prefix("file://").or((!name.contains(":/")).then_some(name))
+}
+
+fn make_directory(target: &str, below: &str) -> Result<(), BackupError> {
+    let Some(directory) = directory_of(target).map(std::path::Path::new) else { return Ok(()) };
+    if directory.is_file() {
+        return Err(BackupError::Invalid(format!(
+            "{target} is a file: a target is a directory, or a path in an object store"
+        )));
+    }
+    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory.join(below));
+    made.map_err(|error| failure(target, object_store::Error::Generic { store: "directory", source: error.into() }))
 }
 
 fn open_remote(name: &str) -> Result<object_store::Result<Arc<dyn ObjectStore>>, BackupError> {
@@ -140,10 +151,12 @@ fn failure(target: &str, error: object_store::Error) -> BackupError {
     let causes = iter::successors(Some(&error as &(dyn Error + 'static)), |error| (*error).source());
     let is_full = |kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let is_disk_full = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|cause| is_full(cause.kind()));
+    let is_denied =
+        matches!(error, object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. });
     let (text, target, source) = (error.to_string(), target.to_owned(), Box::new(error));
     if is_disk_full || ["507 Insufficient Storage", "QuotaExceeded"].iter().any(|sign| text.contains(sign)) {
         BackupError::Full { target, source }
-    } else if ["401 Unauthorized", "403 Forbidden"].iter().any(|sign| text.contains(sign)) {
+    } else if is_denied || ["401 Unauthorized", "403 Forbidden"].iter().any(|sign| text.contains(sign)) {
         BackupError::Denied { target, source }
     } else {
         BackupError::Target { target, source }

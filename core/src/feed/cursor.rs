@@ -33,7 +33,7 @@ pub struct Cursor {
     rescan_after: Option<Epoch>,
     /// The partition and the key at which the scan continues. None while the cursor follows the logs.
     pub scan: Option<(Partition, Bytes)>,
-    /// The serving node remembers under this number what the consumer has got. The number only saves duplicates.
+    /// The id of the serving node's cache of delivered clocks. Losing that cache only causes duplicates.
     pub session: u64,
 }
 

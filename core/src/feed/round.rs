@@ -5,7 +5,7 @@
 //!
 //! - It still holds that state. The write has not reached a majority of the primaries yet, so the position waits.
 //! - It no longer holds that state. It has handed its copy to all primaries, or tombstone GC has removed the key. A read that
-//!   begins after that is the later state, even if it finds nothing.
+//!   begins afterwards returns the later state, even if it finds no value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

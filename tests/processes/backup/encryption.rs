@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use starling_tests::text;
+
 use super::{Target, contents, new_identity, set, single_node};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,6 +24,9 @@ async fn an_encrypted_backup_is_continued_without_a_private_key_and_restored_onl
         assert!(!stored.contains("secret"), "{}", file.display());
     }
     assert_eq!(target.generations(0, "verify", &[])[0]["encrypted"], true);
+
+    let forgotten = starling.error(2, &target.backup_args("create", &[]));
+    assert!(text(&forgotten["message"]).contains("is encrypted"), "{forgotten}");
 
     carts.delete("secret key").await.unwrap();
     for refusal in [target.refusal(&[]), target.refusal(&["--identity", foreign.as_str()])] {

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Stdio;
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 use starling_tests::{Process, Starling, eventually, text};
 
 use super::{Target, contents, path_in, set, single_node};
@@ -79,6 +79,46 @@ async fn a_prune_keeps_the_times_within_keep_and_the_files_of_a_running_backup()
     assert_eq!(starling.json(0, &create)["resumed"], true, "the files of the running backup are still there");
     target.restore(&["--bucket", "carts", "--into", "copy"]);
     assert_eq!(contents(&client, "copy").await, ["alice=beans"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prune_keeps_a_generation_whose_successor_is_damaged() {
+    let (_cluster, starling, client) = single_node().await;
+    let target = Target::new(&starling, "backups");
+    set(&client.bucket("carts").unwrap(), "alice", "apples").await;
+    target.create(&[]);
+    let newer = text(&target.create(&["--full"])["generation"]).to_owned();
+    let prune = |flags: &[&str]| target.generations(0, "prune", &[&["--keep", "1ms"], flags].concat());
+    eventually("the old generation is obsolete", || async {
+        prune(&["--dry-run"]).pop().ok_or("it is needed".to_owned())
+    })
+    .await;
+
+    let file =
+        target.files().into_iter().find(|file| file.parent().unwrap().ends_with(format!("{newer}/data"))).unwrap();
+    fs::write(&file, vec![0; fs::read(&file).unwrap().len()]).unwrap();
+    assert!(prune(&[]).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_writes_the_other_keys_if_a_value_is_refused_and_completes_it_in_the_next_run() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, carts) = (Target::new(&starling, "backups"), client.bucket("carts").unwrap());
+    for (key, value) in [("alice", "apples"), ("alice", "beans"), ("bob", "figs")] {
+        carts.put(key, value).await.unwrap();
+    }
+    starling.json(0, &["bucket", "set", "idle", "--ttl", "1h"]);
+    assert_eq!(target.create(&[])["buckets"], json!(["carts", "idle"]), "a bucket without keys keeps its settings");
+
+    starling.json(0, &["bucket", "set", "copy", "--max-siblings", "1"]);
+    let flags = ["--bucket", "carts", "--into", "copy"];
+    for _ in 0..2 {
+        assert!(target.refusal(&flags).contains("has refused 1 of the values"));
+    }
+    assert!(contents(&client, "copy").await.contains(&"bob=figs".to_owned()));
+    starling.json(0, &["bucket", "set", "copy", "--max-siblings", "2"]);
+    target.restore(&flags);
+    assert_eq!(contents(&client, "copy").await, contents(&client, "carts").await);
 }
 
 fn value(n: u8) -> Bytes {

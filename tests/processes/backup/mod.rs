@@ -12,8 +12,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use age::secrecy::ExposeSecret as _;
 use age::pq::Identity;
+use age::secrecy::ExposeSecret as _;
 use futures::TryStreamExt as _;
 use serde_json::Value;
 use starling_client::scan::Entry;

@@ -52,8 +52,6 @@ pub(super) struct KeyWriter {
     pub bucket: Bucket,
     pub replaces: bool,
     pub is_dry_run: bool,
-    /// Whether an earlier run may have written only some siblings of a key.
-    pub is_resumed: bool,
     /// Values that have expired since this time get the TTL that they had left then.
     pub revives_from: Option<WallTime>,
     /// Random for each run. Request ids from the backup alone would make a second restore do nothing.
@@ -68,13 +66,15 @@ struct Writes {
 }
 
 impl KeyWriter {
-    pub async fn restore(&self, mut records: Vec<Record>) -> Result<(Counts, Refusals), Error> {
+    /// With `is_begun`, an earlier run may have written only some siblings of these keys.
+    pub async fn restore(&self, mut records: Vec<Record>, is_begun: bool) -> Result<(Counts, Refusals), Error> {
         let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
         records.retain(|record| self.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_counts, mut refusals) = (Outage::default(), None, Refusals::default());
+        let mut begun = vec![is_begun; records.len()];
         loop {
             let attempt = async {
-                let Writes { puts, deletes, counts } = self.compare(&records, first_counts.is_some()).await?;
+                let Writes { puts, deletes, counts } = self.compare(&records, &mut begun).await?;
                 let counts = *first_counts.get_or_insert(counts);
                 if !self.is_dry_run {
                     let failures = Many::from(puts).await.into_iter().filter_map(Result::err).map(Error::from);
@@ -105,26 +105,21 @@ impl KeyWriter {
         (before - record.siblings.len()) as u64
     }
 
-    async fn compare(&self, records: &[Record], is_retry: bool) -> Result<Writes, Error> {
+    /// `begun` says for each key whether this restore may have written some of its siblings.
+    async fn compare(&self, records: &[Record], begun: &mut [bool]) -> Result<Writes, Error> {
         let mut writes = Writes::default();
         let gets =
             self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
         let mut found = std::pin::pin!(gets.outcomes());
-        for record in records {
+        for (record, is_begun) in records.iter().zip(begun) {
             let live = found.next().await.expect("each get has an outcome")?;
-            self.plan(record, siblings_of(&live), live.context(), is_retry || self.is_resumed, &mut writes);
+            self.plan(record, siblings_of(&live), live.context(), *is_begun, &mut writes);
+            *is_begun |= !live.is_found();
         }
         Ok(writes)
     }
 
-    fn plan(
-        &self,
-        record: &Record,
-        live: Vec<Sibling>,
-        context: Option<Context>,
-        may_be_partial: bool,
-        writes: &mut Writes,
-    ) {
+    fn plan(&self, record: &Record, live: Vec<Sibling>, context: Option<Context>, is_begun: bool, writes: &mut Writes) {
         let Writes { puts, deletes, counts } = writes;
         let all = || (0..record.siblings.len()).collect();
         let (count, siblings, context) = match missing(&record.siblings, &live) {
@@ -133,7 +128,7 @@ impl KeyWriter {
                 return;
             }
             Some(_) if live.is_empty() => (&mut counts.created, all(), context),
-            Some(missing) if self.replaces || may_be_partial => (&mut counts.changed, missing, None),
+            Some(missing) if self.replaces || is_begun => (&mut counts.changed, missing, None),
             None if self.replaces && record.siblings.is_empty() => {
                 deletes.push(self.bucket.delete(record.key.clone()).context(context));
                 counts.deleted += 1;

@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_128;
 pub use self::keys::Counts;
 use self::keys::{KeyWriter, Refusals};
 use self::plan::{BucketFiles, Source};
-use crate::catalog::{Catalog, at_once};
+use crate::catalog::{Catalog, MAX_FILES_AT_ONCE, at_once};
 use crate::checkpoint::{Checkpoint, MAX_CHECKPOINT_AGE};
 use crate::data_file::{DataFile, FileReader, Record, checksum};
 use crate::retry::Outage;
@@ -76,8 +76,10 @@ struct Saved {
     saved_at: WallTime,
     at: WallTime,
     points: Vec<String>,
-    /// The files are restored in a fixed order, and this many are done.
+    /// The files are restored in a fixed order. This many are done, and none of their values was refused.
     files_done: usize,
+    /// No key of a later file was written.
+    files_begun: usize,
 }
 
 /// One reading of all files.
@@ -86,6 +88,8 @@ struct Pass {
     is_dry_run: bool,
     counts: Counts,
     refusals: Refusals,
+    files_read: usize,
+    /// Stops at the first file with a refused value, so that the next run tries that value again.
     files_done: usize,
 }
 
@@ -94,7 +98,8 @@ struct Slice<'a> {
     source: &'a Source,
     bucket: &'a BucketName,
     partitions: BTreeSet<u16>,
-    /// The newest changes are first, and the scan is last. Each file says whether its keys have to be remembered.
+    /// The newest changes are first, and the scan is last. Each file says whether its keys are tracked, so that
+    /// older records and the search for keys to delete skip them.
     files: Vec<(&'a DataFile, bool)>,
 }
 
@@ -112,7 +117,7 @@ impl Restore {
         let catalog = Catalog::read(&target).await?;
         // A backup may have added points since the interrupted run, which has to end with the time that it began with.
         let saved: Option<Saved> = Checkpoint(options.checkpoint.clone()).load();
-        let is_same = |saved: &Saved| saved.restore == options.fingerprint(&client);
+        let is_same = |saved: &Saved| saved.restore == options.fingerprint(&client, &target);
         let saved = saved.filter(|saved| is_same(saved) && saved.saved_at.until(now()) < MAX_CHECKPOINT_AGE);
         let at = options.at.or(saved.as_ref().map(|saved| saved.at));
         let sources = plan::choose(&catalog, at, options.buckets.as_ref(), options.partitions.clone()).await?;
@@ -205,11 +210,9 @@ impl Restore {
     /// # Errors
     /// As for [`Restore::count`]. Some keys are restored then, and the same restore continues from its checkpoint.
     pub async fn write(&self) -> Result<Counts, BackupError> {
-        self.save(self.files_done_before())?;
+        self.save(&Pass::default())?;
         let Pass { counts, refusals: Refusals { values, example }, .. } = self.pass("restoring", false).await?;
         if let Some(example) = example {
-            // The next run compares all keys again, and completes those that have only some of their siblings.
-            self.save(0)?;
             return Err(BackupError::Refused { values, example });
         }
         Checkpoint(self.options.checkpoint.clone()).remove().map(|()| counts)
@@ -224,7 +227,6 @@ impl Restore {
                 bucket,
                 replaces: self.options.replaces,
                 is_dry_run,
-                is_resumed: self.is_resumed(),
                 revives_from: self.options.revives_expired.then_some(slice.source.point.closed),
                 run: rand::random(),
             };
@@ -236,7 +238,7 @@ impl Restore {
         Ok(pass)
     }
 
-    /// Returns the hashes of the keys that it has remembered.
+    /// Returns the hashes of the keys that it has tracked.
     async fn restore_files(
         &self,
         slice: &Slice<'_>,
@@ -244,21 +246,21 @@ impl Restore {
         pass: &mut Pass,
     ) -> Result<HashSet<u128>, BackupError> {
         let (reader, mut seen) = (self.reader(slice.source), HashSet::new());
-        let (at_once, skipped) =
-            (at_once(&slice.owned_files()), self.files_done_before().saturating_sub(pass.files_done));
-        let read = async |(number, (file, is_remembered)): (usize, (&DataFile, bool))| {
-            let is_done = number < skipped;
-            let records = if is_done && !is_remembered { Vec::new() } else { reader.records(file.clone()).await? };
-            Ok::<_, BackupError>((records, is_remembered, is_done, file.bytes))
+        let (at_once, first) = (at_once(&slice.owned_files()), pass.files_read);
+        let (files_done, files_begun) = self.progress_before();
+        let read = async |(number, (file, tracks_keys)): (usize, (&DataFile, bool))| {
+            let is_needed = first + number >= files_done || tracks_keys;
+            let records = if is_needed { reader.records(file.clone()).await? } else { Vec::new() };
+            Ok::<_, BackupError>((first + number, records, tracks_keys, file.bytes))
         };
-        let latest = |(records, is_remembered, is_done, bytes): (Vec<Record>, bool, bool, u64)| {
+        let latest = |(number, records, tracks_keys, bytes): (usize, Vec<Record>, bool, u64)| {
             let selected = records.into_iter().rev().filter(|record| self.selects(slice, record));
             let mut is_first = |record: &Record| {
                 let hash = xxh3_128(&record.key);
-                if is_remembered { seen.insert(hash) } else { !seen.contains(&hash) }
+                if tracks_keys { seen.insert(hash) } else { !seen.contains(&hash) }
             };
-            let records: Vec<Record> = selected.filter(|record| is_first(record) && !is_done).collect();
-            async move { self.restore_records(writer, records).await.map(|done| (done, bytes)) }
+            let records: Vec<Record> = selected.filter(|record| is_first(record) && number >= files_done).collect();
+            async move { self.restore_records(writer, records, number < files_begun).await.map(|done| (done, bytes)) }
         };
         {
             let files = stream::iter(slice.files.iter().copied().enumerate()).map(read).buffered(at_once);
@@ -267,9 +269,10 @@ impl Restore {
                 self.progress.advance(bytes);
                 pass.counts += counts;
                 pass.refusals += refusals;
-                pass.files_done += 1;
-                if !pass.is_dry_run && pass.files_done > self.files_done_before() {
-                    self.save(pass.files_done)?;
+                pass.files_read += 1;
+                pass.files_done += usize::from(pass.refusals.values == 0);
+                if !pass.is_dry_run {
+                    self.save(pass)?;
                 }
             }
         }
@@ -280,12 +283,13 @@ impl Restore {
         &self,
         writer: &KeyWriter,
         mut records: Vec<Record>,
+        is_begun: bool,
     ) -> Result<(Counts, Refusals), BackupError> {
         let (mut counts, mut refusals) = (Counts::default(), Refusals::default());
         while !records.is_empty() {
             let batch = records.split_off(records.len().saturating_sub(BATCH_KEYS));
             self.progress.pass(batch.len(), batch.iter().map(Record::bytes).sum()).await;
-            let (restored, refused) = writer.restore(batch).await?;
+            let (restored, refused) = writer.restore(batch, is_begun).await?;
             counts += restored;
             refusals += refused;
         }
@@ -303,7 +307,7 @@ impl Restore {
         loop {
             let (records, next) = self.live_keys(&writer.bucket, slice, cursor).await?;
             let others = records.into_iter().filter(|record| !seen.contains(&xxh3_128(&record.key))).collect();
-            counts += self.restore_records(writer, others).await?.0;
+            counts += self.restore_records(writer, others, false).await?.0;
             if next.is_none() {
                 return Ok(counts);
             }
@@ -345,7 +349,7 @@ impl Restore {
                 let changes = changes.iter().map(|file| (file, true));
                 let files: Vec<_> = changes.chain(scan.iter().map(|file| (file, self.options.replaces))).collect();
                 let keys: u64 =
-                    files.iter().filter(|(_, is_remembered)| *is_remembered).map(|(file, _)| file.records).sum();
+                    files.iter().filter(|(_, tracks_keys)| *tracks_keys).map(|(file, _)| file.records).sum();
                 let count = keys.div_ceil(keys_per_slice).max(1) as usize;
                 for partitions in Vec::from_iter(partitions.clone()).chunks(partitions.len().div_ceil(count)) {
                     let partitions = BTreeSet::from_iter(partitions.iter().copied());
@@ -364,31 +368,30 @@ impl Restore {
         self.catalog.reader(&source.point.scope, &self.options.identities)
     }
 
-    fn files_done_before(&self) -> usize {
-        self.resumed.as_ref().map_or(0, |saved| saved.files_done)
+    /// The files that an interrupted run has done, and those that it may have begun.
+    fn progress_before(&self) -> (usize, usize) {
+        self.resumed.as_ref().map_or((0, 0), |saved| (saved.files_done, saved.files_begun))
     }
 
-    fn save(&self, files_done: usize) -> Result<(), BackupError> {
-        let points = self.sources.iter().map(|source| source.name.clone()).collect();
-        let restore = self.options.fingerprint(&self.client);
-        let saved = Saved { restore, saved_at: now(), at: self.closed(), points, files_done };
-        Checkpoint(self.options.checkpoint.clone()).save(&saved)
+    fn save(&self, pass: &Pass) -> Result<(), BackupError> {
+        let (files_done, files_begun) = self.progress_before();
+        Checkpoint(self.options.checkpoint.clone()).save(&Saved {
+            restore: self.options.fingerprint(&self.client, &self.catalog.target),
+            saved_at: now(),
+            at: self.closed(),
+            points: self.sources.iter().map(|source| source.name.clone()).collect(),
+            files_done: files_done.max(pass.files_done),
+            files_begun: files_begun.max(pass.files_read + MAX_FILES_AT_ONCE),
+        })
     }
 }
 
 impl RestoreOptions {
-    /// A hash of the cluster, and of the options that decide what is written there.
-    fn fingerprint(&self, client: &Client) -> String {
-        let RestoreOptions { buckets, prefix, partitions, into, replaces, revives_expired, .. } = self;
-        checksum(&codec::encode(&(
-            client.layout().cluster(),
-            buckets,
-            prefix,
-            partitions,
-            into,
-            replaces,
-            revives_expired,
-        )))
+    /// A hash of the cluster, the target, and the options that decide what is written.
+    fn fingerprint(&self, client: &Client, target: &Target) -> String {
+        let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, .. } = self;
+        let options = (at, buckets, prefix, partitions, into, replaces, revives_expired);
+        checksum(&codec::encode(&(client.layout().cluster(), target.to_string(), options)))
     }
 }
 

@@ -40,10 +40,10 @@ impl Feed {
         let (mut states, keys) = (KeyStates::default(), round.keys_to_read(limit));
         self.read_together(request, keys.clone(), round, &mut states).await;
         let missed = self.ask_own_copies(request, round).await;
-        let those =
-            |is_ahead| keys.iter().filter(|key| missed.get(*key) == Some(&is_ahead)).cloned().collect::<Vec<_>>();
-        self.read_together(request, those(false), round, &mut states).await;
-        self.read_fully(request, those(true), round, &mut states).await;
+        let (member_is_ahead, copy_is_gone) =
+            keys.into_iter().filter(|key| missed.contains_key(key)).partition(|key| missed[key]);
+        self.read_together(request, copy_is_gone, round, &mut states).await;
+        self.read_fully(request, member_is_ahead, round, &mut states).await;
         states
     }
 

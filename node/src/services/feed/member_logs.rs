@@ -26,7 +26,7 @@ use crate::services::coordinator::{Request, covers};
 /// Once enough members have answered, a round waits only this long for the others.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 /// One round in this many waits for all members, so that the log of a slow member is read too.
-const PATIENT_ROUNDS: u32 = 16;
+const WAIT_FOR_ALL_EVERY: u32 = 16;
 
 /// What the members have answered.
 pub(super) struct Answers<T> {
@@ -95,9 +95,9 @@ impl Feed {
                 }
             }
         };
-        let is_patient = rand::random_ratio(1, PATIENT_ROUNDS);
+        let waits_for_all = rand::random_ratio(1, WAIT_FOR_ALL_EVERY);
         let mut logs =
-            self.ask_members(request, read, |logs| !is_patient && logs.has_majorities(request, selection)).await;
+            self.ask_members(request, read, |logs| !waits_for_all && logs.has_majorities(request, selection)).await;
         // A small page has no room for the changes of every log, so another log comes first each time.
         let first = rand::random_range(0..logs.replies.len().max(1));
         logs.replies.rotate_left(first);
@@ -156,7 +156,7 @@ impl Feed {
             let reply = ask(node, directory);
             asked.push(async move { (node, directory, reply.await) });
         }
-        let deadline = Instant::now() + self.patience(request);
+        let deadline = Instant::now() + self.member_timeout(request);
         loop {
             let Ok(next) = timeout(STRAGGLER_TIMEOUT.min(deadline - Instant::now()), asked.next()).await else {
                 if sufficient(&answers) || Instant::now() >= deadline {
@@ -185,7 +185,7 @@ impl Feed {
         }
         let settings = store.settings().only_of(|bucket| *bucket == selection.bucket);
         let ask = LogEnd { epoch: request.ring.epoch(), settings, bucket: Some(selection.bucket.clone()) };
-        let reply = self.link_to(node)?.log_end(ask, request.trace, self.patience(request)).await?;
+        let reply = self.link_to(node)?.log_end(ask, request.trace, self.member_timeout(request)).await?;
         store.change(move |store| store.learn_settings(&reply.settings)).await.map_err(store_failure)?;
         Ok(reply.end)
     }
@@ -200,7 +200,7 @@ impl Feed {
             return self.cluster.store.read_log(read).await.map_err(store_failure);
         }
         let call = |client: Arc<PeerClient>, context| async move { client.read_log(context, read.into()).await };
-        self.link_to(node)?.call(request.trace, self.patience(request), call).await?.map_err(peer_failure)
+        self.link_to(node)?.call(request.trace, self.member_timeout(request), call).await?.map_err(peer_failure)
     }
 
     /// Members that seem to be down are left out, because each round would wait for them again.
@@ -210,7 +210,7 @@ impl Feed {
     }
 
     /// Leaves time for the reads that follow.
-    fn patience(&self, request: &Request) -> Duration {
+    fn member_timeout(&self, request: &Request) -> Duration {
         self.cluster.config.replica_timeout.min(request.time_left() / 3)
     }
 }

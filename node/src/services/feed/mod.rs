@@ -45,7 +45,7 @@ const MAX_QUIET: Duration = Duration::from_secs(2);
 /// The pauses between rounds that make no progress begin with the first time, and double up to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 /// Rounds may fail for this long before the consumer gets the error. That covers the moment of a ring change.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RETRY_ROUNDS_FOR: Duration = Duration::from_secs(1);
 /// A wait ends this long before the caller's deadline, to leave time for the last round.
 const LAST_ROUND: Duration = Duration::from_secs(1);
 
@@ -129,7 +129,8 @@ impl Feed {
         Ok(Cursor::at_ends(&request.ring, selection, &BTreeMap::from_iter(ends.replies)))
     }
 
-    /// Another node may have turned the feed on a moment ago, or while this node was down. So a no is checked with the members.
+    /// Another node may have turned the feed on a moment ago, or while this node was down. So if the feed seems to be
+    /// off here, the other members are asked first.
     async fn has_feed(&self, request: &Request, selection: &Selection) -> Result<bool, RequestError> {
         let has_feed = || self.cluster.store.settings().has_feed(&selection.bucket);
         if !has_feed() {
@@ -185,7 +186,9 @@ impl Feed {
                 self.round(&request, query, &mut cursor, &mut delivered).await?;
             let time_left = query.wait_until.saturating_duration_since(Instant::now());
             match failure.filter(|_| changes.is_empty() && !has_more) {
-                Some(failure) if time_left.is_zero() || last_success.elapsed() > PATIENCE => return Err(failure),
+                Some(failure) if time_left.is_zero() || last_success.elapsed() > RETRY_ROUNDS_FOR => {
+                    return Err(failure);
+                }
                 Some(_) => {}
                 None if time_left.is_zero() || !changes.is_empty() => {
                     cursor.session = self.sessions.keep(delivered, self.consumers());

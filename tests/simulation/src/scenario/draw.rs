@@ -28,6 +28,8 @@ impl Scenario {
         let members = *[3, 4, 5, 5, 5, 6].choose(&mut rng).expect("not empty");
         let mut moves = rng_for(seed, "moves");
         let nodes = if moves.random_bool(0.4) { members + moves.random_range(1..=2) } else { members };
+        let has_turnover = rng_for(seed, "turnover").random_bool(0.06);
+        let nodes = if has_turnover { members + 2 } else { nodes };
         let clients = rng.random_range(2..=5);
         let operations = rng.random_range(20..=120);
         let has_early_faults = rng.random_bool(0.15);
@@ -76,6 +78,10 @@ impl Scenario {
         scenario.faults.extend(silent);
         if has_wrong_clock {
             scenario.faults.push(scenario.clock_ahead(&mut clocks));
+        }
+        if has_turnover {
+            scenario.faults.retain(|scheduled| !scheduled.fault.changes_ring());
+            scenario.faults.push(scenario.turnover());
         }
         scenario.faults.extend(early_outage);
         if has_late_outage {
@@ -155,6 +161,15 @@ impl Scenario {
             }
         }
         changes
+    }
+
+    /// Two nodes join and all members but one leave, near the end of the load. Most keys then have only new primaries, and
+    /// few later writes hide what the change has lost.
+    fn turnover(&self) -> ScheduledFault {
+        let (joins, leaves) =
+            ((self.members..self.nodes).map(HostId).collect(), (1..self.members).map(HostId).collect());
+        let start = self.load - Duration::from_secs(2);
+        self.until_load_end(start, InjectedFault::MembershipChange { joins, leaves })
     }
 
     /// Draws the permanent loss of a member in a quarter of the runs, provided that [`MIN_MEMBERS`] members remain,
