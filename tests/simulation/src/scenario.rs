@@ -286,7 +286,7 @@ impl Scenario {
     /// Whether the buckets have feeds. Some runs have none, because the reads of a feed repair replicas, and would hide bugs
     /// in handoff and anti-entropy.
     pub fn has_consumers(&self) -> bool {
-        rng_for(self.seed, "consumers").random_bool(0.7)
+        rng_for(self.seed, "consumers").random_bool(0.7) || has_turnover(self.seed)
     }
 
     /// Whether the change logs are trimmed within seconds, so that cursors expire.
@@ -323,4 +323,9 @@ impl Scenario {
             ahead: ahead.into_keys().collect(),
         }
     }
+}
+
+/// Whether nearly all members are replaced at the end of the load.
+pub fn has_turnover(seed: u64) -> bool {
+    rng_for(seed, "turnover").random_bool(0.06)
 }

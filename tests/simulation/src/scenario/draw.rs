@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use starling_core::settings::Setting;
 
-use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault};
+use super::{DAY, InjectedFault, PartitionShape, Scenario, ScheduledFault, has_turnover};
 use crate::kernel::network::{HostId, Link, LinkQuality};
 use crate::kernel::rng::{SimRng, rng_for};
 use crate::kernel::time::SimTime;
@@ -28,7 +28,7 @@ impl Scenario {
         let members = *[3, 4, 5, 5, 5, 6].choose(&mut rng).expect("not empty");
         let mut moves = rng_for(seed, "moves");
         let nodes = if moves.random_bool(0.4) { members + moves.random_range(1..=2) } else { members };
-        let has_turnover = rng_for(seed, "turnover").random_bool(0.06);
+        let has_turnover = has_turnover(seed);
         let nodes = if has_turnover { members + 2 } else { nodes };
         let clients = rng.random_range(2..=5);
         let operations = rng.random_range(20..=120);

@@ -20,7 +20,7 @@ use starling_proto::feed::FEED_OFF;
 
 use crate::kernel::network::{HostId, NetworkHandle};
 use crate::kernel::rng::{SimRng, rng_for};
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, has_turnover};
 use crate::transcript::Transcript;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,6 +78,8 @@ impl Consumer {
     /// Runs until the simulation ends.
     pub async fn run(mut self) {
         let habit = *[Habit::Eager, Habit::Lazy, Habit::Absent].choose(&mut self.rng).expect("not empty");
+        // Only a consumer that misses the whole turnover depends on the logs of the nodes that have left.
+        let habit = if has_turnover(self.scenario.seed) && self.rng.random_bool(0.7) { Habit::Absent } else { habit };
         if self.rng.random_bool(0.4) {
             tokio::time::sleep(self.scenario.load.mul_f64(self.rng.random_range(0.0..1.0))).await;
         }
