@@ -38,19 +38,19 @@ const SLOW_TO_FIND: [Fault; 10] = [
 
 /// The number of seeds that the search of CI needs for a fault. `--quick` skips the seeds before the last one. A change of
 /// the workload outdates these numbers. The search then only takes longer, and its table shows the new numbers.
-const KNOWN_SEEDS: [(Fault, u64); 20] = [
-    (Fault::ReadBeforeSync, 23),
-    (Fault::MintAfterRestore, 12),
-    (Fault::BatchFromOneBase, 69),
-    (Fault::DropMarkerUnseen, 70),
+const KNOWN_SEEDS: [(Fault, u64); 24] = [
+    (Fault::ReadBeforeSync, 25),
+    (Fault::MintAfterRestore, 35),
+    (Fault::BatchFromOneBase, 80),
+    (Fault::DropMarkerUnseen, 73),
     (Fault::NeverRetry, 4),
     (Fault::WallStampOnly, 5),
-    (Fault::NeverWaitForRepair, 22),
+    (Fault::NeverWaitForRepair, 26),
     (Fault::CountRebuilding, 5),
     (Fault::SwitchBeforeCopied, 8),
     (Fault::WriteToOneLayout, 5),
     (Fault::LosePage, 17),
-    (Fault::NeverCompare, 22),
+    (Fault::NeverCompare, 38),
     (Fault::GcByAge, 4),
     (Fault::ReviveDeparted, 15),
     (Fault::ExpireByWriting, 5),
@@ -59,6 +59,10 @@ const KNOWN_SEEDS: [(Fault, u64); 20] = [
     (Fault::ForgetAddresses, 6),
     (Fault::AcknowledgeWholeBulk, 15),
     (Fault::ScanOwnCopy, 30),
+    (Fault::FeedSkipsTrimmed, 23),
+    (Fault::FeedSkipsUnread, 79),
+    (Fault::FeedSkipsReaped, 10),
+    (Fault::FeedForgetsDeparted, 22),
 ];
 
 /// The distance between the first seeds of two searches.
