@@ -192,6 +192,10 @@ def test_a_lost_cluster_is_restored_to_three_times_although_nodes_and_requests_h
                 after_kill = choose_a_time()
                 old.start(1)
                 old.run("local", "up", "--nodes", "6", "--within", "2m")
+                old.kill(3)
+                wait_for_writes(writes)
+                old.start(3)
+                old.kill(6)
                 after_join = choose_a_time()
                 # The backup also gets writes that are too late for all three times.
                 choose_a_time()
