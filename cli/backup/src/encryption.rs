@@ -58,11 +58,12 @@ impl Recipients {
 }
 
 impl Identities {
-    /// Reads the text of an identity file, as `age-keygen` writes it.
+    /// Reads the text of an identity file, as `age-keygen` writes it. Ignores the spaces that pasting adds to a line.
     ///
     /// # Errors
     /// The text has no private key.
     pub fn parse(text: &str) -> Result<Identities, BackupError> {
+        let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
         let identities = IdentityFile::from_buffer(text.as_bytes()).ok().and_then(|file| file.into_identities().ok());
         let invalid = || BackupError::Invalid("it has no private key of age: make one with `age-keygen`".to_owned());
         Ok(Identities(identities.filter(|identities| !identities.is_empty()).ok_or_else(invalid)?.into()))
@@ -90,5 +91,17 @@ fn recipient_of(text: &str) -> Option<Box<dyn Recipient + Send + Sync>> {
     match text.parse::<age::pq::Recipient>() {
         Ok(recipient) => Some(Box::new(recipient)),
         Err(_) => Some(Box::new(text.parse::<age::x25519::Recipient>().ok()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pasted_private_key_is_read_despite_spaces() {
+        let key = include_str!("../../../tests/fixtures/backup-1/identity.txt").trim();
+        let identities = Identities::parse(&format!("  # a comment\n  {key} \r\n \n")).unwrap();
+        assert_eq!(identities.0.len(), 1);
     }
 }
