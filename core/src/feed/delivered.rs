@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use crate::name::ObjectKey;
 use crate::token::Token;
 
-/// A key that is deleted and written again and again gets new histories each time. At this length its clock starts anew.
+/// A key's clock grows each time the key is deleted and rewritten. A clock that reaches this length is reset.
 const MAX_HISTORIES: usize = 64;
 
 /// The clocks of the latest events. Forgetting a clock causes a duplicate, and loses nothing.

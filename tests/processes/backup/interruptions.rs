@@ -43,7 +43,7 @@ async fn a_backup_and_a_restore_continue_after_sigkill() {
         let found = copy.get(vec![n]).await.unwrap();
         assert!(found.values().eq([&value(n)]), "key {n} has {} siblings", found.siblings().len());
     }
-    assert!(!fs::exists(&file).unwrap(), "the next restore begins anew");
+    assert!(!fs::exists(&file).unwrap(), "the next restore starts over");
 }
 
 #[tokio::test(flavor = "multi_thread")]
