@@ -166,8 +166,10 @@ async fn during_a_rolling_restart_of_drained_nodes_one_retry_is_enough() {
             while !stop.load(Ordering::Relaxed) {
                 let round = rounds.load(Ordering::Relaxed);
                 let path = format!("/buckets/carts/keys/{number}-{round}");
-                client.send(round, "PUT", &path).await.expect(204);
-                assert_eq!(client.send(round + 2, "GET", &path).await.expect(200).text(), path);
+                // Without `pw`, one primary and a fallback can acknowledge the write, and the read may ask the other two.
+                let put = format!("{path}?pw=quorum");
+                client.send(round, "PUT", &put).await.expect(204);
+                assert_eq!(client.send(round + 2, "GET", &path).await.expect(200).text(), put);
                 rounds.fetch_add(1, Ordering::Relaxed);
             }
         })
