@@ -62,6 +62,10 @@ impl<'de> Deserialize<'de> for Blob {
 }
 
 impl Blob {
+    pub fn of_text(text: &str) -> Blob {
+        Blob(text.to_owned().into())
+    }
+
     /// A word that a shell reads as these bytes. Binary data and control characters need the `$'…'` of bash and zsh.
     /// The word contains no backtick, because messages put commands between backticks.
     pub fn shell_word(&self) -> String {

@@ -9,6 +9,7 @@ use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_core::settings::{AnySetting, Registers, Settings};
 
+use crate::bucket_names::NamedBucket;
 use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
 use crate::units::moment;
@@ -16,7 +17,7 @@ use crate::units::moment;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Buckets")]
 pub struct BucketsReport {
-    /// The buckets with rules or settings of their own, by name.
+    /// The buckets with rules or settings of their own, by type and name.
     pub buckets: Vec<BucketReport>,
     /// The rules of all other buckets.
     pub others: Rules,
@@ -27,7 +28,8 @@ pub struct BucketsReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Bucket")]
 pub struct BucketReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// The bucket has rules of its own.
     pub own_rules: bool,
     #[serde(flatten)]
@@ -43,8 +45,8 @@ pub struct Rules {
     /// The number of copies of each object, at most one for each member.
     pub replicas: usize,
     /// With `keep`, concurrent writes are kept until a later write replaces them. With `last-write-wins`, only one is
-    /// kept.
-    #[schemars(extend("enum" = ["keep", "last-write-wins"]))]
+    /// kept. Counters, sets and maps have `merge`.
+    #[schemars(extend("enum" = ["keep", "last-write-wins", "merge"]))]
     pub siblings: &'static str,
 }
 
@@ -100,9 +102,9 @@ impl BucketReport {
         let (replicas, mode) = (layout.replicas_of(bucket).get(), layout.rules(bucket).mode);
         let feed = registers.and_then(|registers| registers.get(AnySetting::FEED));
         BucketReport {
-            bucket: bucket.to_string(),
+            bucket: NamedBucket::of(bucket),
             own_rules: layout.buckets().contains_key(bucket),
-            rules: Rules { replicas, siblings: mode.flag() },
+            rules: Rules { replicas, siblings: if bucket.is_typed() { "merge" } else { mode.flag() } },
             feed: feed.is_some_and(|register| register.text.as_deref() == Some("on")),
             settings: settings.collect(),
         }

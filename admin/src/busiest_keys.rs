@@ -9,6 +9,7 @@ use starling_proto::control::{BusiestKeys, BusyKey, call};
 
 use crate::SilentNode;
 use crate::blob::Blob;
+use crate::bucket_names::NamedBucket;
 use crate::declaration::{Declaration, Declared, NoCluster, Surveyed, Viewer};
 use crate::probe::STATUS_LIMIT;
 use crate::survey::{NodeAddress, Replies, Survey};
@@ -29,7 +30,8 @@ pub struct BusiestKeysReport {
 
 #[derive(Debug, PartialEq, Serialize, JsonSchema)]
 pub struct KeyRates {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     pub key: Blob,
     /// A lower bound of the reads per second, summed over all nodes.
     pub reads_a_second: f64,
@@ -61,7 +63,7 @@ impl Surveyed for BusiestKeysReport {
         rates.sort_by(|(_, one), (_, other)| (other.0 + other.1).total_cmp(&(one.0 + one.1)));
         let rounded = |rate: f64| (rate * 100.0).round() / 100.0;
         let keys = rates.into_iter().take(MAX_KEYS).map(|(key, (reads, writes))| KeyRates {
-            bucket: key.bucket().to_string(),
+            bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             reads_a_second: rounded(reads),
             writes_a_second: rounded(writes),

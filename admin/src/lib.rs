@@ -12,6 +12,7 @@ pub mod access;
 mod availability;
 pub mod blob;
 pub mod bucket;
+pub mod bucket_names;
 mod busiest_keys;
 pub mod declaration;
 pub mod doctor;

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_core::clock::{Clock, History};
+use starling_core::datatype::DataType;
 use starling_core::ids::NodeId;
 use starling_core::kind::ValueKind;
 use starling_core::layout::Layout;
@@ -10,13 +11,15 @@ use starling_core::name::ObjectKey;
 use starling_proto::data::{Location, ReplicaContent};
 
 use crate::blob::Blob;
+use crate::bucket_names::NamedBucket;
 use crate::declaration::{Declaration, Declared, Parameters, Right, Topic};
 use crate::names::Names;
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Location")]
 pub struct LocateReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     pub key: Blob,
     /// The position of the key on the ring, as 16 hexadecimal digits.
     #[schemars(regex(pattern = "^[0-9a-f]{16}$"))]
@@ -26,7 +29,7 @@ pub struct LocateReport {
     /// The number of all partitions.
     pub partitions: u32,
     /// What happens to concurrent writes.
-    #[schemars(extend("enum" = ["siblings", "last_write_wins"]))]
+    #[schemars(extend("enum" = ["siblings", "last_write_wins", "counter", "set", "map"]))]
     pub mode: &'static str,
     /// In order of preference: primaries, then fallbacks.
     pub replicas: Vec<Replica>,
@@ -44,7 +47,7 @@ pub struct Replica {
     /// What the node holds for the key.
     #[schemars(extend("enum" = ["copy", "nothing", "unknown"]))]
     pub holds: &'static str,
-    /// The number of siblings in its copy; 0 for a deleted key.
+    /// The number of siblings in its copy; 0 for a deleted key. A counter, a set or a map is made of siblings too.
     pub siblings: Option<usize>,
     /// The clock of its copy, with an entry for each history of writes.
     pub clock: Vec<ClockEntry>,
@@ -112,12 +115,12 @@ impl LocateReport {
         let primaries = preference.primaries().iter().map(|node| replica(node, "primary"));
         let fallbacks = preference.fallbacks().iter().map(|node| replica(node, "fallback"));
         LocateReport {
-            bucket: key.bucket().to_string(),
+            bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             token: location.token.to_string(),
             partition: preference.partition().0,
             partitions: layout.partitions().get(),
-            mode: ValueKind::from(location.mode).name(),
+            mode: DataType::of(key.bucket().bucket_type()).map_or(location.mode.into(), ValueKind::Typed).name(),
             replicas: primaries.chain(fallbacks).collect(),
         }
     }

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use starling_core::name::BucketType;
 use starling_core::quorum::{Level, Quorum, ReplicaCount};
 
 use crate::fault::Fault;
@@ -97,6 +98,8 @@ pub enum InvalidExperiment {
         "--last-write-wins needs nodes that are started for the experiment: in an existing cluster, the bucket's settings decide"
     )]
     LastWriteWinsNeedsOwnNodes,
+    #[error("{0} merge concurrent updates: leave out --last-write-wins, or choose another workload")]
+    LastWriteWinsNeedsPlainValues(Workload),
     #[error("`{0}` is for nodes that are started for the experiment: the ring of an existing cluster is not changed")]
     NeedsOwnNodes(Fault),
     #[error("containers keep their volumes: `wipe` needs nodes started for the experiment or by `starling local`")]
@@ -145,6 +148,9 @@ impl Experiment {
         }
         if self.last_write_wins && self.target != Target::Own {
             return Err(InvalidExperiment::LastWriteWinsNeedsOwnNodes);
+        }
+        if self.last_write_wins && self.workload.bucket_type() != BucketType::Default {
+            return Err(InvalidExperiment::LastWriteWinsNeedsPlainValues(self.workload));
         }
         let requests = u64::from(self.rate).saturating_mul(self.duration_ms) / 1000;
         match () {
@@ -238,11 +244,22 @@ pub enum Workload {
     Counter,
     Delete,
     Mixed,
+    Counters,
+    Sets,
+    Maps,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 5] =
-        [Workload::Set, Workload::Register, Workload::Counter, Workload::Delete, Workload::Mixed];
+    pub const ALL: [Workload; 8] = [
+        Workload::Set,
+        Workload::Register,
+        Workload::Counter,
+        Workload::Delete,
+        Workload::Mixed,
+        Workload::Counters,
+        Workload::Sets,
+        Workload::Maps,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -251,6 +268,9 @@ impl Workload {
             Workload::Counter => "counter",
             Workload::Delete => "delete",
             Workload::Mixed => "mixed",
+            Workload::Counters => "counters",
+            Workload::Sets => "sets",
+            Workload::Maps => "maps",
         }
     }
 }
@@ -264,6 +284,20 @@ impl Workload {
             Workload::Counter => "a value is written only if it has not changed since it was read: stocks",
             Workload::Delete => "values are deleted as often as written: sessions",
             Workload::Mixed => "each key has one of these workloads",
+            Workload::Counters => "keys of the type `counters` are incremented and deleted: page views",
+            Workload::Sets => "keys of the type `sets` gain and lose elements: tags",
+            Workload::Maps => "keys of the type `maps` gain and lose fields of all kinds: carts",
+        }
+    }
+
+    pub fn bucket_type(self) -> BucketType {
+        match self {
+            Workload::Set | Workload::Register | Workload::Counter | Workload::Delete | Workload::Mixed => {
+                BucketType::Default
+            }
+            Workload::Counters => BucketType::Counters,
+            Workload::Sets => BucketType::Sets,
+            Workload::Maps => BucketType::Maps,
         }
     }
 

@@ -139,8 +139,8 @@ impl Judgement {
 
     /// The number of acknowledged writes that were lost because at least `w` of their disks were lost.
     pub fn lost_with_disks(&self) -> u64 {
-        let lost = ViolationKind::Assertion(Assertion::AcknowledgedWriteLost);
-        self.assertions.iter().filter(|result| result.assertion == lost).map(|result| result.excused).sum()
+        let lost = [Assertion::AcknowledgedWriteLost, Assertion::AdditionLost].map(ViolationKind::Assertion);
+        self.assertions.iter().filter(|result| lost.contains(&result.assertion)).map(|result| result.excused).sum()
     }
 }
 

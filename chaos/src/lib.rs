@@ -41,6 +41,7 @@ mod preflight;
 mod ring_control;
 mod run;
 mod test_cluster;
+mod typed_keys;
 
 pub use experiment::{Experiment, InvalidExperiment, Target, Workload};
 pub use fault::Fault;

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
-use starling_client::ClientError;
+use starling_client::{Client, ClientError};
+use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_recorder::{Bucket, Recorder};
+use starling_recorder::{ContextChoice, Recorder, Session, TypedRequest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -17,6 +18,7 @@ use crate::experiment::{Levels, Workload};
 use crate::metrics::{Metrics, RequestKind, RequestOutcome};
 use crate::plan::NodeNumber;
 use crate::test_cluster::TestCluster;
+use crate::typed_keys::TypedKeys;
 
 /// Number of clients, each with its own connections.
 const CLIENTS: usize = 8;
@@ -25,6 +27,8 @@ const RATE_PER_WORKER: u32 = 8;
 const MAX_WORKERS: u32 = 256;
 /// Few keys, so that concurrent writes to one key are frequent.
 const KEYS: u32 = 200;
+/// The typed keys that are in use at one time. Each is soon replaced by a new key.
+const TYPED_SLOTS: u32 = 36;
 /// Every ninth key uses strict quorums, unless the experiment sets `pr` or `pw` for all keys. Nine has no common factor
 /// with the number of workloads, so each workload has such keys.
 const STRICT_KEY_INTERVAL: u32 = 9;
@@ -32,7 +36,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct LoadOptions {
     /// The bucket must hold no keys from other sources.
-    pub bucket: String,
+    pub bucket: BucketName,
     pub workload: Workload,
     pub levels: Levels,
     pub rate: u32,
@@ -61,11 +65,14 @@ impl Load {
             });
         }
         let (options, written) = (Arc::new(options), Arc::<AtomicU64>::default());
+        let typed = TypedKeys::of(&options.bucket).map(Arc::new);
         let count = options.rate.div_ceil(RATE_PER_WORKER).clamp(1, MAX_WORKERS);
         let mut workers = JoinSet::new();
         for (client, _) in clients.iter().cycle().zip(0..count) {
             let worker = Worker {
-                bucket: recorder.session(client).bucket(&options.bucket),
+                client: client.clone(),
+                session: recorder.session(client),
+                typed: typed.clone(),
                 options: Arc::clone(&options),
                 written: Arc::clone(&written),
             };
@@ -83,7 +90,7 @@ impl Load {
     }
 }
 
-/// All keys that the clients use.
+/// All keys that the clients use. Typed keys keep changing, so for them these keys are only a sample of the ring.
 pub fn keys(workload: Workload) -> impl Iterator<Item = String> {
     (0..KEYS).map(move |number| key(workload, number))
 }
@@ -93,7 +100,10 @@ fn key(workload: Workload, number: u32) -> String {
 }
 
 struct Worker {
-    bucket: Bucket,
+    client: Client,
+    session: Session,
+    /// None if the workload has plain values.
+    typed: Option<Arc<TypedKeys>>,
     options: Arc<LoadOptions>,
     /// A counter that makes every value unique, as the checker requires.
     written: Arc<AtomicU64>,
@@ -109,7 +119,10 @@ impl Worker {
                 _ = stopped.wait_for(|stopped| *stopped) => return,
                 _ = rounds.tick() => {}
             }
-            self.read_and_write().await;
+            match &self.typed {
+                Some(keys) => self.read_and_write_typed(keys).await,
+                None => self.read_and_write().await,
+            }
         }
     }
 
@@ -118,23 +131,49 @@ impl Worker {
         let number = rand::random_range(0..KEYS);
         let workload = self.options.workload.of_key(number);
         let key = key(self.options.workload, number);
-        let Levels { r, pr, w, pw } = self.options.levels;
-        let is_strict = number.is_multiple_of(STRICT_KEY_INTERVAL) && (pr, pw) == (Level::Default, Level::Default);
-        let (pr, pw) = if is_strict { (Level::Quorum, Level::Quorum) } else { (pr, pw) };
-        let get = self.bucket.get(key.clone()).r(r).pr(pr).timeout(REQUEST_TIMEOUT);
+        let (Levels { r, pr, w, pw }, is_strict) = self.levels_of(number);
+        let bucket = self.session.bucket(self.options.bucket.as_str());
+        let get = bucket.get(key.clone()).r(r).pr(pr).timeout(REQUEST_TIMEOUT);
         let Ok(read) = self.measure(is_strict, RequestKind::Read, get.into_future()).await else { return };
         let value = format!("{} after {} values", self.written.fetch_add(1, Ordering::Relaxed), read.siblings().len());
-        let put = self.bucket.put(key.clone(), value);
+        let put = bucket.put(key.clone(), value);
         let write = match workload {
             Workload::Set if rand::random_range(0..3) == 0 => put,
             Workload::Delete if read.is_found() && rand::rng().random_bool(0.5) => {
-                self.bucket.delete(key).context(read.context())
+                bucket.delete(key).context(read.context())
             }
             Workload::Counter => put.if_unchanged(read.context()),
             Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed => put.context(read.context()),
+            Workload::Counters | Workload::Sets | Workload::Maps => unreachable!("these workloads have typed keys"),
         };
         let write = write.w(w).pw(pw).timeout(REQUEST_TIMEOUT);
         drop(self.measure(is_strict, RequestKind::Write, write.into_future()).await);
+    }
+
+    /// Reads a random typed key, then changes it.
+    async fn read_and_write_typed(&self, keys: &TypedKeys) {
+        let slot = rand::random_range(0..TYPED_SLOTS);
+        let (key, change) = keys.next_change(slot);
+        let (Levels { r, pr, w, pw }, is_strict) = self.levels_of(slot);
+        let (client, log) = (&self.client, &self.session);
+        let read = TypedRequest { client, log, key: &key, replicas: r, primaries: pr, timeout: REQUEST_TIMEOUT };
+        // An update needs no read, so it is sent even if the read has failed.
+        let fresh = self.measure(is_strict, RequestKind::Read, read.read()).await.ok().flatten();
+        let earlier = keys.swap_context(slot, &key, fresh.clone());
+        let context = match change.context {
+            ContextChoice::None => None,
+            ContextChoice::Fresh => fresh,
+            ContextChoice::Earlier => earlier.or(fresh),
+        };
+        let write = TypedRequest { replicas: w, primaries: pw, ..read };
+        drop(self.measure(is_strict, RequestKind::Write, write.write(change, context)).await);
+    }
+
+    /// The levels for the key with this number, and whether it is one of the keys with strict quorums.
+    fn levels_of(&self, number: u32) -> (Levels, bool) {
+        let levels @ Levels { pr, pw, .. } = self.options.levels;
+        let is_strict = number.is_multiple_of(STRICT_KEY_INTERVAL) && (pr, pw) == (Level::Default, Level::Default);
+        (if is_strict { Levels { pr: Level::Quorum, pw: Level::Quorum, ..levels } } else { levels }, is_strict)
     }
 
     async fn measure<T>(

@@ -35,7 +35,8 @@ pub struct Progress {
     pub new_faults: Vec<String>,
     /// Requests in the last complete second.
     pub latest: SecondStats,
-    /// The bucket of the experiment in an existing cluster. Its keys stay there if the experiment is aborted.
+    /// The bucket of the experiment in an existing cluster, as arguments of the CLI. Its keys stay there if the experiment
+    /// is aborted.
     pub bucket: Option<String>,
 }
 
@@ -142,7 +143,7 @@ struct Run<'a> {
     recorder: Recorder,
     metrics: Arc<Metrics>,
     injection_log: InjectionLog,
-    bucket: String,
+    bucket: BucketName,
     started: Instant,
     /// Seconds since 1970.
     started_at: u64,
@@ -161,6 +162,10 @@ impl<'a> Run<'a> {
             // Existing nodes may have a short `reap_after`, so tombstone GC may run during the experiment.
             recorder.allow_tombstone_gc();
         }
+        // In an existing cluster, use a new bucket each time. Otherwise the checker would report the values of an
+        // earlier experiment as written by nobody.
+        let bucket = if is_own { BUCKET.to_owned() } else { format!("{BUCKET}-{started_at}") };
+        let bucket = BucketName::from_str(&bucket).expect("letters and digits are a name");
         Ok(Run {
             experiment,
             plan,
@@ -169,9 +174,7 @@ impl<'a> Run<'a> {
             recorder,
             metrics: Arc::new(Metrics::new(started)),
             injection_log: InjectionLog::new(plan, started),
-            // In an existing cluster, use a new bucket each time. Otherwise the checker would report the values of an
-            // earlier experiment as written by nobody.
-            bucket: if is_own { BUCKET.to_owned() } else { format!("{BUCKET}-{started_at}") },
+            bucket: bucket.with_type(experiment.workload.bucket_type()),
             started,
             started_at,
         })
@@ -196,8 +199,7 @@ impl<'a> Run<'a> {
     }
 
     async fn monitor(&self) -> Result<Monitor<'a>, ChaosError> {
-        let bucket = BucketName::from_str(&self.bucket).expect("letters and digits are a name");
-        let key = |key| ObjectKey::new(bucket.clone(), key).ok();
+        let key = |key| ObjectKey::new(self.bucket.clone(), key).ok();
         let keys = keys(self.experiment.workload).filter_map(key).collect();
         Ok(Monitor::new(self.cluster, self.cluster.ring().await?, keys, self.levels, self.colocated_with()))
     }
@@ -224,7 +226,7 @@ impl<'a> Run<'a> {
     }
 
     fn progress(&self, stage: Stage) -> Progress {
-        let bucket = (self.experiment.target != Target::Own).then(|| self.bucket.clone());
+        let bucket = (self.experiment.target != Target::Own).then(|| self.bucket.as_arguments());
         Progress { elapsed: self.started.elapsed(), latest: self.metrics.latest(), bucket, ..Progress::at(stage) }
     }
 
@@ -266,14 +268,14 @@ impl<'a> Run<'a> {
             return None;
         }
         let is_clean = judgement.is_clean() && self.delete_all_keys().await.is_ok();
-        (!is_clean).then(|| self.bucket.clone())
+        (!is_clean).then(|| self.bucket.to_string())
     }
 
     async fn delete_all_keys(&self) -> Result<(), ChaosError> {
         let client = self.cluster.client().await?;
-        let bucket = client.bucket(self.bucket.as_str())?;
-        for key in keys(self.experiment.workload) {
-            bucket.delete(key).await?;
+        let bucket = client.bucket_named(self.bucket.clone());
+        for key in self.recorder.keys() {
+            bucket.delete(key.key().clone()).await?;
         }
         Ok(())
     }

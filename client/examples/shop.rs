@@ -4,60 +4,17 @@
 //!
 //! For a secure cluster, set `STARLING_CERTS_DIR` to the folder with the certificate of `root`.
 //!
-//! The cart accepts every change at any time. Changes from two devices are merged: nothing is lost, and removed items
+//! The cart is a map, and accepts every change. Changes from two devices merge: nothing is lost, and removed items
 //! stay removed. The stock uses conditional writes. During a failure, two buyers can still get the last unit, so the
 //! shop detects this afterwards and cancels one order. `docs/guide/tutorial.md` explains both in detail.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 
 use bytes::Bytes;
 use starling_client::{Bucket, Client, ClientError, ClientTls, Fetched};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
-
-/// A cart stores changes, each with a unique id, instead of items. To merge two carts, take the changes of both. The
-/// order does not matter, and merging twice does no harm. (If a cart stored items, a merge would bring back removed
-/// ones.)
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Cart(BTreeSet<String>);
-
-impl Cart {
-    /// Merges all siblings. Each line is a change: its id, the item, and how many are added or removed.
-    fn of(siblings: &Fetched) -> Cart {
-        let text = |value: &Bytes| String::from_utf8_lossy(value).into_owned();
-        Cart(siblings.values().flat_map(|value| text(value).lines().map(str::to_owned).collect::<Vec<_>>()).collect())
-    }
-
-    fn change(&mut self, id: &str, item: &str, count: i64) {
-        self.0.insert(format!("{id} {item} {count}"));
-    }
-
-    fn items(&self) -> BTreeMap<String, i64> {
-        let mut items = BTreeMap::new();
-        for line in &self.0 {
-            if let [_, item, count] = line.split(' ').collect::<Vec<_>>()[..] {
-                *items.entry(item.to_owned()).or_default() += count.parse::<i64>().unwrap_or_default();
-            }
-        }
-        items.retain(|_, count| *count > 0);
-        items
-    }
-
-    fn bytes(&self) -> Bytes {
-        self.0.iter().map(|line| format!("{line}\n")).collect::<String>().into()
-    }
-}
-
-/// Reads the cart, merges its siblings, changes it, and writes it. The context tells Starling which siblings this
-/// replaces.
-async fn change_cart(carts: &Bucket, customer: &str, id: &str, item: &str, count: i64) -> Outcome<()> {
-    let read = carts.get(customer.to_owned()).await?;
-    let mut cart = Cart::of(&read);
-    cart.change(id, item, count);
-    carts.put(customer.to_owned(), cart.bytes()).context(read.context()).await?;
-    Ok(())
-}
 
 /// The units of an item, and the orders that have reserved some. To merge two stocks, take the orders of both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -158,20 +115,15 @@ async fn main() -> Outcome<()> {
     let (alice, apples) =
         (format!("alice-{:08x}", rand::random::<u32>()), format!("apples-{:08x}", rand::random::<u32>()));
 
-    let carts = client.bucket("carts")?;
-    change_cart(&carts, &alice, "1", "bread", 1).await?;
-    change_cart(&carts, &alice, "2", "milk", 2).await?;
-    // Her phone and her laptop both read this cart, and then change it independently.
-    let seen = carts.get(alice.clone()).await?;
-    let (mut phone, mut laptop) = (Cart::of(&seen), Cart::of(&seen));
-    phone.change("3", "bread", -1);
-    laptop.change("4", "figs", 3);
-    carts.put(alice.clone(), phone.bytes()).context(seen.context()).await?;
-    let stored = carts.put(alice.clone(), laptop.bytes()).context(seen.context()).await?;
-    println!("the cart has {} siblings", stored.siblings());
-    let merged = Cart::of(&carts.get(alice.clone()).await?);
-    println!("merged: {:?}", merged.items());
-    assert_eq!(merged.items(), BTreeMap::from([("figs".to_owned(), 3), ("milk".to_owned(), 2)]), "bread stays removed");
+    let carts = client.maps("carts")?;
+    carts.update(alice.clone()).add("bread", 1).add("milk", 2).await?;
+    // Her phone and her laptop change the cart at the same time.
+    let phone = carts.update(alice.clone()).remove("bread");
+    let laptop = carts.update(alice.clone()).add("figs", 3);
+    tokio::try_join!(phone, laptop)?;
+    let items = carts.get(alice).await?.value.counters;
+    println!("the cart has {items:?}");
+    assert_eq!(items, BTreeMap::from([("figs".to_owned(), 3), ("milk".to_owned(), 2)]), "bread stays removed");
 
     let stocks = client.bucket("stocks")?;
     stocks.put(apples.clone(), Stock { units: 10, orders: BTreeMap::new() }.bytes()).if_absent().await?;

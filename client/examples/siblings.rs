@@ -8,15 +8,15 @@ use starling_client::{Client, ClientError, Fetched};
 
 #[tokio::main]
 async fn main() -> Result<(), ClientError> {
-    let carts = Client::connect(std::env::args().skip(1)).await?.bucket("carts")?;
-    carts.delete("rust").await?;
+    let lists = Client::connect(std::env::args().skip(1)).await?.bucket("lists")?;
+    lists.delete("rust").await?;
 
-    carts.put("rust", "figs").await?;
-    carts.put("rust", "milk").await?;
-    let read = carts.get("rust").await?;
+    lists.put("rust", "figs").await?;
+    lists.put("rust", "milk").await?;
+    let read = lists.get("rust").await?;
     println!("{} siblings", read.siblings().len());
-    carts.put("rust", merge(&read)).context(read.context()).await?;
-    println!("{}", merge(&carts.get("rust").await?));
+    lists.put("rust", merge(&read)).context(read.context()).await?;
+    println!("{}", merge(&lists.get("rust").await?));
     Ok(())
 }
 

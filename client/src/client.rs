@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use starling_core::layout::Layout;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_proto::data::{BucketsRequest, GetRequest, LocateRequest, Location};
 use starling_proto::deadline_in;
 use starling_proto::network::Network;
@@ -81,8 +81,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Invalid`] if the name is not valid for a bucket.
     pub fn bucket(&self, name: &str) -> Result<Bucket, ClientError> {
-        let name: BucketName = name.parse().map_err(invalid)?;
-        Ok(Bucket { client: self.clone(), name })
+        Ok(self.bucket_named(name.parse().map_err(invalid)?))
+    }
+
+    /// Opens a bucket of any type. [`TypedBucket::as_bucket`](crate::datatype::TypedBucket::as_bucket) says how typed keys appear.
+    pub fn bucket_named(&self, name: BucketName) -> Bucket {
+        Bucket { client: self.clone(), name }
     }
 
     /// Lists the buckets that contain keys, or tombstones that GC has not removed yet. A secure cluster shows only the
@@ -100,9 +104,19 @@ impl Client {
     /// # Errors
     /// [`ClientError::Incomplete`] if too few nodes are up for a complete list.
     pub async fn buckets(&self) -> Result<Vec<BucketName>, ClientError> {
+        self.buckets_of(BucketType::Default).await.map_err(Error::into_details)
+    }
+
+    /// Like [`Client::buckets`], for the buckets of any type.
+    ///
+    /// # Errors
+    /// Too few nodes are up for a complete list.
+    pub async fn buckets_of(&self, bucket_type: BucketType) -> Result<Vec<BucketName>, Error> {
         let request = self.read_request(Target::AnyNode);
-        let call = |node: Connection, context| async move { node.buckets(context, BucketsRequest::default()).await };
-        self.router.call(&request, call).await.map(|reply| reply.answer.body).map_err(Error::into_details)
+        let call = |node: Connection, context| async move {
+            node.buckets(context, BucketsRequest { bucket_type, ..BucketsRequest::default() }).await
+        };
+        self.router.call(&request, call).await.map(|reply| reply.answer.body)
     }
 
     /// Opens a connection for the administration of the node at this address, over the client's network.
@@ -136,16 +150,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unavailable`] if no node answers.
     pub async fn locate(&self, bucket: &str, key: impl Into<Bytes>) -> Result<Location, ClientError> {
-        let key = object_key(&bucket.parse().map_err(invalid)?, key.into())?;
-        let call = move |node: Connection, context| {
-            let key = key.clone();
-            async move { node.locate(context, LocateRequest::new(key)).await }
-        };
-        self.router
-            .call(&self.read_request(Target::AnyNode), call)
-            .await
-            .map(|reply| reply.answer.body)
-            .map_err(Error::into_details)
+        self.bucket(bucket)?.locate(key).await.map_err(Error::into_details)
     }
 
     /// Reads one node's own copy of a key, without asking other replicas. `node` is the name of a member or an address.
@@ -161,16 +166,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Invalid`] if no member has this name, [`ClientError::Unavailable`] if the node does not answer.
     pub async fn get_replica(&self, node: &str, bucket: &str, key: impl Into<Bytes>) -> Result<Fetched, ClientError> {
-        let key = object_key(&bucket.parse().map_err(invalid)?, key.into())?;
-        // Check the name now: the router would treat an unknown name as a member that has left.
-        self.router.address_of(node)?;
-        let call = move |node: Connection, context| {
-            let key = key.clone();
-            async move { node.get(context, GetRequest::of_own_copy(key)).await }
-        };
-        let request = self.read_request(Target::Node(node.to_owned()));
-        let Reply { answer, via, .. } = self.router.call(&request, call).await.map_err(Error::into_details)?;
-        Ok(Fetched::new(answer, via))
+        self.bucket(bucket)?.get_replica(node, key).await.map_err(Error::into_details)
     }
 
     /// The deadline of the request starts now.
@@ -186,6 +182,39 @@ impl Client {
 
     fn read_request(&self, target: Target) -> RequestContext {
         self.request(target, Access::Read, self.timeout)
+    }
+}
+
+impl Bucket {
+    /// [`Client::locate`] for a bucket of any type.
+    ///
+    /// # Errors
+    /// No node answers.
+    pub async fn locate(&self, key: impl Into<Bytes>) -> Result<Location, Error> {
+        let key = object_key(&self.name, key.into())?;
+        let call = move |node: Connection, context| {
+            let key = key.clone();
+            async move { node.locate(context, LocateRequest::new(key)).await }
+        };
+        let request = self.client.read_request(Target::AnyNode);
+        self.client.router.call(&request, call).await.map(|reply| reply.answer.body)
+    }
+
+    /// [`Client::get_replica`] for a bucket of any type.
+    ///
+    /// # Errors
+    /// No member has this name, or the node does not answer.
+    pub async fn get_replica(&self, node: &str, key: impl Into<Bytes>) -> Result<Fetched, Error> {
+        let key = object_key(&self.name, key.into())?;
+        // Check the name now: the router would treat an unknown name as a member that has left.
+        self.client.router.address_of(node)?;
+        let call = move |node: Connection, context| {
+            let key = key.clone();
+            async move { node.get(context, GetRequest::of_own_copy(key)).await }
+        };
+        let request = self.client.read_request(Target::Node(node.to_owned()));
+        let Reply { answer, via, .. } = self.client.router.call(&request, call).await?;
+        Ok(Fetched::new(answer, via))
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use starling_core::condition::ConditionNotMet;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
+use starling_proto::data::UPGRADE_NEEDED;
 use starling_proto::feed::CURSOR_EXPIRED;
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
@@ -54,6 +55,8 @@ pub enum ErrorKind {
     Internal,
     /// The changes after a cursor of the feed are no longer known. Watch again with a scan.
     CursorExpired,
+    /// An increment has counted once or not at all. Repeating it may count it twice, even with the same request id.
+    IncrementUnknown,
 }
 
 impl ErrorKind {
@@ -76,7 +79,8 @@ impl Error {
         self.code.as_deref()
     }
 
-    /// The nearest [`ClientError`], which has the quorums, the replicas and the nodes that were tried.
+    /// The nearest [`ClientError`], which has the quorums, the replicas and the nodes that were tried. After
+    /// [`ErrorKind::IncrementUnknown`], ignore its advice to repeat the write.
     pub fn details(&self) -> &ClientError {
         &self.details
     }
@@ -88,13 +92,27 @@ impl Error {
 
     /// What to do next, as a sentence for the user of a program.
     pub fn advice(&self) -> &'static str {
-        if self.kind == ErrorKind::Unsupported { "nothing was done; upgrade the nodes" } else { self.details.advice() }
+        match self.kind {
+            ErrorKind::Unsupported => "nothing was done; upgrade the nodes",
+            ErrorKind::IncrementUnknown => "the increment may have counted, and repeating it may count it twice",
+            _ => self.details.advice(),
+        }
     }
 
     pub(crate) fn with_code(details: ClientError, code: String) -> Error {
         let error = Error::from(details);
-        let kind = if code == CURSOR_EXPIRED { ErrorKind::CursorExpired } else { error.kind };
+        let kind = match code.as_str() {
+            CURSOR_EXPIRED => ErrorKind::CursorExpired,
+            UPGRADE_NEEDED => ErrorKind::Unsupported,
+            _ => error.kind,
+        };
         Error { kind, code: Some(code), ..error }
+    }
+
+    /// The error for an update that has an increment.
+    pub(crate) fn of_increment(self) -> Error {
+        let may_have_counted = matches!(self.kind, ErrorKind::OutcomeUnknown | ErrorKind::DeadlinePassed);
+        if may_have_counted { Error { kind: ErrorKind::IncrementUnknown, ..self } } else { self }
     }
 
     pub(crate) fn unsupported(message: String) -> Error {

@@ -19,13 +19,16 @@
 //! budget limits retries. Each write has a request id, so a repeated write happens once. [`Client::builder`] sets the
 //! time limits.
 //!
+//! The counters, sets and maps of [`datatype`] need no merge in the application.
+//!
 //! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock that uses
 //! conditional writes.
 //!
 //! # Errors
 //!
 //! Awaiting a request returns a [`ClientError`], which says what to do next. That enum never changes. The `send` method of a
-//! request returns an [`Error`] instead, which also tells apart the kinds of failure that later releases add.
+//! request returns an [`Error`] instead, which also tells apart the kinds of failure that later releases add. Awaiting a
+//! read or an update of a [`datatype`] returns an [`Error`] too.
 //!
 //! # Stability
 //!
@@ -91,12 +94,14 @@ mod compat;
 mod connection;
 mod context;
 mod control;
+pub mod datatype;
 mod denial;
 mod error;
 mod first_answer;
 mod get;
 mod keys;
 mod many;
+mod overwriting;
 mod put;
 mod retry;
 pub mod ring_change;
@@ -121,6 +126,7 @@ pub use router::bulk::Batcher;
 /// Only the types named under [Stability](crate#stability) are stable. The rest of `core` can change in any release.
 pub use starling_core as core;
 pub use starling_core::metadata::Metadata;
+pub use starling_core::name::BucketType;
 pub use starling_core::secret::Secret;
 /// Only the types named under [Stability](crate#stability) are stable. The rest of `proto` can change in any release.
 pub use starling_proto as proto;

@@ -32,14 +32,14 @@ pub const MAX_PAYLOAD_BYTES: usize = payload_of(MAX_MESSAGE_BYTES);
 /// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
-    reply: PutReply,
+    pub(crate) reply: PutReply,
     via: String,
     request: RequestId,
     attempts: u32,
 }
 
 impl Stored {
-    fn new(Reply { answer, via, uncertain }: Reply<PutReply>, request: RequestId) -> Stored {
+    pub(crate) fn new(Reply { answer, via, uncertain }: Reply<PutReply>, request: RequestId) -> Stored {
         Stored { reply: answer, via, request, attempts: uncertain.saturating_add(1) }
     }
 
@@ -260,6 +260,12 @@ write_options!(Put);
 impl Put {
     pub(crate) fn new(bucket: Bucket, key: Bytes, value: Bytes) -> Put {
         Put(PendingWrite::new(bucket, key, Value::live(value)))
+    }
+
+    /// The request with another value, and its time limit.
+    pub(crate) fn into_request(self, value: Bytes) -> Result<(Client, PutRequest, Duration), ClientError> {
+        let timeout = self.0.timeout;
+        PendingWrite { value: Value::live(value), ..self.0 }.into_request().map(|(client, put)| (client, put, timeout))
     }
 
     /// Stores metadata with the value. HTTP clients see it as headers.

@@ -152,6 +152,18 @@ impl Router {
     where
         F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
     {
+        self.call_with_uncertain(request, |node, context, _uncertain| call(node, context)).await
+    }
+
+    /// Like [`Router::call`]. `call` also gets the number of earlier attempts that may have been carried out.
+    pub async fn call_with_uncertain<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        call: impl Fn(Connection, CallContext, u32) -> F,
+    ) -> Result<Reply<T>, Error>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
         lock(&self.budget).deposit();
         let mut retry = Retry::new(request.access, request.deadline, request.patience);
         retry.begin_round(self.candidates(&request.target));
@@ -159,8 +171,10 @@ impl Router {
             let step = retry.next(Instant::now(), rand::random_range(0.5..1.5), &mut lock(&self.budget));
             match step {
                 Step::Try { address, live_since, until } => {
+                    let uncertain = retry.uncertain();
+                    let call = |node, context| call(node, context, uncertain);
                     match self.attempt(request, &address, live_since, until, &call).await {
-                        Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
+                        Ok(answer) => return Ok(Reply { answer, via: address, uncertain }),
                         Err(error) => retry.failed(address, error),
                     }
                 }
@@ -323,7 +337,7 @@ impl Router {
         addresses
     }
 
-    fn ranked(&self, target: &Target) -> Vec<String> {
+    pub fn ranked(&self, target: &Target) -> Vec<String> {
         let mut addresses = match target {
             // The name was valid when the request began. A newer layout may not contain the member any more.
             Target::Node(node) => return self.address_of(node).into_iter().collect(),

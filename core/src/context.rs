@@ -3,7 +3,7 @@
 //! It is opaque to clients. On the wire it is a version byte, the encoded body, and the low 32 bits of XXH3-64 over
 //! both, little-endian. The body names the cluster and the key, so a context that is used for another key is rejected
 //! and removes no siblings there (R5). It contains the clock that was read, and the most recent requests that this
-//! clock covers (R7).
+//! clock covers (R7). Version 3 is for keys with counters: their totals follow the body (R22).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::clock::Clock;
 use crate::codec;
+use crate::datatype::SeenTotal;
 use crate::fault::{self, Fault};
 use crate::ids::ClusterId;
 use crate::object::CausalContext;
@@ -22,6 +23,7 @@ pub const MAX_CONTEXT_BYTES: usize = 256 * 1024;
 
 /// Version 1 contained no requests. With such a context, the retry of a superseded write could bring that write back.
 const VERSION: u8 = 2;
+const WITH_TOTALS: u8 = 3;
 const CHECKSUM_BYTES: usize = 4;
 
 /// Why a context was rejected.
@@ -47,15 +49,20 @@ pub struct Context {
     key: Token,
     clock: Clock,
     requests: RequestRing,
+    #[serde(skip)]
+    totals: Vec<SeenTotal>,
 }
 
 impl Context {
     pub fn new(cluster: ClusterId, key: Token, seen: CausalContext) -> Context {
-        Context { cluster, key, clock: seen.clock, requests: seen.requests }
+        Context { cluster, key, clock: seen.clock, requests: seen.requests, totals: seen.totals }
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut bytes = codec::encode(&(VERSION, self, [0_u8; CHECKSUM_BYTES]));
+        let mut bytes = match &self.totals[..] {
+            [] => codec::encode(&(VERSION, self, [0_u8; CHECKSUM_BYTES])),
+            totals => codec::encode(&(WITH_TOTALS, self, totals, [0_u8; CHECKSUM_BYTES])),
+        };
         let (versioned, sum) = bytes.split_last_chunk_mut().expect("it ends with room for the checksum");
         *sum = checksum(versioned);
         bytes.into()
@@ -74,6 +81,10 @@ impl Context {
         }
         match versioned.split_first() {
             Some((&VERSION, body)) => Ok(codec::decode(body, MAX_CONTEXT_BYTES, "a context")?),
+            Some((&WITH_TOTALS, body)) => {
+                let (context, totals) = codec::decode(body, MAX_CONTEXT_BYTES, "a context")?;
+                Ok(Context { totals, ..context })
+            }
             Some((&other, _)) => Err(InvalidContext::UnknownVersion(other)),
             None => Err(InvalidContext::Damaged),
         }
@@ -90,7 +101,7 @@ impl Context {
         if self.key != key && !fault::is_on(Fault::AcceptForeignContext) {
             return Err(InvalidContext::OtherKey);
         }
-        Ok(CausalContext { clock: self.clock, requests: self.requests })
+        Ok(CausalContext { clock: self.clock, requests: self.requests, totals: self.totals })
     }
 }
 
@@ -115,7 +126,7 @@ mod tests {
     fn context() -> Context {
         let mut requests = RequestRing::default();
         requests.add(RequestTrace { stamp: Hlc(6), request: RequestId(7), value_hash: ValueHash::of_live(b"v") });
-        Context::new(ClusterId(3), Token(4), CausalContext { clock: clock(), requests })
+        Context::new(ClusterId(3), Token(4), CausalContext { requests, ..clock().into() })
     }
 
     /// Clients keep contexts across upgrades. If this fails, raise the version and keep decoding the old one.

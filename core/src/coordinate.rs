@@ -11,10 +11,13 @@
 //!    last-write-wins write replaces all siblings that the coordinator holds (R6).
 //! 6. The limits on siblings and object size are checked (R14).
 //!
+//! A write of a counter, a set or a map takes the same steps, with the rules of [`crate::datatype`].
+//!
 //! The function is pure. The store can therefore apply the writes of a batch one after another to the record in memory,
 //! and make the result durable once (R4).
 
 use crate::condition::{Condition, ConditionNotMet};
+use crate::datatype::{self, TypedWrite, UpdateRefused};
 use crate::dot_generator::{DirectoryCopied, DotGenerator, OwnCounter};
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
@@ -32,6 +35,8 @@ pub struct Mutation {
     /// Checked on the coordinator's copy.
     pub condition: Option<Condition>,
     pub kind: ValueKind,
+    /// What `value` means, if the key is typed.
+    pub typed: Option<Box<TypedWrite>>,
     /// The time of the write, according to [`crate::expiry::ExpiryTime`].
     pub wall: Hlc,
     /// A random id for the new history, if one has to begin.
@@ -73,6 +78,8 @@ pub enum WriteRefused {
     ConditionNotMet(#[from] ConditionNotMet),
     #[error(transparent)]
     DirectoryCopied(#[from] DirectoryCopied),
+    #[error(transparent)]
+    Update(#[from] UpdateRefused),
 }
 
 /// Applies `write` to the object and to this replica's own counter. Both change only if the result is
@@ -87,14 +94,13 @@ pub fn coordinate(
     minter: &DotGenerator,
     limits: &ObjectLimits,
 ) -> Result<Coordinated, WriteRefused> {
+    if let Some(typed) = &write.typed {
+        return datatype::apply(object, own_counter, (&write, typed), minter, limits);
+    }
     if is_repeated(object, &write)? {
         return Ok(Coordinated::Repeated);
     }
-    minter.check(own_counter.as_ref(), object.clock())?;
-    minter.check(own_counter.as_ref(), &write.seen.clock)?;
-    if let Some(condition) = write.condition {
-        condition.check(object, &write.seen, write.kind, write.wall.wall())?;
-    }
+    check_write(object, own_counter.as_ref(), &write, minter)?;
 
     let (dot, next_counter) = minter.mint(*own_counter, write.fresh_birth);
     let (stamp, value_hash) = (next_stamp(object, &write), write.value.hash());
@@ -125,8 +131,23 @@ fn is_repeated(object: &Object, write: &Mutation) -> Result<bool, WriteRefused> 
     if is_same { Ok(true) } else { Err(WriteRefused::RequestReused(write.request)) }
 }
 
+/// Checks that the directory was not copied (R3), and that the write's condition holds.
+pub(crate) fn check_write(
+    object: &Object,
+    own_counter: Option<&OwnCounter>,
+    write: &Mutation,
+    minter: &DotGenerator,
+) -> Result<(), WriteRefused> {
+    minter.check(own_counter, object.clock())?;
+    minter.check(own_counter, &write.seen.clock)?;
+    if let Some(condition) = write.condition {
+        condition.check(object, &write.seen, write.kind, write.wall.wall())?;
+    }
+    Ok(())
+}
+
 /// A timestamp above everything that the coordinator or the writer has seen.
-fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
+pub(crate) fn next_stamp(object: &Object, write: &Mutation) -> Hlc {
     let seen = object.greatest_stamp().max(write.seen.requests.greatest_stamp());
     Hlc::next(write.wall, if fault::is_on(Fault::WallStampOnly) { None } else { seen })
 }

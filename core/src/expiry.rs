@@ -91,7 +91,7 @@ impl ExpiryTime {
 
     /// Whether the sibling has expired by this node's clock only, which may be wrong.
     pub fn doubts(&self, sibling: &Sibling) -> bool {
-        let has_expired = !sibling.is_tombstone() && !sibling.is_live(self.now);
+        let has_expired = !sibling.is_removal() && !sibling.is_live(self.now);
         has_expired && sibling.stamp.wall() < self.doubted_before
     }
 }

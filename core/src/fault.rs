@@ -155,6 +155,16 @@ faults! {
     FeedSkipsReaped = "feed-skips-reaped",
     /// R19: a cursor drops the unread log of a departed node, although other nodes have copied from that node.
     FeedForgetsDeparted = "feed-forgets-departed",
+    /// R20: the retry of an update is applied, although an earlier attempt may have been applied too.
+    RepeatIncrement = "repeat-increment",
+    /// R21: a removal also drops entries that its context does not cover.
+    RemoveUnseen = "remove-unseen",
+    /// R21: a coordinator applies a removal although it lacks entries that the context covers.
+    RemoveOnlyHeld = "remove-only-held",
+    /// R22: the removal of a counter does not record the totals that it has seen.
+    ForgetReset = "forget-reset",
+    /// R3: an update that mints several dots is sent before it is synced.
+    SendSeveralDotsEarly = "send-several-dots-early",
 }
 
 impl fmt::Display for Fault {

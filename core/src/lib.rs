@@ -13,7 +13,7 @@
 //! - a write: [`put`] → [`coordinate`] → [`replica`]; a read: [`agreement`] and [`get`]; when they succeed: [`quorum`];
 //!   who coordinates a write: [`write_routing`];
 //! - versions: [`clock`] → [`object`], with [`context`], [`dot_generator`], [`request`] and [`condition`] beside them;
-//! - how a write applies and what a reader sees, for each kind of value: [`kind`];
+//! - how a write applies and what a reader sees, for each kind of value: [`kind`]; counters, sets and maps: [`datatype`];
 //! - where a key lives: [`token`] → [`layout`] → [`preference`] (placement: `placement.rs`);
 //! - changes of the ring: [`change`] → [`ring`] → [`transition`]; the members agree on them with [`paxos`];
 //! - anti-entropy: [`tree`]; recovery of a lost disk: [`replacement`] → [`rebuild`], and of a whole cluster from copies:
@@ -35,6 +35,7 @@ mod compat;
 pub mod condition;
 pub mod context;
 pub mod coordinate;
+pub mod datatype;
 pub mod dot_generator;
 pub mod expiry;
 pub mod fault;

@@ -1,5 +1,7 @@
 //! Names that people choose. Each is checked once, when it enters the program.
 
+mod bucket;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -7,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
+pub use self::bucket::{BucketName, BucketType, UnknownBucketType};
 use crate::token::Token;
 
 /// Longest name of a node or a zone, in bytes (a DNS label's limit, RFC 1035 section 2.3.4).
@@ -96,55 +99,12 @@ checked_string! {
     Zone, is_label, InvalidName, InvalidName::Label
 }
 checked_string! {
-    /// A namespace of keys with common settings.
-    BucketName, is_bucket, InvalidName, |_| InvalidName::Bucket
-}
-checked_string! {
     /// The name of a person or a program that authenticates. Most email addresses are valid names.
     UserName, is_user, InvalidUserName, |_| InvalidUserName
 }
 checked_string! {
     /// The name of a set of permissions.
     RoleName, is_label, InvalidName, InvalidName::Label
-}
-
-/// A namespace of buckets that hold one kind of value. Only [`BucketType::Default`] exists so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(into = "&str", try_from = "&str")]
-#[non_exhaustive]
-pub enum BucketType {
-    /// Values that Starling does not interpret.
-    #[default]
-    Default,
-}
-
-/// The name of a bucket type that this build does not have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("there is no such bucket type; the only type is `default`")]
-pub struct UnknownBucketType;
-
-impl BucketType {
-    pub const ALL: &[BucketType] = &[BucketType::Default];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            BucketType::Default => "default",
-        }
-    }
-}
-
-impl From<BucketType> for &'static str {
-    fn from(bucket_type: BucketType) -> &'static str {
-        bucket_type.as_str()
-    }
-}
-
-impl TryFrom<&str> for BucketType {
-    type Error = UnknownBucketType;
-
-    fn try_from(name: &str) -> Result<BucketType, UnknownBucketType> {
-        BucketType::ALL.iter().copied().find(|known| known.as_str() == name).ok_or(UnknownBucketType)
-    }
 }
 
 const ROOT: &str = "root";
@@ -165,10 +125,6 @@ fn is_label(text: &str) -> bool {
     // A name that does not start with punctuation is safe as part of a path.
     let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
     starts_well && text.len() <= MAX_LABEL_BYTES && text.chars().all(allowed)
-}
-
-fn is_bucket(text: &str) -> bool {
-    (1..=MAX_BUCKET_BYTES).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
 fn is_user(text: &str) -> bool {

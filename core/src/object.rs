@@ -26,6 +26,7 @@ pub use self::value::{LiveValue, Value, ValueOptions};
 use crate::clock::{Clock, Dot};
 #[doc(hidden)]
 pub use crate::compat::{Passing, Seen};
+use crate::datatype::SeenTotal;
 use crate::expiry::ExpiryTime;
 use crate::fault::{self, Fault};
 use crate::hlc::Hlc;
@@ -36,6 +37,9 @@ use crate::metadata::InvalidMetadata;
 use crate::options::InvalidOption;
 use crate::request::{RequestRing, RequestTrace, ValueHash};
 use crate::wall::WallTime;
+
+/// A sibling takes at most this many bytes besides its user data, in memory or in a message.
+pub const SIBLING_OVERHEAD: usize = 128;
 
 /// One of the concurrent versions of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +59,11 @@ impl Sibling {
 
     pub fn is_tombstone(&self) -> bool {
         matches!(self.value, Value::Tombstone)
+    }
+
+    /// Whether this is a tombstone or the reset of a counter.
+    pub fn is_removal(&self) -> bool {
+        self.is_tombstone() || self.value.until() == Some(Value::NEVER_LIVE)
     }
 
     fn trace(&self) -> RequestTrace {
@@ -77,11 +86,13 @@ pub struct CausalContext {
     pub clock: Clock,
     /// The most recent requests that the clock covers, including the requests of siblings.
     pub requests: RequestRing,
+    /// The totals of the counters in a typed key.
+    pub totals: Vec<SeenTotal>,
 }
 
 impl From<Clock> for CausalContext {
     fn from(clock: Clock) -> CausalContext {
-        CausalContext { clock, requests: RequestRing::default() }
+        CausalContext { clock, ..CausalContext::default() }
     }
 }
 
@@ -164,6 +175,12 @@ impl Object {
         self.siblings().iter().map(|sibling| sibling.value.size()).sum()
     }
 
+    /// The bytes that count in pages, bulks and memory budgets. A typed key can have thousands of siblings with hardly any user
+    /// data. The overhead of the first sibling is left out, because the limits on the number of keys cover it.
+    pub fn weight(&self) -> usize {
+        self.value_bytes() + self.siblings().len().saturating_sub(1) * SIBLING_OVERHEAD
+    }
+
     pub fn greatest_stamp(&self) -> Option<Hlc> {
         let of_siblings = self.siblings().iter().map(|sibling| sibling.stamp).max();
         of_siblings.max(self.0.requests.greatest_stamp())
@@ -203,7 +220,7 @@ impl Object {
         for sibling in self.siblings().iter().filter(|sibling| clock.covers(&sibling.dot)) {
             requests.add(sibling.trace());
         }
-        CausalContext { clock, requests }
+        CausalContext { clock, requests, totals: Vec::new() }
     }
 
     /// Replaces the siblings that `seen` covers with a new sibling. The caller has minted the new sibling's dot for
@@ -216,6 +233,15 @@ impl Object {
         clock.merge(&seen.clock);
         clock.advance(sibling.dot.history, sibling.dot.counter);
         siblings.push(sibling);
+        siblings.sort_by_key(|sibling| sibling.dot);
+    }
+
+    /// Drops single siblings, and adds at least one. The caller has minted the new dots for this object.
+    pub(crate) fn replace(&mut self, is_dropped: impl Fn(&Sibling) -> bool, added: impl Iterator<Item = Sibling>) {
+        let ObjectParts { clock, siblings, requests } = self.parts_mut();
+        siblings.iter().filter(|old| is_dropped(old)).for_each(|old| requests.add(old.trace()));
+        siblings.retain(|old| !is_dropped(old));
+        siblings.extend(added.inspect(|new| clock.advance(new.dot.history, new.dot.counter)));
         siblings.sort_by_key(|sibling| sibling.dot);
     }
 
@@ -249,6 +275,8 @@ impl Object {
             return None;
         }
         match self.siblings().iter().filter_map(|sibling| sibling.value.until()).max() {
+            // A round of GC carries no values, so resets are removed like values that expired with the last write.
+            Some(Value::NEVER_LIVE) => self.greatest_stamp().map(|last| GcReason::Expires { at: last.wall() }),
             Some(at) => Some(GcReason::Expires { at }),
             None => self.greatest_stamp().map(|since| GcReason::Deleted { since }),
         }
@@ -299,7 +327,8 @@ impl Object {
         Arc::make_mut(&mut self.0)
     }
 
-    fn has(&self, dot: &Dot) -> bool {
+    /// Whether a sibling has this dot.
+    pub fn has(&self, dot: &Dot) -> bool {
         self.0.siblings.binary_search_by_key(dot, |sibling| sibling.dot).is_ok()
     }
 }

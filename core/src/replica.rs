@@ -287,7 +287,7 @@ impl Replica {
     /// Whether the result of this write may go to other replicas before the batch is synced. Ask before the write is applied.
     ///
     /// - Only the first change of a key in a batch may be sent early, so a crash loses at most one dot that peers know
-    ///   ([`crate::dot_generator`]).
+    ///   ([`crate::dot_generator`]). For the same reason, the write itself may mint only one dot.
     /// - A conditional write must be synced first. Otherwise, after a crash, the condition would hold again for a
     ///   second writer.
     /// - A last-write-wins write may be sent early only if its timestamp comes from the wall clock. After a crash, the
@@ -298,7 +298,9 @@ impl Replica {
         let is_plain_copy = self.owners.confirmers.is_empty() && !self.is_guard && self.record.marked_by.is_none();
         let seen = self.record.object.greatest_stamp().max(write.seen.requests.greatest_stamp());
         let keeps_order = !write.kind.orders_by_time() || seen < Some(write.wall);
-        is_plain_copy && !self.has_changed && write.condition.is_none() && keeps_order
+        let mints_one_dot =
+            write.typed.as_ref().is_none_or(|typed| typed.mints_one_dot()) || fault::is_on(Fault::SendSeveralDotsEarly);
+        is_plain_copy && !self.has_changed && mints_one_dot && write.condition.is_none() && keeps_order
     }
 
     /// Applies a client's write.
@@ -316,7 +318,9 @@ impl Replica {
         }
         let is_repeated = self.record.object.traces_of(write.request).next().is_some();
         if !is_repeated {
-            self.check_intake(batch, &self.owners.confirmers, || write.value != Value::Tombstone)?;
+            let adds_values =
+                || write.typed.as_ref().map_or(write.value != Value::Tombstone, |typed| typed.has_additions());
+            self.check_intake(batch, &self.owners.confirmers, adds_values)?;
         }
         #[cfg(debug_assertions)]
         if fault::is_on(Fault::BatchFromOneBase) {
@@ -345,7 +349,7 @@ impl Replica {
         if !batch.fences.admit(self.owners.epoch, self.owners.partition, gc_fence) {
             return Err(Refusal::Reaped.into());
         }
-        let is_new = |sibling: &Sibling| !sibling.is_tombstone() && !self.record.object.clock().covers(&sibling.dot);
+        let is_new = |sibling: &Sibling| !sibling.is_removal() && !self.record.object.clock().covers(&sibling.dot);
         let adds_values = || object.siblings().iter().any(is_new);
         match role {
             // Sender and receiver have to agree that this node is a primary.

@@ -29,7 +29,7 @@ pub const RING_SIZE: usize = 8;
 
 /// Tells apart different writes with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ValueHash(u64);
+pub struct ValueHash(pub(crate) u64);
 
 impl ValueHash {
     pub fn of_live(value: &[u8]) -> ValueHash {

@@ -9,7 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::name::{BucketName, ObjectKey};
 
 /// A position on the ring of 64-bit hashes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ impl Token {
 
     pub(crate) fn of_parts(bucket: &BucketName, key: &[u8]) -> Token {
         let mut hash = Xxh3Default::new();
-        for part in [BucketType::Default.as_str().as_bytes(), bucket.as_str().as_bytes(), key] {
+        for part in [bucket.bucket_type().as_str().as_bytes(), bucket.as_str().as_bytes(), key] {
             let length = u32::try_from(part.len()).expect("names are limited to 1 KiB");
             hash.update(&length.to_le_bytes());
             hash.update(part);

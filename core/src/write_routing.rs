@@ -4,10 +4,12 @@
 //!    rebuilding its data (R8), forwards the write to a primary. If no primary takes the write, the node coordinates it
 //!    itself, as a fallback.
 //! 2. A conditional write goes to the first reachable primary, so that all conditional writes of a key pass through one
-//!    node ([`crate::condition`]).
+//!    node ([`crate::condition`]). An update of a typed key is routed in the same way, so that each increment sees all earlier
+//!    increments.
 //! 3. A coordinator that received the write and did not answer may have carried it out. From then on the client is told
 //!    that the write is acknowledged or that its outcome is unknown, and never that nothing was done. The next
-//!    coordinator can still be tried: the request id stays the same, so the write is applied once (R7).
+//!    coordinator can still be tried: the request id stays the same, so the write is applied once (R7). For an update
+//!    of a typed key, the next coordinator only confirms the earlier attempt (R20).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,6 +36,7 @@ pub struct RoutingPlan {
     pub primaries: Vec<Primary>,
     /// This node's position among the primaries, if it is a primary and has all data of the partition.
     pub own_place: Option<usize>,
+    /// Also true for an update of a typed key, which is routed like a conditional write.
     pub is_conditional: bool,
     /// Longest wait for the answer to a conditional write.
     pub replica_timeout: Duration,
@@ -152,6 +155,11 @@ impl WriteRouting {
                 Action::Try(self.next(time_left))
             }
         }
+    }
+
+    /// Whether an earlier coordinator may have carried out the write.
+    pub fn may_be_done(&self) -> bool {
+        self.may_be_done
     }
 
     fn answer_nothing_done(&self) -> Action {

@@ -64,6 +64,7 @@ fn put(object: &mut Object, own: &mut Option<OwnCounter>, number: u64, now: Wall
         condition: None,
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(now.0),
+        typed: None,
         fresh_birth: Birth(number),
     };
     coordinate(object, own, write, &minter(1), &UNLIMITED).expect("without limits no write is refused");

@@ -5,6 +5,7 @@ mod agreement;
 mod causality;
 mod change;
 mod compat;
+mod datatype;
 mod expiry;
 mod feed;
 mod get_machine;

@@ -49,6 +49,7 @@ fn write(request: u64, value: &[u8], seen: &CausalContext, kind: ValueKind) -> M
         condition: None,
         kind,
         wall: Hlc::from_millis(0),
+        typed: None,
         fresh_birth: Birth(NEW + request),
     }
 }

@@ -79,9 +79,9 @@ export async function received(promise) {
   }
 }
 
-function parse(body) {
+export function parse(body, parser = JSON.parse) {
   try {
-    return JSON.parse(toText(body) ?? "");
+    return parser(toText(body) ?? "");
   } catch {
     throw misunderstood("the answer is not JSON");
   }

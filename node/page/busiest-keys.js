@@ -1,5 +1,6 @@
 // The keys with the most requests, as links into the data browser.
 
+import { bucketLabel, bucketOf } from "./buckets.js";
 import { fromJson, printable } from "./bytes.js";
 import { html } from "./dom.js";
 import { number } from "./format.js";
@@ -13,15 +14,18 @@ let shown = [];
 /** While the user points at a link of `card` or has the focus there, the rows stay and only their rates change. */
 export function busiestKeys({ value: report, error }, card) {
   if (!report) return [heading("Busiest keys"), error ? notice("warn", error) : empty("Loading…")];
-  const keys = report.keys.map((rates) => ({ ...rates, link: dataLink({ ...rates, key: fromJson(rates.key) }) }));
-  const updated = ({ bucket, key, link }) => keys.find((other) => other.link === link) ?? { bucket, key, link };
+  const keys = report.keys.map((rates) => {
+    const target = { ...bucketOf(rates), key: fromJson(rates.key) };
+    return { ...rates, target, link: dataLink(target) };
+  });
+  const updated = ({ target, link }) => keys.find((other) => other.link === link) ?? { target, link };
   shown = card.querySelector("a:hover, a:focus") ? shown.map(updated) : keys.slice(0, MAX_KEYS);
   if (shown.length === 0) return [heading("Busiest keys"), empty("No key was read or written recently.")];
   return [heading("Busiest keys"), table("Busiest keys", ["Key", "Reads/s", "Writes/s"], shown.map(row))];
 }
 
-function row({ bucket, key, link, reads_a_second, writes_a_second }) {
-  const name = [html("bdi.muted", `${bucket}/`), html("bdi", printable(fromJson(key)))];
+function row({ target, link, reads_a_second, writes_a_second }) {
+  const name = [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", printable(target.key))];
   return html(
     "tr",
     { "data-key": link },

@@ -1,11 +1,12 @@
 // The data browser: a bucket, its keys with a prefix, and the selected object.
 
 import { report, url } from "./api.js";
+import { DATA_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId } from "./buckets.js";
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
 import { drawFeedNote, followFeed } from "./live.js";
-import { may, namedBuckets } from "./login.js";
+import { may, mayWriteAny, namedBuckets } from "./login.js";
 import * as objectView from "./object-view.js";
 import { dataLink } from "./route.js";
 import { empty, notice } from "./widgets.js";
@@ -17,11 +18,13 @@ const TYPING_PAUSE_MS = 200;
 
 let route = {};
 let [buckets, rules, keys] = [{}, {}, {}];
+/** The names of the typed buckets, by type. */
+const typedBuckets = new Map();
 let typing;
 /** The numbers of the last listing that was requested, and of the one that is shown. */
 let [requestedListing, shownListing] = [0, 0];
 
-byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink({ bucket: target.value })));
+byId("bucket").addEventListener("change", ({ target }) => (location.hash = dataLink(bucketOfId(target.value))));
 byId("prefix").addEventListener("input", ({ target }) => {
   clearTimeout(typing);
   const search = () => {
@@ -30,15 +33,25 @@ byId("prefix").addEventListener("input", ({ target }) => {
   };
   typing = setTimeout(search, TYPING_PAUSE_MS);
 });
+byId("new-key").addEventListener("submit", (event) => {
+  event.preventDefault();
+  const { type, bucket, key } = Object.fromEntries(new FormData(event.target));
+  byId("new-key").open = false;
+  location.hash = dataLink({ type, bucket, key: utf8(key) });
+});
+byId("new-key-title").addEventListener("click", () => {
+  const { type, bucket, key } = byId("new-key").querySelector("form").elements;
+  [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
+});
 
 export function show(next) {
   const previous = route;
-  route = { ...next, bucket: next.bucket ?? knownBuckets()[0] };
+  route = next.bucket ? next : { ...next, ...knownBuckets()[0] };
   if (listingOf(route) !== listingOf(previous)) keys = {};
   const prefix = route.prefix ? (toText(route.prefix) ?? printable(route.prefix)) : "";
   if (typing === undefined && byId("prefix").value !== prefix) byId("prefix").value = prefix;
-  document.title = `${route.bucket ?? "Data"} · Starling`;
-  objectView.show(route.bucket && route.key ? { bucket: route.bucket, key: route.key } : null);
+  document.title = `${route.bucket ? bucketLabel(route) : "Data"} · Starling`;
+  objectView.show(route.bucket && route.key ? { type: route.type, bucket: route.bucket, key: route.key } : null);
   draw();
 }
 
@@ -50,14 +63,30 @@ export async function refresh(round, signal, isPaused) {
   if (route.bucket && rules.value && !isPaused) followFeed(route, rules.value, reload, signal);
   if (round % LISTING_ROUNDS !== 0) return;
   if (route.bucket && may("list", route.bucket)) await loadKeys(signal);
-  buckets = await report(url("buckets", { buckets: "true" }), signal);
-  if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, bucket: knownBuckets()[0] }));
+  await loadBuckets(signal);
+  if (!route.bucket && knownBuckets().length > 0) location.replace(dataLink({ ...route, ...knownBuckets()[0] }));
   draw();
 }
 
-const knownBuckets = () => [...(buckets.value?.buckets ?? []), ...namedBuckets()];
+async function loadBuckets(signal) {
+  const list = (path) => report(url(path, { buckets: "true" }), signal);
+  const plain = await list("buckets");
+  for (const type of plain.error ? [] : DATA_TYPES) {
+    // Nodes refuse these lists during a rolling upgrade, when no typed bucket exists yet.
+    const { value } = await list(`types/${type}/buckets`);
+    if (value?.buckets) typedBuckets.set(type, value.buckets);
+  }
+  buckets = plain;
+}
 
-const listingOf = ({ bucket, prefix, after }) => toQuery({ bucket, prefix, after, limit: PAGE_SIZE });
+function knownBuckets() {
+  const lists = [[undefined, buckets.value?.buckets ?? []], ...typedBuckets];
+  const listed = lists.flatMap(([type, names]) => names.map((bucket) => ({ type, bucket })));
+  const unlisted = namedBuckets().filter((name) => !listed.some(({ bucket }) => bucket === name));
+  return [...listed, ...unlisted.map((bucket) => ({ type: undefined, bucket }))];
+}
+
+const listingOf = ({ type, bucket, prefix, after }) => toQuery({ type, bucket, prefix, after, limit: PAGE_SIZE });
 
 async function loadKeys(signal) {
   const number = ++requestedListing;
@@ -68,19 +97,22 @@ async function loadKeys(signal) {
 }
 
 function draw() {
-  const names = [...new Set([...knownBuckets(), route.bucket].filter(Boolean))];
+  const selected = route.bucket ? bucketId(route) : "";
+  const ids = [...new Set([...knownBuckets().map(bucketId), selected].filter(Boolean))];
   render(
     byId("bucket"),
-    names.map((name) => html("option", { "data-key": name, value: name }, name)),
+    ids.map((id) => html("option", { "data-key": id, value: id }, bucketLabel(bucketOfId(id)))),
   );
-  if (byId("bucket").value !== route.bucket) byId("bucket").value = route.bucket ?? "";
+  if (byId("bucket").value !== selected) byId("bucket").value = selected;
+  byId("new-key").hidden = !mayWriteAny();
   render(byId("bucket-rules"), route.bucket && rules.value && describeRules(rules.value));
   render(byId("keys"), route.bucket ? [keyList(), pages()] : withoutBucket());
-  drawFeedNote(route.bucket, rules.value);
+  drawFeedNote(route, rules.value);
 }
 
 function describeRules({ buckets, others }) {
-  const { replicas, siblings } = buckets.find(({ bucket }) => bucket === route.bucket) ?? others;
+  if (route.type) return `${plural(others.replicas, "replica")}, merges concurrent updates`;
+  const { replicas, siblings } = buckets.find((other) => bucketId(bucketOf(other)) === bucketId(route)) ?? others;
   return `${plural(replicas, "replica")}, ${siblings === "keep" ? "keeps siblings" : "last write wins"}`;
 }
 

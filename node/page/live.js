@@ -6,11 +6,14 @@
 // The browser authenticates an `EventSource` like any other request, with its password or its certificate.
 
 import { LoggedOut, Unreachable, url } from "./api.js";
+import { DATA_TYPES, bucketId, bucketOf } from "./buckets.js";
 import { byId, html, render } from "./dom.js";
 import { may } from "./login.js";
 
-/** @typedef {{bucket: string, prefix?: Uint8Array, key?: Uint8Array}} Route */
-/** @typedef {{buckets: {bucket: string, settings: {setting: string, value: string | null}[]}[]}} Buckets */
+/** @typedef {import("./buckets.js").Bucket} Bucket */
+/** @typedef {Bucket & {prefix?: Uint8Array, key?: Uint8Array}} Route */
+/** @typedef {{setting: string, value: string | null}} Setting */
+/** @typedef {{buckets: {bucket: string, bucket_type?: string, settings: Setting[]}[]}} Buckets */
 
 /** A reload asks many nodes, so two reloads are at least this far apart. */
 const MIN_INTERVAL_MS = 1000;
@@ -32,9 +35,10 @@ let following = null;
  * @param {AbortSignal} signal
  */
 export function followFeed(route, buckets, reload, signal) {
-  if (following === signal || !mayFollow(route.bucket) || !hasFeed(route.bucket, buckets)) return;
+  if (following === signal || !mayFollow(route.bucket) || !hasFeed(route, buckets)) return;
   following = signal;
-  const target = url("v1/feed", { bucket: route.bucket, prefix: prefixOf(route), limit: 1, wait: WAIT_MS });
+  const { type, bucket } = route;
+  const target = url("v1/feed", { type, bucket, prefix: prefixOf(route), limit: 1, wait: WAIT_MS });
   follow(target, reload, signal).finally(() => {
     if (following === signal) following = null;
   });
@@ -42,11 +46,11 @@ export function followFeed(route, buckets, reload, signal) {
 
 /**
  * Says whether the view is live, or how to make it live.
- * @param {string | undefined} bucket
+ * @param {Partial<Bucket>} route
  * @param {Buckets | undefined} buckets
  */
-export function drawFeedNote(bucket, buckets) {
-  render(byId("feed"), bucket && buckets && mayFollow(bucket) ? noteOf(bucket, buckets) : null);
+export function drawFeedNote({ type, bucket }, buckets) {
+  render(byId("feed"), bucket && buckets && mayFollow(bucket) ? noteOf({ type, bucket }, buckets) : null);
 }
 
 /**
@@ -103,14 +107,15 @@ function prefixOf({ prefix, key }) {
 }
 
 /**
- * @param {string} bucket
+ * @param {Bucket} bucket
  * @param {Buckets} buckets
  */
-function noteOf(bucket, buckets) {
-  if (hasFeed(bucket, buckets)) return "The feed is on, so changes appear at once.";
+function noteOf({ type, bucket }, buckets) {
+  if (hasFeed({ type, bucket }, buckets)) return "The feed is on, so changes appear at once.";
   // A user may paste the command, so it contains no name that a shell would interpret.
   const name = /^\w[\w.-]*$/.test(bucket) ? bucket : "BUCKET";
-  return ["To see changes at once, turn the feed on: ", html("code", `starling bucket set ${name} --feed on`)];
+  const flag = type && DATA_TYPES.includes(type) ? ` --type ${type}` : "";
+  return ["To see changes at once, turn the feed on: ", html("code", `starling bucket set ${name}${flag} --feed on`)];
 }
 
 /** @param {string} bucket */
@@ -119,10 +124,10 @@ function mayFollow(bucket) {
 }
 
 /**
- * @param {string} name
+ * @param {Bucket} bucket
  * @param {Buckets} buckets
  */
-function hasFeed(name, { buckets }) {
-  const settings = buckets.find(({ bucket }) => bucket === name)?.settings ?? [];
+function hasFeed(bucket, { buckets }) {
+  const settings = buckets.find((other) => bucketId(bucketOf(other)) === bucketId(bucket))?.settings ?? [];
   return settings.some(({ setting, value }) => setting === "feed" && value === "on");
 }

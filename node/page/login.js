@@ -26,6 +26,8 @@ export function may(right, bucket) {
   return !who || grants().some(allows);
 }
 
+export const mayWriteAny = () => !who || grants().some(([verb]) => verb === "admin" || verb === "write");
+
 /** The buckets that a grant names in full. The user may lack the right to find them in a list. */
 export const namedBuckets = () => grants().flatMap(([, pattern]) => (pattern.endsWith("*") ? [] : [pattern]));
 

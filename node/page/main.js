@@ -27,6 +27,8 @@ let updatedAt = null;
 
 addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", () => (document.hidden || isPaused ? polling.abort() : restart()));
+// A write of the user can add or remove a key and its bucket, so the lists are loaded again at once.
+document.addEventListener("written", restart);
 byId("pause").addEventListener("click", () => {
   isPaused = !isPaused;
   isLoggedOut = false;

@@ -5,7 +5,7 @@ import { duration, latency, number, percent, plural, size } from "./format.js";
 import { isDown, stateOf } from "./health.js";
 import { swatch } from "./ring.js";
 import { clusterLink } from "./route.js";
-import { badge, bar, facts, heading, notice, scroller, table } from "./widgets.js";
+import { badge, bar, facts, heading, notice, scroller, sentence, table } from "./widgets.js";
 
 const TITLES = ["Node", "Zone", "State", "Share", "Requests/s", "Read p99", "Write p99", "Disk"];
 const TLS = { loopback: "off, on loopback", exposed: "off, and exposed", prefer: "optional", require: "required" };
@@ -43,7 +43,7 @@ export function nodeDetails(status, top, ring, selected) {
   return [
     html("header", html("h3", node.node), stateBadge(node), html("a", { href: clusterLink() }, "Show all nodes")),
     facts([
-      ["Reason", node.reason],
+      ["Reason", node.reason && sentence(node.reason)],
       ["Address", node.address],
       ["TLS", TLS[node.protection]],
       ["Certificate ends", node.certificate_expires && new Date(node.certificate_expires).toLocaleDateString()],

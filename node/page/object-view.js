@@ -1,40 +1,71 @@
-// The selected object, and the resolution of its siblings.
+// The selected object, and the writes to it.
 //
-// The page watches the clocks of the replicas, and reads the object only when they change. Once the user has chosen a
-// sibling, the object stays as it is shown. The write carries the context of that read as a condition, so it cannot
-// replace a value that the user has not seen.
+// The page watches the clocks of the replicas, and reads the object only when they change. While the user prepares a
+// write, the object stays as it is shown. The write carries the context of that read, so it cannot replace a value that
+// the user has not seen. Updates of counters, sets and maps merge, so these values stay live while the user types.
 
 import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
-import { printable, utf8 } from "./bytes.js";
+import { bucketLabel } from "./buckets.js";
+import { printable } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
+import { deletes, drawEditor, openDraft, rebaseDraft, valueOf } from "./editor.js";
 import { plural } from "./format.js";
 import { may } from "./login.js";
-import { newRequestId, objectUrl, readObject, resolveObject } from "./objects.js";
+import { deleteObject, newRequestId, objectUrl, putObject, readObject, updateObject } from "./objects.js";
+import { describeConflict, describeFailure, isConflict } from "./outcomes.js";
 import { replicas } from "./replicas.js";
-import { editableText, siblingCards } from "./siblings.js";
+import { siblingCards } from "./siblings.js";
+import { typedValue } from "./typed-value.js";
+import { drawUpdateForm, enteredUpdate, fillUpdateForm } from "./update-form.js";
+import { whyNotEditable } from "./value-text.js";
 import { badge, empty, notice } from "./widgets.js";
 
 /**
- * Null without a key. Otherwise `target` is the bucket and the key, and after a read there are `object` or `error`,
- * and the `clocks` that preceded the read. `choice` is the write that Resolve sends.
+ * Null without a key. Otherwise `target` is the type, the bucket and the key. After a read there are `object` or
+ * `error`, and the `clocks` that preceded the read. `draft` is the write that the user is preparing.
  */
 let shown;
+/** The numbers of the last read that was requested, and of the one that is shown. */
+let [requestedRead, shownRead] = [0, 0];
 
-byId("object").addEventListener("change", ({ target }) => choose(target.value));
-byId("merged").addEventListener("input", ({ target }) => {
-  Object.assign(shown.choice, { bytes: utf8(target.value), requestId: newRequestId() });
-  drawResolution();
+listen("object", "change", ({ target }) => {
+  const sibling = shown.object.siblings.find(({ tag }) => tag === target.value);
+  setDraft(openDraft(sibling, shown.draft));
 });
-byId("resolve").addEventListener("click", () => resolve(shown));
-byId("cancel").addEventListener("click", () => {
-  if (shown.isWriting) return;
-  byId("object").querySelector("input:checked")?.focus();
-  dropChoice();
+listen("object", "click", ({ target, detail: clicks }) => {
+  const { field, removal } = target.dataset;
+  if (field) fillUpdateForm(JSON.parse(field));
+  // The second click of a double click would hit the element that has moved into this place.
+  if (!removal || clicks > 1) return;
+  byId("outcome").focus({ preventScroll: true });
+  update(shown, { body: JSON.stringify({ ...JSON.parse(removal), context: shown.object.context }) });
 });
+listen("edit", "click", () => {
+  setDraft(openDraft(shown.object.siblings[0]));
+  byId("edited").focus();
+});
+listen("delete", "click", () => {
+  setDraft({ isDelete: true, requestId: newRequestId() });
+  byId("cancel").focus();
+});
+listen("editor", "input", () => {
+  Object.assign(shown.draft, { isEdited: true, requestId: newRequestId() });
+  drawControls();
+});
+// The second click of a double click on Delete must not confirm the delete.
+listen("save", "click", ({ detail: clicks }) => clicks > 1 || save(shown));
+listen("cancel", "click", () => {
+  (byId("object").querySelector("input:checked") ?? byId("object-title")).focus();
+  setDraft(null);
+});
+byId("update").addEventListener("input", drawControls);
+byId("update").addEventListener("submit", (event) => event.preventDefault());
+listen("update", "submit", () => update(shown, enteredUpdate(shown.target.type)));
 
 export function show(target) {
   if (target && shown && objectUrl(target) === objectUrl(shown.target)) return;
   shown = target && { target };
+  byId("update").reset();
   render(byId("outcome"));
   render(byId("replicas"));
   draw();
@@ -45,7 +76,7 @@ export async function refresh(signal) {
   const state = shown;
   if (!state) return;
   if (!may("read", state.target.bucket)) {
-    Object.assign(state, { object: null, error: "You may not read this bucket." });
+    Object.assign(state, { object: null, draft: null, error: "You may not read this bucket." });
     render(byId("replicas"));
     return draw();
   }
@@ -53,89 +84,105 @@ export async function refresh(signal) {
   const clocks = JSON.stringify(location.value?.replicas.map((replica) => replica.clock));
   const mayHaveChanged = !location.value || clocks !== state.clocks;
   const needsRead = !state.object || mayHaveChanged || state.object.siblings.some(hasExpired);
-  if (needsRead && !state.choice) await read(state, clocks, signal);
+  if (needsRead && !state.draft) await read(state, { clocks, signal });
   const ring = may("metrics") ? await report("v1/ring", signal) : {};
-  render(byId("replicas"), replicas(location, ring.value));
+  render(byId("replicas"), replicas(location, ring.value, Boolean(state.target.type)));
+}
+
+/** The controls do nothing while a write is under way. */
+function listen(id, type, listener) {
+  byId(id).addEventListener(type, (event) => (shown?.isWriting ? event.preventDefault() : listener(event)));
 }
 
 const hasExpired = ({ headers }) => Date.parse(headers.get("x-starling-expires-at")) <= Date.now();
 
-async function read(state, clocks, signal) {
+/** The result is dropped if a draft is open, unless that draft is the `outdated` one. */
+async function read(state, { clocks = null, signal, outdated }) {
+  const number = ++requestedRead;
   const result = await readObject(state.target, signal).then(
     (object) => ({ object, error: null }),
     (error) => (error instanceof Refused ? { object: null, error: error.message } : Promise.reject(error)),
   );
-  if (state !== shown || state.choice) return;
-  Object.assign(state, result, { clocks });
+  if (state !== shown || number < shownRead) return;
+  if (state.draft && (state.draft !== outdated || result.error)) return;
+  shownRead = number;
+  Object.assign(state, result, { clocks, draft: state.draft && rebaseDraft(state.draft, result.object.siblings) });
   draw();
 }
 
-function choose(tag) {
-  const { context, siblings } = shown.object;
-  const sibling = siblings.find((sibling) => sibling.tag === tag);
-  shown.choice = { context, sibling, bytes: sibling.bytes, requestId: newRequestId() };
-  byId("merged").value = editableText(sibling) ?? "";
-  drawResolution();
+function setDraft(draft) {
+  shown.draft = draft;
+  render(byId("outcome"));
+  draw();
 }
 
-function dropChoice() {
-  shown.choice = null;
-  for (const radio of byId("object").querySelectorAll("input")) radio.checked = false;
-  drawResolution();
+async function save(state) {
+  const { target, object, draft } = state;
+  const request = deletes(draft) ? deleteObject(target, object, draft) : putObject(target, object, valueOf(draft));
+  const error = await write(state, request);
+  if (error && !isConflict(error)) return finish(state, "bad", describeFailure(error, false));
+  if (!error) state.draft = null;
+  await readBack(state);
+  if (error) finish(state, "warn", describeConflict(draft.isEdited));
+  else finish(state, "good", draft.isDelete ? "Deleted." : object.siblings.length > 1 ? resolved(draft) : "Saved.");
+  if (state === shown) byId("outcome").focus();
 }
 
-async function resolve(state) {
-  if (state.isWriting) return;
+const resolved = (draft) => `Resolved. The key ${deletes(draft) ? "is deleted" : "has one value"}.`;
+
+async function update(state, { body, isIncrement = false }) {
+  const error = await write(state, updateObject(state.target, body));
+  if (error) return finish(state, "bad", describeFailure(error, isIncrement));
+  await readBack(state);
+  finish(state, "good", "Updated.");
+}
+
+/** Returns the error of the request, or null. The controls stay locked until `finish`. */
+async function write(state, request) {
   state.isWriting = true;
-  drawResolution();
-  const { tone, text, isFinal } = await outcomeOf(resolveObject(state.target, state.choice), state.choice);
-  state.isWriting = false;
-  if (state !== shown) return;
-  render(byId("outcome"), notice(tone, text));
-  if (!isFinal) return drawResolution();
-  byId("outcome").focus();
-  dropChoice();
+  render(byId("outcome"), notice("busy", "Writing…"));
+  drawControls();
   try {
-    await read(state, null);
+    await request;
+    document.dispatchEvent(new Event("written"));
+    return null;
+  } catch (error) {
+    return error;
+  }
+}
+
+async function readBack(state) {
+  try {
+    await read(state, { outdated: state.draft });
   } catch (error) {
     // If the node or the login is gone now, the next refresh says so.
-    if (!(error instanceof Unreachable || error instanceof LoggedOut)) throw error;
+    if (!(error instanceof Unreachable || error instanceof LoggedOut)) reportError(error);
   }
 }
 
-async function outcomeOf(write, { sibling }) {
-  try {
-    await write;
-    return {
-      tone: "good",
-      text: `Resolved. The key ${sibling.isDeleted ? "is deleted" : "has one value"}.`,
-      isFinal: true,
-    };
-  } catch (error) {
-    if (["not_found", "condition_not_met"].includes(error.kind)) {
-      return {
-        tone: "warn",
-        text: "The object has changed or expired meanwhile, so nothing was written. Choose again.",
-        isFinal: true,
-      };
-    }
-    return { tone: "bad", text: `The write was not confirmed: ${error.message}\nIt is safe to press Resolve again.` };
-  }
+function finish(state, tone, text) {
+  state.isWriting = false;
+  if (state !== shown) return;
+  render(byId("outcome"), html("div", { "data-key": text }, notice(tone, text)));
+  draw();
 }
 
 function draw() {
-  const name = shown && [html("bdi.muted", `${shown.target.bucket}/`), html("bdi", printable(shown.target.key))];
-  render(byId("object-title"), name ? html("span.key", { "data-key": objectUrl(shown.target) }, name) : "Object");
+  const { target, draft } = shown ?? {};
+  const name = target && [html("bdi.muted", `${bucketLabel(target)}/`), html("bdi", printable(target.key))];
+  render(byId("object-title"), name ? html("span.key", { "data-key": objectUrl(target) }, name) : "Object");
   render(byId("object"), shown ? body(shown) : empty("Select a key to see its value, its siblings and its replicas."));
-  drawResolution();
+  for (const radio of byId("object").querySelectorAll("input")) radio.checked = radio.value === draft?.sibling?.tag;
+  drawControls();
 }
 
-function body({ target, object, error }) {
+function body({ target, object, error, draft }) {
   if (error) return notice("bad", error);
   if (!object) return empty("Loading…");
   const { siblings, isDeleted } = object;
   if (siblings.length === 0)
     return empty(isDeleted ? "This key was deleted, or has expired." : "This key has no value.");
+  if (target.type) return typedValue(target.type, siblings[0], may("write", target.bucket) && !draft);
   const next = may("write", target.bucket) ? "Choose the one to keep." : "Resolving them takes the right to write.";
   const advice = `These values were written concurrently. ${next}`;
   return [
@@ -145,23 +192,16 @@ function body({ target, object, error }) {
   ];
 }
 
-function drawResolution() {
-  const choice = shown?.choice;
-  byId("resolution").hidden = !(shown?.object?.siblings.length > 1 && may("write", shown.target.bucket));
-  byId("editor").hidden = !choice || editableText(choice.sibling) === null;
-  byId("cancel").hidden = !choice;
-  byId("resolve").disabled = !choice;
-  const consequence = choice ? consequenceOf(shown) : "Choose a sibling first.";
-  render(byId("consequence"), html("span", { "data-key": consequence }, consequence));
-}
-
-function consequenceOf({ object, choice, isWriting }) {
-  if (isWriting) return "Writing…";
-  if (choice.sibling.isDeleted) return "Deletes the key with all its values.";
-  const others = plural(object.siblings.length - 1, "other");
-  const edited = choice.bytes === choice.sibling.bytes ? "" : " as edited";
-  const kept = `sibling ${object.siblings.indexOf(choice.sibling) + 1}${edited}`;
-  const hasTtl = object.siblings.some(({ headers }) => headers.has("x-starling-expires-at"));
-  const lifetime = hasTtl ? " The value gets the longest lifetime of all siblings." : "";
-  return `Keeps ${kept}, and discards ${others} for good.${lifetime}`;
+function drawControls() {
+  const { target, object, draft, isWriting = false } = shown ?? {};
+  const isWritable = Boolean(object) && may("write", target.bucket);
+  const siblings = isWritable || draft ? object.siblings : [];
+  const obstacle = siblings.length === 1 && !target.type && whyNotEditable(siblings[0]);
+  byId("actions").hidden = !isWritable || Boolean(draft);
+  byId("edit").hidden = Boolean(target?.type || obstacle) || siblings.length > 1;
+  byId("delete").hidden = siblings.length === 0;
+  render(byId("edit"), siblings.length === 0 ? "Add a value" : "Edit");
+  render(byId("obstacle"), obstacle && `This value ${obstacle}, so it cannot be edited here.`);
+  drawEditor(draft, siblings, isWriting);
+  drawUpdateForm(isWritable && !draft ? target.type : undefined);
 }

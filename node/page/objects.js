@@ -1,20 +1,24 @@
-// Reads an object with its siblings, and replaces them with one value.
+// Reads an object with its siblings, and replaces, updates or deletes it.
 //
 // A sibling is `{headers, bytes, size, tag, isDeleted}`. Header values stay as `fetch` has them, one character for each
 // byte, so that they are written back unchanged. A proxy may hide the size and the tag of a value without siblings.
+//
+// A counter, a set or a map has one sibling, `{headers, value}`. Its context can be too large for a header.
 
-import { bodyOf, misunderstood, received, request, url } from "./api.js";
+import { bodyOf, misunderstood, parse, received, request, url } from "./api.js";
 import { hex, toByteString, utf8 } from "./bytes.js";
+import { parseExactly } from "./json.js";
 
-/** Of a value without siblings, the page loads no more than it can show. */
+/** Of a plain value without siblings, the page loads no more than it can show. */
 export const PREVIEW_BYTES = 64 * 1024;
 
 const STORED_HEADER = /^(content-type|content-encoding|link|x-riak-meta-.*|x-riak-index-.*)$/;
 
-export const objectUrl = ({ bucket, key }, parameters) => url("v1/object", { bucket, key, ...parameters });
+export const objectUrl = ({ type, bucket, key }, parameters) => url("v1/object", { type, bucket, key, ...parameters });
 
 /** `{context, siblings, isDeleted}`. A key without a value has no siblings. */
 export async function readObject(target, signal) {
+  if (target.type) return readTyped(target, signal);
   const options = { signal, headers: { accept: "multipart/mixed" }, expected: [200, 300, 404] };
   const answer = await request(objectUrl(target), options);
   const { headers } = answer;
@@ -24,20 +28,49 @@ export async function readObject(target, signal) {
 }
 
 /**
- * Fails with 409 if the object is no longer that of `context`, and with 412 if it has expired. A repetition with the
- * same `requestId` is harmless.
+ * Replaces `object`, and keeps its expiry. `ttl` applies only if the object has no value. Fails with 409 or 412 if the
+ * key has changed or expired since `object` was read. A repetition with the same `requestId` is harmless.
  */
-export async function resolveObject(target, { context, sibling, bytes, requestId }) {
-  const headers = new Headers({ "x-riak-if-not-modified": context, "if-match": "*", "idempotency-key": requestId });
-  if (sibling.isDeleted) return request(objectUrl(target), { method: "DELETE", headers, expected: [204] });
-  for (const [name, value] of sibling.headers) {
+export async function putObject(target, object, { bytes, headers: stored, ttl, requestId }) {
+  const isNew = object.siblings.length === 0;
+  const condition = isNew ? { "if-none-match": "*" } : ifUnchanged(object);
+  const headers = new Headers({ ...condition, "idempotency-key": requestId });
+  for (const [name, value] of stored) {
     if (STORED_HEADER.test(name)) headers.set(name, value);
   }
-  return request(objectUrl(target, { ttl: "keep" }), { method: "PUT", headers, body: bytes, expected: [204] });
+  const options = { method: "PUT", headers, body: bytes, expected: [204] };
+  return request(objectUrl(target, { ttl: isNew ? ttl : "keep" }), options);
+}
+
+/** A plain key has the conditions of `putObject`. A typed key loses what `object` shows, and keeps later additions. */
+export function deleteObject(target, object, { requestId }) {
+  const headers = { "idempotency-key": requestId };
+  const options = { method: "DELETE", headers, expected: [204] };
+  if (target.type) return request(typedUrl(target), { ...options, body: JSON.stringify({ context: object.context }) });
+  return request(objectUrl(target), { ...options, headers: { ...headers, ...ifUnchanged(object) } });
+}
+
+/** Sends an operation to a counter, a set or a map. */
+export function updateObject(target, body) {
+  const headers = { "content-type": "application/json", "idempotency-key": newRequestId() };
+  return request(typedUrl(target), { method: "POST", headers, body, expected: [204] });
 }
 
 /** `crypto.randomUUID` exists only on localhost and over TLS. */
 export const newRequestId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), hex).join("");
+
+const ifUnchanged = ({ context }) => ({ "x-riak-if-not-modified": context, "if-match": "*" });
+
+const typedUrl = (target) => url("v1/datatype", target);
+
+async function readTyped(target, signal) {
+  const answer = await request(typedUrl(target), { signal, expected: [200, 404] });
+  const { value, context } = parse(await bodyOf(answer), parseExactly) ?? {};
+  signal?.throwIfAborted();
+  if (answer.response.status === 404) return { context: null, siblings: [], isDeleted: false };
+  if (!context) throw misunderstood("the answer has no context");
+  return { context, siblings: [{ headers: answer.headers, value }], isDeleted: false };
+}
 
 async function siblingsOf(answer) {
   const { response, headers } = answer;

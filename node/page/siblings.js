@@ -1,20 +1,20 @@
-// The values of an object, side by side. A value is shown as text or as a hex dump, whatever its content type says.
+// The values of an object, side by side. A value is shown as JSON, text or a hex dump, whatever its content type is.
 
-import { fromByteString, hexDump, printable, toText } from "./bytes.js";
+import { fromByteString, hexDump, printable } from "./bytes.js";
+import { markDifferences } from "./differences.js";
 import { html } from "./dom.js";
 import { moment, size } from "./format.js";
+import { formatJson } from "./json.js";
 import { may } from "./login.js";
 import { PREVIEW_BYTES, objectUrl } from "./objects.js";
+import { textOf } from "./value-text.js";
 import { empty, facts } from "./widgets.js";
 
 const DUMP_BYTES = 512;
-/** Longer texts are not compared, because each marked line is an element. */
-const MAX_COMPARED_LINES = 1000;
 
 /** Several siblings have radio buttons, whose values are their tags. They are disabled for a reader. */
 export function siblingCards(target, siblings) {
-  const texts = siblings.map(textOf);
-  const common = commonLines(texts.filter((text) => text !== null));
+  const marked = markedContents(siblings);
   const card = (sibling, index) => {
     const name = siblings.length > 1 ? `sibling ${index + 1}` : "the value";
     const disabled = !may("write", target.bucket);
@@ -23,8 +23,8 @@ export function siblingCards(target, siblings) {
       "div.sibling",
       { "data-key": sibling.tag },
       siblings.length > 1 && html("label", choice, `Keep ${name}${sibling.isDeleted ? ", a delete" : ""}`),
-      content(sibling, texts[index], common, name),
-      facts(factsOf(target, sibling, name)),
+      content(sibling, marked.get(sibling), name),
+      facts(factsOf(target, sibling, siblings, name)),
     );
   };
   return html(
@@ -34,46 +34,40 @@ export function siblingCards(target, siblings) {
   );
 }
 
-/** Null unless a text area can hold all of the value. */
-export function editableText(sibling) {
-  return sibling.size > PREVIEW_BYTES || sibling.headers.has("content-encoding") ? null : textOf(sibling);
+/** The content of each sibling that has one. Texts are compared with texts, and hex dumps with hex dumps. */
+function markedContents(siblings) {
+  const values = siblings.filter(({ bytes, isDeleted }) => bytes !== null && !isDeleted);
+  const contents = new Map();
+  for (const [isDump, group] of Map.groupBy(values, (sibling) => textOf(sibling) === null)) {
+    const show = (sibling) => (isDump ? hexDump(sibling.bytes.subarray(0, DUMP_BYTES)) : formatJson(textOf(sibling)));
+    markDifferences(group.map(show)).forEach((parts, index) => contents.set(group[index], { isDump, parts }));
+  }
+  return contents;
 }
 
-function textOf({ bytes, isDeleted }) {
-  if (isDeleted || bytes === null) return null;
-  const text = toText(bytes.subarray(0, PREVIEW_BYTES), { isPrefix: bytes.length > PREVIEW_BYTES });
-  return text === null || /[\0-\x08\x0e-\x1f]/.test(text) ? null : text;
-}
-
-/** The lines that all texts have. Null if there are none, because marking every line would say nothing. */
-function commonLines(texts) {
-  const lines = texts.map((text) => text.split("\n"));
-  if (lines.length < 2 || lines.some((own) => own.length > MAX_COMPARED_LINES)) return null;
-  const common = lines.reduce((shared, own) => new Set(own.filter((line) => shared.has(line))), new Set(lines[0]));
-  return [...common].some(Boolean) ? common : null;
-}
-
-function content({ bytes, isDeleted }, text, common, name) {
+function content({ bytes, isDeleted }, marked, name) {
   if (isDeleted) return empty("The key was deleted while the other values were written.");
   if (bytes === null) return empty("The value cannot be decoded with its Content-Encoding.");
   if (bytes.length === 0) return empty("The value is empty.");
-  const limit = text === null ? DUMP_BYTES : PREVIEW_BYTES;
-  const marked = (line) =>
-    common.has(line.replace(/\n$/, "")) ? line : html("mark", { title: "Not in every sibling" }, line);
-  const shown = text === null ? hexDump(bytes.subarray(0, limit)) : common ? text.split(/(?<=\n)/).map(marked) : text;
+  const { isDump, parts } = marked;
+  const limit = isDump ? DUMP_BYTES : PREVIEW_BYTES;
+  // The key is new for new marks, because selected text is not updated in place.
+  const key = parts.map((part) => (part.textContent ?? part).length).join();
+  const attributes = { "data-key": key, tabindex: 0, role: "group", "aria-label": `Content of ${name}` };
   return [
-    html(
-      "pre",
-      { class: text === null && "dump", tabindex: 0, role: "group", "aria-label": `Content of ${name}` },
-      shown,
-    ),
+    html(isDump ? "pre.dump" : "pre", attributes, parts),
     bytes.length > limit && html("p.cut.muted", `Only the first ${size(limit)} are shown.`),
   ];
 }
 
-function factsOf(target, sibling, name) {
+function factsOf(target, sibling, siblings, name) {
   const { headers } = sibling;
-  const text = (value) => value !== null && printable(fromByteString(value));
+  const text = (header) => {
+    if (!headers.has(header)) return null;
+    const value = printable(fromByteString(headers.get(header))) || "(empty)";
+    const differs = siblings.some((other) => !other.isDeleted && other.headers.get(header) !== headers.get(header));
+    return differs ? html("mark", { title: "Not in every sibling" }, value) : value;
+  };
   const time = (header) => headers.has(header) && moment(new Date(headers.get(header)));
   if (sibling.isDeleted) return [["Deleted", time("last-modified")]];
   const download = {
@@ -85,9 +79,9 @@ function factsOf(target, sibling, name) {
   return [
     ["Written", time("last-modified")],
     ["Expires", time("x-starling-expires-at")],
-    ["Type", text(headers.get("content-type"))],
-    ["Encoding", text(headers.get("content-encoding"))],
+    ["Type", text("content-type")],
+    ["Encoding", text("content-encoding")],
     ["Size", [`${sibling.size === null ? "unknown" : size(sibling.size)} · `, html("a", download, "Download")]],
-    ...metadata.map(([header, value]) => [header.replace(/^x-riak-(meta-)?/, ""), text(value) || "(empty)"]),
+    ...metadata.map(([header]) => [header.replace(/^x-riak-(meta-)?/, ""), text(header)]),
   ];
 }

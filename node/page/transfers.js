@@ -3,7 +3,7 @@
 import { html } from "./dom.js";
 import { duration, list, number, plural, size, sum } from "./format.js";
 import { swatch } from "./ring.js";
-import { heading, notice, scroller } from "./widgets.js";
+import { heading, notice, scroller, sentence } from "./widgets.js";
 
 const PHASES = [
   ["dual", "Copy", "writes go to both layouts"],
@@ -46,7 +46,7 @@ function row(node, member) {
       html("span.part", `${Math.floor(part * 100)}%`),
     ],
     html("span.details.muted", details.filter(Boolean).join(" · ")),
-    stalled.map(({ source, reason }) => html("span.details.stalled", `Stalled: ${source} ${reason}`)),
+    stalled.map(({ source, reason }) => html("span.details.stalled", sentence(`Stalled: ${source} ${reason}`))),
   );
 }
 

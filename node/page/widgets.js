@@ -1,6 +1,7 @@
 // Small parts that several views use. A tone is good, busy, warn, bad or idle, and has a shape as well as a colour.
 
 import { html, svg } from "./dom.js";
+import { explainOsErrors } from "./os-errors.js";
 
 const ICONS = {
   good: "M3 8.5l3.5 3.5 6.5-7.5",
@@ -22,7 +23,8 @@ export const empty = (text) => html("p.empty", sentence(text));
 export const notice = (tone, text) => html("p.notice", { class: tone }, sentence(text));
 
 /** A message of the node, which has commands in backticks. */
-export const sentence = (text) => text.split("`").map((part, index) => (index % 2 ? html("code", part) : part));
+export const sentence = (text) =>
+  text.split("`").map((part, index) => (index % 2 ? html("code", part) : explainOsErrors(part)));
 
 /** Illustrates a number that stands beside it. */
 export const bar = (part) => html("span.bar", { "aria-hidden": "true", style: { "--part": Math.min(part || 0, 1) } });

@@ -30,6 +30,7 @@ use crate::services::feed::Feed;
 use crate::services::health::Health;
 use crate::services::hinted_handoff::HintedHandoff;
 use crate::services::joining::Joining;
+use crate::services::overwriting::Overwriting;
 use crate::services::replica::Replica;
 use crate::services::ring_change::RingChanges;
 use crate::services::ring_change::force_remove::ForcedRemoval;
@@ -67,6 +68,7 @@ pub struct Node {
     pub restoration: Arc<Restoration>,
     pub rebuild: Arc<Rebuild>,
     pub settings: Arc<SettingsSync>,
+    pub overwriting: Arc<Overwriting>,
     pub health: Arc<Health>,
     pub stats: Stats,
     pub telemetry: Arc<Telemetry>,
@@ -117,6 +119,7 @@ impl Node {
         let reservation: Arc<Reservation> = Arc::default();
         let disks = DiskReplacement::new(cluster.clone(), proposer.clone());
         let health = Health::new(cluster.clone(), coordinator.clone(), security.clone(), environment);
+        let settings = SettingsSync::new(cluster.clone());
         let stats = Stats {
             health: health.clone(),
             cluster: cluster.clone(),
@@ -141,7 +144,8 @@ impl Node {
             restoration: Restoration::new(cluster.clone(), disks.clone()),
             disks,
             rebuild: Rebuild::new(cluster.clone(), tree_sync.clone(), counters.clone()),
-            settings: SettingsSync::new(cluster.clone()),
+            overwriting: Overwriting::new(cluster.clone(), proposer.clone(), settings.clone(), security.clone()),
+            settings,
             cluster,
             counters,
             admission,

@@ -506,6 +506,7 @@ async fn histories_after_an_unrecorded_restart() -> usize {
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(number),
+            typed: None,
             fresh_birth: Birth(number),
         };
         let store: &Store = &member.node.cluster.store;

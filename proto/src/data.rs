@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::{Clock, Dot};
 use starling_core::condition::{Condition, ConditionNotMet};
+use starling_core::datatype::UpdateAttempt;
 use starling_core::hlc::Hlc;
 use starling_core::ids::{NodeId, RequestId};
 use starling_core::layout::Layout;
@@ -35,6 +36,13 @@ use crate::scan::{ScanPage, ScanRequest};
 pub const MAX_PAGE: usize = 1000;
 /// How long a node works on a page of a listing. If it has skipped many deleted keys by then, the page ends early.
 pub const PAGE_TIME: Duration = Duration::from_millis(500);
+
+/// The [kind](OtherError::kind) of the error for a removal whose coordinator lacks writes that the context covers (R21).
+pub const UNSEEN_CONTEXT: &str = "unseen_context";
+/// Like [`UNSEEN_CONTEXT`], if all primaries lack these writes. The client has to read the key again.
+pub const STALE_CONTEXT: &str = "stale_context";
+/// The [kind](OtherError::kind) of the error for a request that needs a newer release on some member.
+pub const UPGRADE_NEEDED: &str = "upgrade_needed";
 
 #[tarpc::service]
 pub trait DataService {
@@ -67,7 +75,6 @@ pub fn spawn_client(stream: impl ByteStream, protocol: u16) -> (DataClient, impl
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetRequest {
-    pub bucket_type: BucketType,
     pub key: ObjectKey,
     pub r: Level,
     pub pr: Level,
@@ -87,7 +94,6 @@ impl GetRequest {
     /// A read with the bucket's default quorums.
     pub fn new(key: ObjectKey) -> GetRequest {
         GetRequest {
-            bucket_type: BucketType::Default,
             key,
             r: Level::Default,
             pr: Level::Default,
@@ -146,7 +152,6 @@ pub struct LiveSibling {
 /// A put or a delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutRequest {
-    pub bucket_type: BucketType,
     pub key: ObjectKey,
     /// A client sends no expiry time here. The node that receives the request sets the expiry time from `ttl`.
     pub value: Value,
@@ -170,6 +175,8 @@ starling_core::options! {
         /// The expiry time of the value that the writer has read. With [`Ttl::Keep`], the new value gets this expiry
         /// time if the key no longer has a value. Otherwise the write would bring an expired value back.
         optional 1 => pub read_expiry: Option<WallTime>,
+        /// The value is an encoded [`Update`](starling_core::datatype::Update) of a typed key.
+        required 2 => pub update: Option<UpdateAttempt>,
     }
 }
 
@@ -177,7 +184,6 @@ impl PutRequest {
     /// A write without a context or a condition, with the bucket's default quorums and TTL.
     pub fn new(key: ObjectKey, value: Value, request_id: RequestId) -> PutRequest {
         PutRequest {
-            bucket_type: BucketType::Default,
             key,
             value,
             context: None,
@@ -224,7 +230,14 @@ pub struct PutReply {
     pub quorum: Quorum,
     pub acknowledged: Tally,
     pub replicas: Vec<ReplicaReport>,
-    pub options: NoOptions,
+    pub options: PutReplyOptions,
+}
+
+starling_core::options! {
+    pub struct PutReplyOptions {
+        /// The JSON of the coordinator's copy after an update, if the writer may read the key. The context covers this value.
+        optional 1 => pub updated: Option<Bytes>,
+    }
 }
 
 /// When a value expires.
@@ -238,7 +251,6 @@ pub enum Expiry {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeysRequest {
-    pub bucket_type: BucketType,
     pub bucket: BucketName,
     pub prefix: Bytes,
     /// Only keys after this one.
@@ -251,14 +263,7 @@ pub struct KeysRequest {
 impl KeysRequest {
     /// The first page of all keys of a bucket.
     pub fn new(bucket: BucketName) -> KeysRequest {
-        KeysRequest {
-            bucket_type: BucketType::Default,
-            bucket,
-            prefix: Bytes::new(),
-            after: None,
-            limit: MAX_PAGE,
-            options: NoOptions {},
-        }
+        KeysRequest { bucket, prefix: Bytes::new(), after: None, limit: MAX_PAGE, options: NoOptions {} }
     }
 }
 
@@ -279,14 +284,13 @@ pub struct BucketsRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateRequest {
-    pub bucket_type: BucketType,
     pub key: ObjectKey,
     pub options: NoOptions,
 }
 
 impl LocateRequest {
     pub fn new(key: ObjectKey) -> LocateRequest {
-        LocateRequest { bucket_type: BucketType::Default, key, options: NoOptions {} }
+        LocateRequest { key, options: NoOptions {} }
     }
 }
 
@@ -387,6 +391,10 @@ pub enum Effect {
 }
 
 impl RequestError {
+    pub fn other(kind: &str, effect: Effect, message: String) -> RequestError {
+        RequestError::Other(Box::new(OtherError { kind: kind.to_owned(), message, effect, options: NoOptions {} }))
+    }
+
     /// What each replica did, if the error is a missed quorum.
     pub fn replicas(&self) -> &[ReplicaReport] {
         match self {

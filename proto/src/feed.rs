@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::feed::{LogPosition, Selection};
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::ring::Epoch;
 use starling_core::settings::Settings;
@@ -25,7 +25,6 @@ pub const FEED_OFF: &str = "feed_off";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedRequest {
-    pub bucket_type: BucketType,
     pub bucket: BucketName,
     pub prefix: Bytes,
     pub first: Partition,
@@ -54,7 +53,6 @@ impl FeedRequest {
     /// Takes a cursor for all future changes of a bucket.
     pub fn new(bucket: BucketName) -> FeedRequest {
         FeedRequest {
-            bucket_type: BucketType::Default,
             bucket,
             prefix: Bytes::new(),
             first: Partition(0),

@@ -66,8 +66,11 @@ impl Features {
     pub const BULK: Features = Features(1 << 22);
     /// The node keeps a change log for the [feed](crate::feed).
     pub const FEED: Features = Features(1 << 23);
+    /// The node has the bucket types `counters`, `sets` and `maps`.
+    pub const DATA_TYPES: Features = Features(1 << 24);
     /// All features of this build.
-    pub const ALL: Features = Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0 | Features::FEED.0);
+    pub const ALL: Features =
+        Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0 | Features::FEED.0 | Features::DATA_TYPES.0);
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::clock::Clock;
-use starling_core::name::{BucketName, BucketType};
+use starling_core::name::BucketName;
 use starling_core::options::NoOptions;
 use starling_core::token::Partition;
 
@@ -20,7 +20,6 @@ pub const MAX_SCAN_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
-    pub bucket_type: BucketType,
     pub bucket: BucketName,
     pub prefix: Bytes,
     pub from: ScanPosition,
@@ -46,7 +45,6 @@ impl ScanRequest {
     /// The first page of the live keys of a bucket, without their values.
     pub fn new(bucket: BucketName) -> ScanRequest {
         ScanRequest {
-            bucket_type: BucketType::Default,
             bucket,
             prefix: Bytes::new(),
             from: ScanPosition::start_of(Partition(0)),

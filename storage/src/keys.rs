@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use starling_core::ids::NodeId;
-use starling_core::name::{BucketName, BucketType, ObjectKey};
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::token::Partition;
 
 use crate::key_range::KeyRange;
@@ -66,16 +66,8 @@ pub(crate) fn bucket_start(partition: Partition, bucket: &BucketName) -> Vec<u8>
 
 fn encode(partition: Partition, bucket: &BucketName, key: &[u8]) -> Vec<u8> {
     let (bucket_type, bucket, end) =
-        (BucketType::Default.as_str().as_bytes(), bucket.as_str().as_bytes(), &[END_OF_NAME]);
+        (bucket.bucket_type().as_str().as_bytes(), bucket.as_str().as_bytes(), &[END_OF_NAME]);
     [&partition.0.to_be_bytes(), bucket_type, end, bucket, end, key].concat()
-}
-
-/// The prefix of all records of the default bucket type in a partition.
-pub(crate) fn bucket_type_start(partition: Partition) -> Vec<u8> {
-    let mut bytes = partition.0.to_be_bytes().to_vec();
-    bytes.extend_from_slice(BucketType::Default.as_str().as_bytes());
-    bytes.push(END_OF_NAME);
-    bytes
 }
 
 pub(crate) fn hints_start(target: NodeId) -> [u8; 8] {
@@ -97,12 +89,10 @@ pub(crate) fn partition_of(record_key: &[u8]) -> Option<Partition> {
 pub(crate) fn object_of(record_key: &[u8]) -> Option<ObjectKey> {
     let (_partition, rest) = record_key.split_first_chunk::<2>()?;
     let (bucket_type, rest) = split_name(rest)?;
-    if bucket_type != BucketType::Default.as_str().as_bytes() {
-        return None;
-    }
+    let bucket_type = std::str::from_utf8(bucket_type).ok()?.parse().ok()?;
     let (bucket, key) = split_name(rest)?;
     let bucket: BucketName = std::str::from_utf8(bucket).ok()?.parse().ok()?;
-    ObjectKey::new(bucket, Bytes::copy_from_slice(key)).ok()
+    ObjectKey::new(bucket.with_type(bucket_type), Bytes::copy_from_slice(key)).ok()
 }
 
 fn split_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -11,7 +11,7 @@
 //! | `staged`, `copied`, `pull/` + partition + source, `breadths` | how far this node is with a change of the ring |
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
-//! | `settings/` + bucket | the settings of a bucket |
+//! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
 //!
@@ -346,7 +346,8 @@ pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError
 }
 
 pub(crate) fn write_settings(batch: &mut Batch, bucket: &BucketName, registers: &Registers) {
-    write(batch, &[SETTINGS, bucket.as_str().as_bytes()].concat(), &(bucket, registers));
+    let bucket_type = if bucket.is_typed() { format!("{}\0", bucket.bucket_type()) } else { String::new() };
+    write(batch, &[SETTINGS, bucket_type.as_bytes(), bucket.as_str().as_bytes()].concat(), &(bucket, registers));
 }
 
 fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {

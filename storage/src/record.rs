@@ -132,6 +132,7 @@ mod tests {
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
+            typed: None,
             fresh_birth: Birth(3),
         };
         let mut record = Record { hints_for: [NodeId(4)].into(), ..Record::default() };

@@ -155,12 +155,12 @@ impl<'a> RecordBatch<'a> {
 
     pub fn finish(self) -> Changes {
         let Changes { mut batch, mut trees, mut hints, .. } = Changes::default();
-        let (mut has_options, mut items) = (false, Vec::new());
+        let (mut raises_format, mut items) = (false, Vec::new());
         for Loaded { key, name, bytes, replica, logged } in self.records {
             items.extend(logged.map(|clock| LogItem::Changed { key: name.clone(), clock }));
             let Some(change) = replica.ok().and_then(Replica::finish) else { continue };
             let Finished { record, before, after, .. } = &change;
-            has_options |= record.as_ref().is_some_and(Record::has_options);
+            raises_format |= name.bucket().is_typed() || record.as_ref().is_some_and(Record::has_options);
             let encoded = record.as_ref().map(record::encode);
             // An overwrite of similar size does not count as garbage, because the new bytes already trigger RocksDB's
             // compactions. On a full disk it does count, because too few writes are accepted to trigger a compaction.
@@ -180,7 +180,7 @@ impl<'a> RecordBatch<'a> {
             gc_index::replace(&mut batch, key, before.gc_reason, after.gc_reason);
             hint_index::update(&mut batch, &mut hints, key, &change);
         }
-        if has_options {
+        if raises_format {
             meta::write_identity(&mut batch, StoreFormat::WithOptions, self.owner);
         }
         let logged = self.log.append(&mut batch, &items);

@@ -169,6 +169,7 @@ fn write(store: &Store, name: &str, number: u64, seen: &CausalContext) -> Causal
         condition: None,
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
+        typed: None,
         fresh_birth: Birth(rand::random()),
     };
     let minted = block_on(store.coordinate(EPOCH, key("b", name), write, None)).unwrap();

@@ -39,6 +39,18 @@ fn wrong_clocks_break_no_promise() {
 }
 
 #[test]
+fn counters_sets_and_maps_keep_their_promises() {
+    let starling = Starling::without_cluster();
+    let run = ["chaos", "run", "--seed", "3", "--nodes", "3", "--duration", "6s", "--rate", "100", "--split-clients"];
+    for workload in ["counters", "sets", "maps"] {
+        let outcome = starling.json(0, &[&run[..], &["--faults", "kill,partition", "--workload", workload]].concat());
+        assert_eq!(outcome["finding"], "kept", "{outcome}");
+        let is_typed = |tested: &Value| text(&tested["promise"]).contains("increment, element or field");
+        assert!(list(&outcome["promises"]).iter().any(is_typed), "{outcome}");
+    }
+}
+
+#[test]
 fn connections_that_die_silently_break_no_promise() {
     let run = ["chaos", "run", "--seed", "4", "--duration", "10s", "--rate", "100", "--faults", "silence"];
     let outcome = Starling::without_cluster().json(0, &run);
@@ -98,6 +110,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--nodes", "4", "--faults", "leave"]).contains("none of these faults"));
     assert!(refused(&["--containers", "n1,n2,n1"]).contains("n1 is named twice"));
     assert!(refused(&["--containers", "n1,n2,n3", "--faults", "wipe"]).contains("keep their volumes"));
+    assert!(refused(&["--workload", "maps", "--last-write-wins"]).contains("maps merge concurrent updates"));
     assert!(refused(&["--local", "/nowhere"]).contains("no cluster"));
 }
 

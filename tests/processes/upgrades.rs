@@ -1,5 +1,6 @@
 //! Upgrades from both releases, and rolling restarts. The README.txt of each fixture says how it was made.
 
+mod data_types;
 #[path = "../fixtures/5c3b54d/client.rs"]
 #[expect(dead_code, reason = "the tests call `run`, not `main`")]
 mod previous_client;

@@ -20,10 +20,13 @@ pub fn overdue_backups(settings: Option<&Settings>, now: WallTime) -> Vec<Proble
         0 => String::new(),
         count => format!(", and overdue for {}", plural(count, "other bucket")),
     };
+    let of_type = if bucket.is_typed() { format!(" --type {}", bucket.bucket_type()) } else { String::new() };
     vec![Problem::warning(
-        format!("the last backup is {} old for bucket {bucket}{others}", age(time.until(now))),
-        "run `starling backup create`, and find out why it has not run; if a bucket needs no more backups, `starling bucket set \
-         BUCKET --feed off` ends this warning",
+        format!("the last backup is {} old for bucket {}{others}", age(time.until(now)), bucket.label()),
+        format!(
+            "run `starling backup create`, and find out why it has not run; if a bucket needs no more backups, `starling \
+             bucket set BUCKET{of_type} --feed off` ends this warning"
+        ),
     )]
 }
 

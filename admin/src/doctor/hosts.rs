@@ -21,7 +21,9 @@ pub fn clocks(probes: &[NodeProbe]) -> Vec<Problem> {
             ms if ms <= CLOCK_FAILURE_MS => Some(Problem::warning(finding, advice)),
             _ => Some(Problem::failed(
                 finding,
-                format!("{advice}: until then it refuses writes that expire, and those of last-write-wins buckets"),
+                format!(
+                    "{advice}: until then it refuses writes that expire, and those of last-write-wins buckets and of maps"
+                ),
             )),
         }
     };

@@ -1,16 +1,21 @@
-//! The check `siblings`: keys that refuse writes because their siblings are too many or too large.
+//! The check `siblings`: keys that refuse writes because their siblings are too many or too large, and full sets and
+//! maps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use starling_core::datatype::{MAX_ENTRIES, MAX_ENTRY_BYTES};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{BucketRefusals, KeyLimit};
 
-use crate::blob::Blob;
+use crate::bucket_names::{how_to_overwrite, key_command};
 use crate::declaration::Viewer;
 use crate::doctor::Problem;
 use crate::doctor::probe::NodeProbe;
-use crate::units::{age, plural};
+use crate::units::{age, plural, size};
+
+const WITHOUT_KEY: &str =
+    "ask a user with the permission `list` on this bucket to run `starling doctor`, which names the key";
 
 /// The refusals of all nodes for one bucket.
 struct Refusals<'a> {
@@ -37,24 +42,35 @@ pub fn refused_writes(probes: &[NodeProbe], viewer: Viewer<'_>) -> Vec<Problem> 
 }
 
 fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, viewer: Viewer<'_>) -> Problem {
-    let why = match latest.limit {
-        KeyLimit::Siblings => "a key has too many siblings",
-        KeyLimit::Bytes => "the siblings of a key are too large together",
+    let key = latest.key.as_ref().filter(|key| viewer.may_see(key));
+    let (why, advice) = match latest.limit {
+        _ if bucket.is_typed() => ("a key is full", how_to_shrink(key)),
+        KeyLimit::Siblings => ("a key has too many siblings", how_to_resolve(bucket, key)),
+        KeyLimit::Bytes => ("the siblings of a key are too large together", how_to_resolve(bucket, key)),
     };
-    let refused = plural(*count, "write");
-    let when = when(*first, latest.latest);
-    let resolve = if let Some(key) = latest.key.as_ref().filter(|key| viewer.may_see(key)) {
-        let key = shell_words(key);
-        format!(
-            "`starling get {key}` shows the values of the latest key, and `starling put {key} VALUE --resolve` replaces them by \
-             one"
-        )
-    } else {
-        "ask a user with the permission `list` on this bucket to run `starling doctor`, which names the key".to_owned()
-    };
-    Problem::warning(
-        format!("bucket {bucket} has refused {refused} {when}, because {why}"),
-        format!("{resolve}; then have the application write with the context of its last read"),
+    let (refused, when) = (plural(*count, "write"), when(*first, latest.latest));
+    Problem::warning(format!("bucket {} has refused {refused} {when}, because {why}", bucket.label()), advice)
+}
+
+fn how_to_shrink(key: Option<&ObjectKey>) -> String {
+    let look = key.map(|key| format!("`{}` shows the latest key", key_command("get", key)));
+    format!(
+        "{}; remove elements or fields, or have the application spread them over several keys: a key holds at most \
+         {MAX_ENTRIES} of them and {}, or less if `max_object_size` says so",
+        look.as_deref().unwrap_or(WITHOUT_KEY),
+        size(MAX_ENTRY_BYTES as u64)
+    )
+}
+
+fn how_to_resolve(bucket: &BucketName, key: Option<&ObjectKey>) -> String {
+    let resolve = key.map(|key| {
+        let (get, put) = (key_command("get", key), key_command("put", key));
+        format!("`{get}` shows the values of the latest key, and `{put} VALUE --resolve` replaces them by one")
+    });
+    format!(
+        "{}; then have the application write with the context of its last read; {}",
+        resolve.as_deref().unwrap_or(WITHOUT_KEY),
+        how_to_overwrite(bucket.as_str())
     )
 }
 
@@ -62,12 +78,6 @@ fn problem(bucket: &BucketName, Refusals { latest, count, first }: &Refusals, vi
 fn when(first: Duration, latest: Duration) -> String {
     let ago = if latest.as_secs() == 0 { "just now".to_owned() } else { format!("{} ago", age(latest)) };
     if first.as_secs() == latest.as_secs() { ago } else { format!("in the last {}, the latest {ago}", age(first)) }
-}
-
-/// The bucket and the key as words of a command.
-fn shell_words(key: &ObjectKey) -> String {
-    let word = |bytes| Blob(bytes).shell_word();
-    format!("{} {}", word(key.bucket().as_str().to_owned().into()), word(key.key().clone()))
 }
 
 #[cfg(test)]

@@ -18,10 +18,12 @@ pub enum Assertion {
     SeveralWinners,
     ShownTwice,
     ExpiredShown,
+    AdditionLost,
+    RemovalUndone,
 }
 
 impl Assertion {
-    pub const ALL: [Assertion; 13] = [
+    pub const ALL: [Assertion; 15] = [
         Assertion::AcknowledgedWriteLost,
         Assertion::FailedWriteVisible,
         Assertion::ReplicasDiffer,
@@ -35,6 +37,8 @@ impl Assertion {
         Assertion::SeveralWinners,
         Assertion::ShownTwice,
         Assertion::ExpiredShown,
+        Assertion::AdditionLost,
+        Assertion::RemovalUndone,
     ];
 
     /// The promise in one sentence.
@@ -57,6 +61,8 @@ impl Assertion {
             Assertion::SeveralWinners => "a key of a last-write-wins bucket has one value",
             Assertion::ShownTwice => "a write is shown once, however often it was carried out",
             Assertion::ExpiredShown => "a value that has expired by everybody's clock is not seen",
+            Assertion::AdditionLost => "an acknowledged increment, element or field stays until a removal has seen it",
+            Assertion::RemovalUndone => "a removed increment, element or field does not return",
         }
     }
 }
@@ -78,6 +84,8 @@ impl fmt::Display for Assertion {
             Assertion::SeveralWinners => "several winners",
             Assertion::ShownTwice => "shown twice",
             Assertion::ExpiredShown => "expired shown",
+            Assertion::AdditionLost => "addition lost",
+            Assertion::RemovalUndone => "removal undone",
         })
     }
 }

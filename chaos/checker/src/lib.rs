@@ -59,6 +59,14 @@
 //! it was written and not deleted, at the end and in strict reads. The checker does not assert which write wins, not
 //! even of two consecutive writes: with different coordinators and skewed clocks, this is not promised.
 //!
+//! In a counter, a set or a map, each addition is an [`Item`], and reads show items in place of values. So the assertions for
+//! all buckets say that an increment counts at most once, and a failed one never. Clocks are compared only at the end. Two
+//! more assertions hold at the end and in strict reads:
+//!
+//! - [`AdditionLost`](Assertion::AdditionLost): An acknowledged item is present, unless a removal may have seen it.
+//! - [`RemovalUndone`](Assertion::RemovalUndone): An item is absent if an acknowledged removal had it in its context. The
+//!   excuses are several attempts of the addition, and a disk that was rolled back while tombstone GC was allowed.
+//!
 //! # Excuses
 //!
 //! The verdict counts excused cases in [`AssertionStats::excused`].
@@ -99,6 +107,7 @@ mod checks;
 mod compact_clock;
 mod final_state;
 mod history;
+mod items;
 mod key_index;
 mod operation;
 mod report;
@@ -108,6 +117,7 @@ mod verdict;
 pub use assertion::Assertion;
 pub use final_state::{DiskFate, FinalState, HeldHints, LostDisk, Recovery, Replica, StoredCopy};
 pub use history::{Expiry, History, InvalidHistory};
+pub use items::{Item, Items};
 pub use operation::{
     Acknowledgement, Change, ContextId, Found, Operation, OperationKind, OperationNumber, Read, ReadOutcome,
     RequestedQuorum, Session, ValueId, Write, WriteOutcome,

@@ -8,6 +8,8 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, ReplicaCount};
 
+use crate::items::Items;
+
 /// A client that runs one operation after another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Session(pub u32);
@@ -73,6 +75,11 @@ pub enum Change {
     Delete {
         context: Option<ContextId>,
     },
+    /// Like a delete, for some items of a typed key. The additions of the same update are recorded as puts.
+    Remove {
+        items: Items,
+        context: Option<ContextId>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,6 +142,9 @@ fn hash(bytes: &[u8]) -> u64 {
 }
 
 impl RequestedQuorum {
+    /// The value that an update returns is recorded as a read with this quorum, which promises no freshness.
+    pub const OF_REPLY: RequestedQuorum = RequestedQuorum { replicas: 0, primaries: 0, copies: 0 };
+
     pub fn new(quorum: Quorum, copies: ReplicaCount) -> RequestedQuorum {
         // Quorums and replica counts are at most 7.
         let small = |count: usize| u8::try_from(count).unwrap_or(u8::MAX);
@@ -144,6 +154,10 @@ impl RequestedQuorum {
             copies: small(copies.get()),
         }
     }
+
+    pub(crate) fn is_of_reply(self) -> bool {
+        self == RequestedQuorum::OF_REPLY
+    }
 }
 
 impl Change {
@@ -151,23 +165,23 @@ impl Change {
     pub fn value(&self) -> Option<ValueId> {
         match self {
             Change::Put { value, .. } => Some(*value),
-            Change::Delete { .. } => None,
+            Change::Delete { .. } | Change::Remove { .. } => None,
         }
     }
 
     pub fn context(&self) -> Option<ContextId> {
         match self {
-            Change::Put { context, .. } | Change::Delete { context } => *context,
+            Change::Put { context, .. } | Change::Delete { context } | Change::Remove { context, .. } => *context,
         }
     }
 
     pub fn is_delete(&self) -> bool {
-        matches!(self, Change::Delete { .. })
+        self.value().is_none()
     }
 
     /// A delete without a context: it removes what its node reads.
     pub fn is_blind_delete(&self) -> bool {
-        matches!(self, Change::Delete { context: None })
+        self.is_delete() && self.context().is_none()
     }
 }
 

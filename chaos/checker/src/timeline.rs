@@ -95,11 +95,13 @@ impl Describer<'_> {
     fn describe_write(&self, write: &Write) -> String {
         let RequestedQuorum { replicas, primaries, copies } = write.quorum;
         let what = match write.change {
+            Change::Put { value, .. } if self.index.key.bucket().is_typed() => format!("add {value}"),
             Change::Put { value, context } => {
                 format!("put {}, {}", self.history.value_name(value), self.context(context))
             }
             Change::Delete { context: None } => "delete without a context".to_owned(),
             Change::Delete { context } => format!("delete, {}", self.context(context)),
+            Change::Remove { items, context } => format!("remove {items}, {}", self.context(context)),
         };
         let outcome = match &write.outcome {
             WriteOutcome::Unknown => "unknown".to_owned(),
@@ -116,6 +118,9 @@ impl Describer<'_> {
     }
 
     fn describe_read(&self, read: &ReadEntry) -> String {
+        if let Some(found) = read.found.as_ref().filter(|_| read.quorum.is_of_reply()) {
+            return format!("the update returned [{}]", self.values(&found.values));
+        }
         let RequestedQuorum { replicas, primaries, copies } = read.quorum;
         let waits = if read.waits_for_repair { " waiting for repair" } else { "" };
         let found = read.found.as_ref().map_or_else(|| "failed".to_owned(), |found| self.describe_found(found));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use starling_checker::{FinalState, HeldHints, Replica, StoredCopy, ValueId};
-use starling_client::{Client, ClientError, Fetched};
+use starling_client::{Client, Fetched};
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
@@ -80,7 +80,7 @@ impl FinalStateReader<'_> {
             let list = self.client.layout().preference_list(key);
             let left = list.primaries().iter().filter(|primary| !self.gone.contains(primary)).count();
             let all = Level::Count(u8::try_from(left).expect("a key has at most seven primaries"));
-            let bucket = self.client.bucket(key.bucket().as_str())?;
+            let bucket = self.client.bucket_named(key.bucket().clone());
             bucket.get(key.key().clone()).r(all).pr(all).wait_for_repair(true).await.map(drop)
         })
         .await
@@ -103,10 +103,9 @@ impl FinalStateReader<'_> {
     }
 
     async fn own_copy(&self, address: &str, key: &ObjectKey) -> Result<Option<StoredCopy>, VerdictError> {
-        let own = retry("read the copy of a single node", || {
-            self.client.get_replica(address, key.bucket().as_str(), key.key().clone())
-        });
-        Ok(stored_copy(&own.await?))
+        let bucket = self.client.bucket_named(key.bucket().clone());
+        let own = retry("read the copy of a single node", || bucket.get_replica(address, key.key().clone())).await?;
+        Ok(stored_copy(key, &own))
     }
 
     /// Waits until no hints are left for the remaining nodes. Returns the number of hints for each pair of nodes,
@@ -137,17 +136,17 @@ impl FinalStateReader<'_> {
     }
 }
 
-async fn retry<T, F>(action: &str, request: impl FnMut() -> F) -> Result<T, VerdictError>
+async fn retry<T, E: ToString, F>(action: &str, request: impl FnMut() -> F) -> Result<T, VerdictError>
 where
-    F: Future<Output = Result<T, ClientError>>,
+    F: Future<Output = Result<T, E>>,
 {
     let answer = retry_until(Instant::now() + ANSWER_LIMIT, request).await;
     answer.map_err(|error| VerdictError::NoAnswer { action: action.to_owned(), reason: error.to_string() })
 }
 
 /// `None` if the node holds nothing for the key.
-pub(crate) fn stored_copy(fetched: &Fetched) -> Option<StoredCopy> {
-    let values = fetched.values().map(|value| ValueId::of(value)).collect();
+pub(crate) fn stored_copy(key: &ObjectKey, fetched: &Fetched) -> Option<StoredCopy> {
+    let values = fetched.values().flat_map(|value| ValueId::shown_in(key, value)).collect();
     (!fetched.clock().is_empty()).then(|| StoredCopy { clock: fetched.clock().clone(), values })
 }
 

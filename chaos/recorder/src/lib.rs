@@ -7,7 +7,8 @@
 //!
 //! Where to read next: `session.rs` for what is recorded about a request, `attempts.rs` for how retries become one
 //! operation, `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, and
-//! never retries at another node.
+//! never retries at another node. [`TypedChange`] and [`TypedRequest`] are the workload for counters, sets and maps, which
+//! the simulator uses too.
 //!
 //! Left out on purpose: injecting faults, and deciding what a history must have tested.
 
@@ -19,6 +20,8 @@ mod recorder;
 mod recovery;
 mod retry;
 mod session;
+mod typed_change;
+mod typed_request;
 mod verdict;
 
 pub use bucket::{Bucket, Get, Write};
@@ -27,4 +30,6 @@ pub use recorder::Recorder;
 pub use recovery::RecoveryCheck;
 pub use retry::retry_until;
 pub use session::Session;
+pub use typed_change::{ContextChoice, TypedChange};
+pub use typed_request::{SessionLog, TypedRequest};
 pub use verdict::{Convergence, VerdictError};

@@ -37,7 +37,7 @@ pub(crate) struct Records {
 /// A call of the client, with all its internal retries. Several attempts with one request id are one operation.
 #[derive(Clone)]
 pub(crate) struct Attempt {
-    /// `None` for a read.
+    /// `None` for a read, and for a change of a typed key.
     pub request: Option<RequestId>,
     pub operation: Operation,
 }
@@ -90,7 +90,7 @@ impl Recorder {
     }
 
     /// Every key that was read or written.
-    pub(crate) fn keys(&self) -> BTreeSet<ObjectKey> {
+    pub fn keys(&self) -> BTreeSet<ObjectKey> {
         self.update(|records| records.attempts.iter().map(|attempt| attempt.operation.key.clone()).collect())
     }
 

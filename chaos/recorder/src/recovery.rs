@@ -84,9 +84,10 @@ impl Round<'_> {
         if silent().contains(&node) {
             return None;
         }
-        let request = self.client.get_replica(address, key.bucket().as_str(), key.key().clone());
+        let bucket = self.client.bucket_named(key.bucket().clone());
+        let request = bucket.get_replica(address, key.key().clone());
         match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
-            Ok(Ok(own)) => Some(Replica { node, is_primary, holds: stored_copy(&own) }),
+            Ok(Ok(own)) => Some(Replica { node, is_primary, holds: stored_copy(key, &own) }),
             Ok(Err(_)) | Err(_) => {
                 silent().insert(node);
                 None

@@ -20,9 +20,10 @@ use starling_proto::data::{PutReply, PutRequest, RequestError};
 use crate::bucket::Bucket;
 use crate::direct_client::DirectClient;
 use crate::recorder::{Attempt, Recorder};
+use crate::typed_request::SessionLog;
 
 /// The number of attempts for a write that may have been applied any number of times.
-const ANY_NUMBER: u32 = u32::MAX;
+pub(crate) const ANY_NUMBER: u32 = u32::MAX;
 
 /// A client whose operations are recorded. Clones are the same session.
 #[derive(Clone)]
@@ -139,7 +140,7 @@ impl Session {
         let fetched = request.await;
         let copies = self.client.layout().replicas_of(key.bucket());
         let Ok(quorum) = Quorum::of_read(levels.all, levels.primaries, copies) else { return fetched };
-        let outcome = fetched.as_ref().map_or(ReadOutcome::Failed, |fetched| ReadOutcome::Found(found(fetched)));
+        let outcome = fetched.as_ref().map_or(ReadOutcome::Failed, |fetched| ReadOutcome::Found(found(&key, fetched)));
         let read = Read { quorum: RequestedQuorum::new(quorum, copies), waits_for_repair, outcome };
         self.record(None, key, invoked, OperationKind::Read(read));
         fetched
@@ -154,6 +155,16 @@ impl Session {
     fn record(&self, request: Option<RequestId>, key: ObjectKey, invoked: u64, kind: OperationKind) {
         let operation = Operation { session: self.number, key, invoked, ended: self.recorder.now(), kind };
         self.recorder.update(|records| records.attempts.push(Attempt { request, operation }));
+    }
+}
+
+impl SessionLog for Session {
+    fn now(&self) -> u64 {
+        self.recorder.now()
+    }
+
+    fn append(&self, key: &ObjectKey, invoked: u64, kind: OperationKind) {
+        self.record(None, key.clone(), invoked, kind);
     }
 }
 
@@ -243,7 +254,7 @@ impl Drop for PendingWrite {
 }
 
 /// Whether this error guarantees that the write was not applied.
-fn is_nothing_done(error: &ClientError) -> bool {
+pub(crate) fn is_nothing_done(error: &ClientError) -> bool {
     match error {
         ClientError::Invalid(_)
         | ClientError::ConditionNotMet(_)
@@ -260,13 +271,13 @@ fn is_nothing_done(error: &ClientError) -> bool {
     }
 }
 
-fn stored_by(replicas: &[ReplicaReport]) -> Vec<NodeId> {
+pub(crate) fn stored_by(replicas: &[ReplicaReport]) -> Vec<NodeId> {
     replicas.iter().filter(|report| report.outcome == Outcome::Stored).map(|report| report.node).collect()
 }
 
-fn found(fetched: &Fetched) -> Found {
+pub(crate) fn found(key: &ObjectKey, fetched: &Fetched) -> Found {
     Found {
-        values: fetched.values().map(|value| ValueId::of(value)).collect(),
+        values: fetched.values().flat_map(|value| ValueId::shown_in(key, value)).collect(),
         context: fetched.context().map(|context| ContextId::of(context.as_bytes())),
         clock: fetched.clock().clone(),
         deleted: fetched.is_deleted(),

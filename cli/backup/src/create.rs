@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use starling_client::proto::control::SettingsChange;
 use starling_client::scan::{self, Entry};
 use starling_client::watch::{Event, Watch};
-use starling_client::{Bucket, Client, ControlClient, ErrorKind};
+use starling_client::{Client, ControlClient, ErrorKind};
 use starling_core::name::BucketName;
 use starling_core::settings::{AnySetting, BucketSettings};
 use starling_core::wall::WallTime;
@@ -28,7 +28,7 @@ use crate::error::utc;
 use crate::manifest::{BucketPart, FORMAT, Generation, Manifest, Scope, partitions_in};
 use crate::retry::{LONGEST_OUTAGE, Outage};
 use crate::uploads::{Destination, Uploads, partition_of};
-use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target, now};
+use crate::{BackupError, CALL_TIMEOUT, Definitions, Progress, Recipients, Target, list_buckets, now, with_each_type};
 
 /// A new generation begins after this time. Otherwise a prune could never free anything.
 const MAX_GENERATION_AGE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -44,7 +44,7 @@ const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(60);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct BackupOptions {
-    /// None for all buckets, including those that appear later.
+    /// Each name stands for its buckets of all types. None for all buckets, including those that appear later.
     pub buckets: Option<BTreeSet<BucketName>>,
     /// The part of one worker; none for all partitions.
     pub partitions: Option<RangeInclusive<u16>>,
@@ -135,7 +135,7 @@ impl Backup {
     /// The cluster or the target has failed.
     pub async fn take_point(&mut self, control: &ControlClient) -> Result<Point, BackupError> {
         let (mut draft, is_resumed) = self.draft().await?;
-        draft.manifest.listed = self.scope.buckets.is_none().then(now);
+        draft.manifest.listed = Some(now());
         let buckets = self.buckets(control).await?;
         draft.manifest.buckets.retain(|name, _| buckets.contains(name));
         draft.scanning.take_if(|(name, _)| !buckets.contains(name));
@@ -185,14 +185,11 @@ impl Backup {
     /// A bucket without keys is included if it has settings or rules. So a bucket stays in the backup after its last key is gone,
     /// until its feed is turned off.
     async fn buckets(&self, control: &ControlClient) -> Result<BTreeSet<BucketName>, BackupError> {
-        if let Some(buckets) = &self.scope.buckets {
-            return Ok(buckets.clone());
-        }
         let mut outage = Outage::default();
         let listed = loop {
-            match self.client.buckets().await {
+            match list_buckets(&self.client).await {
                 Ok(listed) => break listed,
-                Err(error) => outage.wait(error.into()).await?,
+                Err(error) => outage.wait(error).await?,
             }
         };
         let settings = control.settings(CALL_TIMEOUT).await?;
@@ -200,7 +197,16 @@ impl Backup {
             |bucket: &&BucketName| settings.has_feed(bucket) || settings.of(bucket) != BucketSettings::default();
         let with_settings = settings.buckets().map(|(bucket, _)| bucket).filter(has_settings);
         let layout = self.client.layout();
-        Ok(listed.iter().chain(with_settings).chain(layout.buckets().keys()).cloned().collect())
+        let existing = listed.iter().chain(with_settings).chain(layout.buckets().keys());
+        let mut buckets: BTreeSet<BucketName> =
+            existing.filter(|bucket| self.scope.includes(bucket)).cloned().collect();
+        // A name without any bucket is backed up as an empty plain bucket, so that a restore finds the name.
+        for name in self.scope.buckets.iter().flatten() {
+            if !with_each_type(name).any(|bucket| buckets.contains(&bucket)) {
+                buckets.insert(name.clone());
+            }
+        }
+        Ok(buckets)
     }
 
     async fn scan_all(&self, draft: &mut Draft, buckets: &[BucketName]) -> Result<(), BackupError> {
@@ -210,7 +216,7 @@ impl Backup {
         for name in buckets {
             if !draft.manifest.buckets.contains_key(name) {
                 // Any write that is acknowledged by now is on a majority when the scan comes.
-                let (complete_through, mut pages) = (now(), self.watch(name)?.pages());
+                let (complete_through, mut pages) = (now(), self.watch(name).pages());
                 let cursor = pages.try_next().await?.expect("a watch ends only with an error").cursor.to_string();
                 let part = BucketPart { cursor, complete_through, scan: Some(Vec::new()), changes: Vec::new() };
                 draft.manifest.buckets.insert(name.clone(), part);
@@ -223,7 +229,7 @@ impl Backup {
 
     /// Continues the scan of `draft.scanning`.
     async fn scan(&self, draft: &mut Draft, name: &BucketName) -> Result<(), BackupError> {
-        let scan = self.bucket(name)?.scan().partitions(self.scope.partitions()).values();
+        let scan = self.client.bucket_named(name.clone()).scan().partitions(self.scope.partitions()).values();
         let pages_after =
             |cursor: &Option<scan::Cursor>| cursor.iter().cloned().fold(scan.clone(), scan::Scan::after).pages();
         let mut cursor = draft.scanning.as_ref().and_then(|(_, cursor)| cursor.as_ref()?.parse().ok());
@@ -261,7 +267,7 @@ impl Backup {
 
     /// Adds the changes since the cursor. Returns false if the feed has a gap.
     async fn catch_up(&self, name: &BucketName, part: &mut BucketPart, to: Destination) -> Result<bool, BackupError> {
-        let mut pages = self.watch(name)?.after(part.cursor.clone().into()).pages();
+        let mut pages = self.watch(name).after(part.cursor.clone().into()).pages();
         let (mut uploads, began) = (Uploads::new(to, name.clone()), Instant::now());
         while began.elapsed() < MAX_CATCH_UP {
             let asked_at = now();
@@ -350,17 +356,9 @@ impl Backup {
         self.checkpoint.remove().map(|()| point)
     }
 
-    fn bucket(&self, name: &BucketName) -> Result<Bucket, BackupError> {
-        Ok(self.client.bucket(name.as_str())?)
-    }
-
-    fn watch(&self, name: &BucketName) -> Result<Watch, BackupError> {
-        Ok(self
-            .bucket(name)?
-            .watch()
-            .partitions(self.scope.partitions())
-            .wait(Duration::ZERO)
-            .retry_for(LONGEST_OUTAGE))
+    fn watch(&self, name: &BucketName) -> Watch {
+        let watch = self.client.bucket_named(name.clone()).watch();
+        watch.partitions(self.scope.partitions()).wait(Duration::ZERO).retry_for(LONGEST_OUTAGE)
     }
 
     fn destination(&self, generation: &Generation) -> Destination {

@@ -1,7 +1,7 @@
 //! What a backup holds besides keys: the rules and settings of buckets, and the users and roles.
 //!
-//! The JSON of these types is part of the backup format. So they hold only text and numbers, and none of the cluster's own
-//! types. They have no `Debug`, because they contain password hashes.
+//! The JSON of these types is part of the backup format. So they hold only names, text and numbers, and no other types of the
+//! cluster. They have no `Debug`, because they contain password hashes.
 //!
 //! ```json
 //! {"buckets": {"carts": {"replicas": 2, "siblings": "keep", "settings": {"ttl": "60000"}}},
@@ -28,7 +28,7 @@ use crate::{BackupError, CALL_TIMEOUT, Point};
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Definitions {
     /// Every bucket of the point, even if it has no rules or settings of its own.
-    buckets: BTreeMap<String, SavedBucket>,
+    buckets: BTreeMap<BucketName, SavedBucket>,
     access: Option<SavedAccess>,
 }
 
@@ -40,13 +40,12 @@ impl Definitions {
     ) -> Result<Definitions, BackupError> {
         let (layout, settings) = (layout_of(control).await?, control.settings(CALL_TIMEOUT).await?);
         let access = if with_users { SavedAccess::read(control).await? } else { None };
-        let saved =
-            |name: &BucketName| (name.to_string(), SavedBucket::of(layout.rules(name), settings.registers(name)));
+        let saved = |name: &BucketName| (name.clone(), SavedBucket::of(layout.rules(name), settings.registers(name)));
         Ok(Definitions { buckets: buckets.iter().map(saved).collect(), access })
     }
 
     pub fn has_bucket(&self, bucket: &BucketName) -> bool {
-        self.buckets.contains_key(bucket.as_str())
+        self.buckets.contains_key(bucket)
     }
 
     /// None if the backup has no users: the cluster was open, only single buckets were backed up, or the user who took the
@@ -69,7 +68,7 @@ impl Definitions {
         into: &BucketName,
         replaces: bool,
     ) -> Result<Vec<String>, BackupError> {
-        let saved = self.buckets.get(bucket.as_str()).ok_or_else(|| BackupError::NoBucket(bucket.clone()))?;
+        let saved = self.buckets.get(bucket).ok_or_else(|| BackupError::NoBucket(bucket.clone()))?;
         saved.restore(control, into, replaces).await
     }
 

@@ -14,6 +14,7 @@
 //! Where to read next: `manifest.rs` and `data_file.rs` for the format, `create.rs`, `restore/`, and `catalog.rs` and `prune.rs`
 //! for what a target holds.
 
+mod bucket_types;
 mod catalog;
 mod checkpoint;
 mod create;
@@ -33,6 +34,7 @@ use std::time::{Duration, SystemTime};
 
 use starling_core::wall::WallTime;
 
+pub use self::bucket_types::{list_buckets, with_each_type};
 pub use self::catalog::{Check, GenerationReport, list};
 pub use self::create::{Backup, BackupOptions, Point};
 pub use self::definitions::{Definitions, record_backup};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::token::PartitionCount;
 use starling_core::wall::WallTime;
 
@@ -30,7 +30,7 @@ pub(crate) struct Manifest {
     pub parent: Option<String>,
     /// Nothing that was written after this time is in the point.
     pub closed: WallTime,
-    /// A bucket that got its first key after this time may be missing. None if the scope names the buckets.
+    /// A bucket that got its first key after this time may be missing.
     pub listed: Option<WallTime>,
     /// The settings of buckets, and the users. It may be a file of an earlier point.
     pub definitions: Option<DataFile>,
@@ -46,7 +46,7 @@ pub struct Scope {
     pub partition_count: PartitionCount,
     pub first_partition: u16,
     pub last_partition: u16,
-    /// None for all buckets.
+    /// Each name stands for its buckets of all types. None for all buckets.
     pub buckets: Option<BTreeSet<BucketName>>,
     /// The public keys for which the data files are encrypted.
     pub recipients: BTreeSet<String>,
@@ -126,7 +126,7 @@ impl Scope {
     }
 
     pub(crate) fn includes(&self, bucket: &BucketName) -> bool {
-        self.buckets.as_ref().is_none_or(|buckets| buckets.contains(bucket))
+        self.buckets.as_ref().is_none_or(|names| names.contains(&bucket.clone().with_type(BucketType::Default)))
     }
 
     /// Whether this scope has all keys of the other one. A backup of a new cluster never replaces that of a lost cluster.

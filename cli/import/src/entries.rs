@@ -6,16 +6,20 @@ use starling_core::metadata::Metadata;
 use starling_core::wall::WallTime;
 
 use crate::error::{ImportError, plural};
-use crate::export::{Entry, ExportError, Line, Lines, totals};
+use crate::export::{Entry, ExportError, Header, Line, Lines, totals};
 use crate::input::{FromStart, Input};
 use crate::record::{Content, Expiry, Found, checked_key};
 use crate::scan::Scan;
 use crate::text::Text;
 
 /// Reads the header, and checks that the export is complete.
-pub fn open_export(text: Text<FromStart>, scan: &Scan, input: &Input) -> Result<Lines<Text<FromStart>>, ImportError> {
+pub fn open_export(
+    text: Text<FromStart>,
+    scan: &Scan,
+    input: &Input,
+) -> Result<(Header, Lines<Text<FromStart>>), ImportError> {
     let mut lines = Lines::new(text);
-    lines.header().map_err(|source| ImportError::Export { path: input.path.clone(), source })?;
+    let header = lines.header().map_err(|source| ImportError::Export { path: input.path.clone(), source })?;
     let Some(totals) = totals(&scan.excerpt.end) else {
         return Err(ImportError::content(
             format!("the export in {} is not whole", input.path.display()),
@@ -35,7 +39,7 @@ pub fn open_export(text: Text<FromStart>, scan: &Scan, input: &Input) -> Result<
             "lines are missing, or belong to another export: import the files that `starling export` wrote, one by one",
         ));
     }
-    Ok(lines)
+    Ok((header, lines))
 }
 
 pub fn next_entry(lines: &mut Lines<Text<FromStart>>, input: &Input) -> Result<Option<Found>, ImportError> {

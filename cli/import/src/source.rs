@@ -3,6 +3,7 @@
 use std::io;
 
 use encoding_rs::Encoding;
+use starling_core::name::BucketType;
 
 use crate::entries::{next_entry, open_export};
 use crate::error::ImportError;
@@ -28,7 +29,7 @@ enum Reader {
     Lines { text: Text<FromStart>, line: u64 },
     Objects(Objects<Text<FromStart>>),
     Rows(Box<Rows>),
-    Export(Lines<Text<FromStart>>),
+    Export(Lines<Text<FromStart>>, BucketType),
 }
 
 impl Source {
@@ -40,7 +41,10 @@ impl Source {
             Form::Lines => Reader::Lines { text, line: 0 },
             Form::Objects => Reader::Objects(Objects::new(text)),
             Form::Rows(table) => Reader::Rows(Box::new(open_rows(text, table, input)?)),
-            Form::Export => Reader::Export(open_export(text, scan, input)?),
+            Form::Export => {
+                let (header, lines) = open_export(text, scan, input)?;
+                Reader::Export(lines, header.bucket_type.unwrap_or_default())
+            }
         };
         let (input, field) = (input.clone(), field.to_owned());
         Ok(Source { input, encoding: scan.encoding, field, records: 0, reader })
@@ -53,7 +57,7 @@ impl Source {
             Reader::Lines { .. } => next_line(&mut text, &mut 0),
             Reader::Objects(_) => Objects::new(text).next(),
             Reader::Rows(rows) => return check_quotes(open_rows(text, rows.table.clone(), &self.input)?, &self.input),
-            Reader::Export(_) => return Ok(()),
+            Reader::Export(..) => return Ok(()),
         };
         let first = first.map_err(|error| self.input.read_error(error))?;
         let Some((_, Ok(text))) = first else { return Ok(()) };
@@ -73,18 +77,26 @@ impl Source {
                 (line, objects.text.position, record.and_then(|text| element_record(&text, field)))
             }),
             Reader::Rows(rows) => next_row(rows, input)?,
-            Reader::Export(lines) => next_entry(lines, input)?,
+            Reader::Export(lines, _) => next_entry(lines, input)?,
         };
         let Some((line, end, content)) = read else { return Ok(None) };
         self.records += 1;
         Ok(Some(Record { number: self.records, line, end, content }))
     }
 
+    /// The type of bucket that the records are for. Only an export can hold counters, sets or maps.
+    pub fn bucket_type(&self) -> BucketType {
+        match self.reader {
+            Reader::Export(_, bucket_type) => bucket_type,
+            Reader::Lines { .. } | Reader::Objects(_) | Reader::Rows(_) => BucketType::Default,
+        }
+    }
+
     /// The rows so far that repeat the header.
     pub fn repeated_header(&self) -> RepeatedHeader {
         match &self.reader {
             Reader::Rows(rows) => rows.repeated,
-            Reader::Lines { .. } | Reader::Objects(_) | Reader::Export(_) => RepeatedHeader::default(),
+            Reader::Lines { .. } | Reader::Objects(_) | Reader::Export(..) => RepeatedHeader::default(),
         }
     }
 }

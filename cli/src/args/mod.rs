@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use starling_core::ids::RequestId;
-use starling_core::name::{BucketName, InvalidName, MAX_KEY_BYTES, ObjectKey};
+use starling_core::name::{BucketName, BucketType, InvalidName, MAX_KEY_BYTES, ObjectKey};
 use starling_core::quorum::Level;
 
 pub use self::config_file::xdg_dir;
@@ -46,6 +46,27 @@ pub struct Global {
 }
 
 #[derive(Debug, Args)]
+pub struct TypeArg {
+    /// The bucket type
+    #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser())]
+    pub bucket_type: BucketType,
+}
+
+#[derive(Debug, Args)]
+pub struct BucketArg {
+    /// The bucket's name
+    bucket: BucketName,
+    #[command(flatten)]
+    of: TypeArg,
+}
+
+impl BucketArg {
+    pub fn name(&self) -> BucketName {
+        self.bucket.clone().with_type(self.of.bucket_type)
+    }
+}
+
+#[derive(Debug, Args)]
 pub struct KeyArgs {
     /// The name of the bucket
     pub bucket: BucketName,
@@ -55,8 +76,9 @@ pub struct KeyArgs {
 }
 
 impl KeyArgs {
-    pub fn object(&self) -> Result<ObjectKey, Failure> {
-        ObjectKey::new(self.bucket.clone(), self.key.clone()).map_err(|error| Failure::usage(error.to_string()))
+    pub fn object(&self, bucket_type: BucketType) -> Result<ObjectKey, Failure> {
+        let bucket = self.bucket.clone().with_type(bucket_type);
+        ObjectKey::new(bucket, self.key.clone()).map_err(|error| Failure::usage(error.to_string()))
     }
 }
 
@@ -105,6 +127,16 @@ pub struct WriteArgs {
     pub request: Option<RequestId>,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub enum Ttl {
+    Never,
+    After(Duration),
+}
+
+pub fn parse_ttl(text: &str) -> Result<Ttl, String> {
+    if text == "never" { Ok(Ttl::Never) } else { parse_duration(text).map(Ttl::After) }
+}
+
 /// Replaces the errors of `humantime`, which only name positions in the text.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "expected a duration such as 500ms, 90s, 5m or 1h 30m".to_owned())
@@ -117,6 +149,10 @@ pub fn parse_partitions(text: &str) -> Result<RangeInclusive<u16>, String> {
         (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
         _ => Err("expected a first and a last partition, such as 0-31".to_owned()),
     }
+}
+
+pub fn type_parser() -> impl TypedValueParser<Value = BucketType> {
+    PossibleValuesParser::new(BucketType::ALL.iter().map(|known| known.as_str())).try_map(BucketType::try_from)
 }
 
 pub fn key_parser() -> impl TypedValueParser<Value = Bytes> {

@@ -2,12 +2,14 @@
 
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand, ValueEnum};
 use starling_admin::bucket::{BucketReport, BucketsReport};
 use starling_admin::names::Names;
 use starling_admin::probe::STATUS_LIMIT;
+use starling_admin::units::millis;
 use starling_client::ControlClient;
 use starling_core::access::Rights;
 use starling_core::change::Change;
@@ -21,12 +23,13 @@ use starling_proto::access::WhoamiReply;
 use starling_proto::control::SettingsChange;
 use starling_proto::control::call;
 
-use crate::args::{Global, parse_duration};
+use crate::args::{BucketArg, Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
 use crate::connect::admin::may_read_metrics;
 use crate::connect::member::MemberConnection;
-use crate::connect::session::impossible;
+use crate::connect::session::{Session, impossible};
 use crate::output::{Failure, Intent, Out};
+use crate::report::bucket::OverwriteReport;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,11 +37,22 @@ Examples:
   starling bucket show carts
   starling bucket set sessions --r one --ttl 30m
   starling bucket set carts --feed on
+  starling bucket set views --type counters --ttl 1h
+  starling bucket overwrite sessions --ttl 30m
   starling bucket set sessions --replicas 2 --siblings last-write-wins
   starling cluster commit --wait
 
 The rules, --replicas and --siblings, are part of the layout: they are staged, `cluster plan` shows their effect, and `cluster \
-commit` applies them. The other options are settings: they take effect at once on one node, and within seconds on all others.";
+commit` applies them. The other options are settings: they take effect at once on one node, and within seconds on all others. \
+Buckets of counters, sets and maps have settings of their own, but no rules.";
+
+const OVERWRITE_EXAMPLES: &str = "\
+Examples:
+  starling bucket overwrite sessions --ttl 30m
+  starling bucket overwrite cache
+
+Each put then replaces the value of its key. Of concurrent writes, and of siblings that a key has already, only the last one \
+is kept. The command needs no commit, and can be repeated. `starling bucket set --siblings keep` stages the way back.";
 
 /// Show and change the rules and settings of buckets
 #[derive(Debug, Args)]
@@ -56,11 +70,23 @@ enum BucketCommand {
     List,
     /// Show the rules and settings of one bucket
     #[command(after_help = "Examples:\n  starling bucket show carts")]
-    Show {
-        /// The name of any bucket
-        bucket: BucketName,
-    },
+    Show(BucketArg),
     Set(SetArgs),
+    Overwrite(OverwriteArgs),
+}
+
+/// Make a bucket last-write-wins at once, for sessions and caches
+#[derive(Debug, Args)]
+#[command(after_help = OVERWRITE_EXAMPLES)]
+struct OverwriteArgs {
+    /// The bucket's name
+    bucket: BucketName,
+    /// The default TTL of values that are written from now on, such as 30m [default: as it is]
+    #[arg(long, value_name = "DURATION", value_parser = parse_valid_ttl)]
+    ttl: Option<Duration>,
+    /// The longest time for the command, with retries
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
 }
 
 /// Stage new rules for a bucket, or change its settings
@@ -70,8 +96,8 @@ enum BucketCommand {
     "replicas", "siblings", "r", "w", "ttl", "max_siblings", "max_object_size", "feed",
 ])]
 struct SetArgs {
-    /// The bucket's name
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     #[command(flatten)]
     rules: RulesArgs,
     #[command(flatten)]
@@ -138,23 +164,40 @@ pub async fn run(args: BucketArgs, global: &Global, out: &Out) -> Result<ExitCod
             let (layout, settings, names) = current_settings(global, None).await?;
             out.print(&BucketsReport::new(&layout, &settings, &names))?;
         }
-        BucketCommand::Show { bucket } => {
+        BucketCommand::Show(bucket) => {
+            let bucket = bucket.name();
             let (layout, settings, names) = current_settings(global, Some(&bucket)).await?;
             out.print(&BucketReport::new(&layout, &bucket, settings.registers(&bucket), &names))?;
         }
-        BucketCommand::Set(SetArgs { bucket, rules, settings }) => match (settings.levels(), settings.changes()) {
-            (_, changes) if changes.is_empty() => {
-                let member = MemberConnection::open(global, STATUS_LIMIT).await?;
-                let rules = rules.applied_to(member.layout.rules(&bucket));
-                run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
-            }
-            (levels, changes) => {
-                let (layout, registers, names) = set(global, &bucket, levels, changes).await?;
-                out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))?;
-            }
-        },
+        BucketCommand::Set(args) => stage_or_set(args, global, out).await?,
+        BucketCommand::Overwrite(args) => out.print(&overwrite(args, global).await?)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Global, out: &Out) -> Result<(), Failure> {
+    let bucket = bucket.name();
+    if bucket.is_typed() && (rules.replicas.is_some() || rules.siblings.is_some() || settings.max_siblings.is_some()) {
+        let of_type = bucket.bucket_type();
+        return Err(Failure::usage(format!("--replicas, --siblings and --max-siblings do not apply to {of_type}"))
+            .hint(format!("leave them out: {of_type} merge by themselves, and have as many replicas as the cluster")));
+    }
+    let (levels, changes) = (settings.levels(), settings.changes());
+    if changes.is_empty() {
+        let member = MemberConnection::open(global, STATUS_LIMIT).await?;
+        let rules = rules.applied_to(member.layout.rules(&bucket));
+        run_stage(vec![Change::Bucket { bucket, rules }], global, out).await?;
+        return Ok(());
+    }
+    let (layout, registers, names) = set(global, &bucket, levels, changes).await?;
+    out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))
+}
+
+async fn overwrite(args: OverwriteArgs, global: &Global) -> Result<OverwriteReport, Failure> {
+    let session = Session::open(global, args.timeout).await?;
+    let changed = session.bucket(&args.bucket).ensure_overwriting(args.ttl).await;
+    let changed = changed.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))?;
+    Ok(OverwriteReport { bucket: args.bucket.to_string(), changed, ttl_ms: args.ttl.map(millis) })
 }
 
 /// The settings of the buckets that the user may see. Fails if the user may not see `wanted`, because that bucket would
@@ -255,11 +298,12 @@ fn parse_copies(text: &str) -> Result<Copies, String> {
 fn parse_ttl(text: &str) -> Result<Text, String> {
     match text {
         "never" => Ok(Text(None)),
-        other => or_default(other, |text| {
-            let ttl = Lifetime::try_from(parse_duration(text)?).map_err(|error| error.to_string())?;
-            Ok(ttl.get().as_millis().to_string())
-        }),
+        other => or_default(other, |text| Ok(parse_valid_ttl(text)?.as_millis().to_string())),
     }
+}
+
+fn parse_valid_ttl(text: &str) -> Result<Duration, String> {
+    Ok(Lifetime::try_from(parse_duration(text)?).map_err(|error| error.to_string())?.get())
 }
 
 fn parse_count(text: &str) -> Result<Text, String> {

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::args::{Global, Timeout};
+use crate::args::{Global, Timeout, TypeArg};
+use crate::commands::other_types;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
 use crate::report::listing::BucketNamesReport;
@@ -12,6 +13,7 @@ use crate::report::listing::BucketNamesReport;
 const EXAMPLES: &str = "\
 Examples:
   starling buckets
+  starling buckets --type counters
   starling buckets -o json | jq -r '.buckets[]'";
 
 /// List the buckets that have keys, or had some that were deleted recently
@@ -19,12 +21,16 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub struct BucketsArgs {
     #[command(flatten)]
+    of: TypeArg,
+    #[command(flatten)]
     timeout: Timeout,
 }
 
 pub async fn run(args: BucketsArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout.timeout).await?;
-    let buckets = session.client().buckets().await.map_err(|error| session.failure(error, Intent::Read))?;
+    let buckets = session.client().buckets_of(args.of.bucket_type).await;
+    let buckets = buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
     out.print(&BucketNamesReport { buckets: buckets.iter().map(ToString::to_string).collect() })?;
+    other_types::note_buckets(args.of.bucket_type, &session, out).await;
     Ok(ExitCode::SUCCESS)
 }

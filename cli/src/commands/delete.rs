@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use starling_client::{Context, Stored};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs};
@@ -36,8 +36,8 @@ pub struct DeleteArgs {
     write: WriteArgs,
 }
 
-pub async fn run(args: DeleteArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object()?;
+pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+    let key = args.place.object(bucket_type)?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
     session.check_read(key.bucket(), args.r, Level::Default)?;
@@ -49,7 +49,7 @@ pub async fn run(args: DeleteArgs, global: &Global, out: &Out) -> Result<ExitCod
 }
 
 async fn delete(args: &DeleteArgs, key: &ObjectKey, session: &Session) -> Result<Stored, Failure> {
-    let bucket = session.bucket(key.bucket())?;
+    let bucket = session.bucket(key.bucket());
     let delete = bucket.delete(key.key().clone()).context(args.context.clone()).r(args.r);
     let mut delete = delete.w(args.write.quorum.w).pw(args.write.quorum.pw);
     if let Some(request) = args.write.request {

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{millis, plural};
 use starling_client::{Bucket, Delete, Many};
-use starling_core::name::BucketName;
 
-use crate::args::{Global, WriteQuorum, bytes_parser, parse_duration};
+use crate::args::{BucketArg, Global, WriteQuorum, bytes_parser, parse_duration};
+use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{FAILED, Failure, Intent, Kind, Out, UNDECIDED};
@@ -38,8 +39,8 @@ const ROUND: usize = 32_768;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DeleteAllArgs {
-    /// The bucket's name
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser(), default_value = "", hide_default_value = true)]
     prefix: Bytes,
@@ -61,7 +62,7 @@ pub struct DeleteAllArgs {
 
 pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
-    session.check_write(&args.bucket, args.write.w, args.write.pw)?;
+    session.check_write(&args.bucket.name(), args.write.w, args.write.pw)?;
     if !args.dry_run && !args.yes {
         if !out.can_ask() {
             return Err(Failure::usage("there is no terminal to ask for a confirmation")
@@ -69,12 +70,15 @@ pub async fn run(args: DeleteAllArgs, global: &Global, out: &Out) -> Result<Exit
         }
         let found = delete_pages(&args, &session, true, out).await?.found;
         if found > 0 {
-            let question = format!("Delete {} of {}?", plural(found, "key"), args.bucket);
+            let question = format!("Delete {} of {}?", plural(found, "key"), args.bucket.name().label());
             out.confirm(&question, "nothing was deleted")?;
         }
     }
     let report = delete_pages(&args, &session, args.dry_run, out).await?;
     out.print(&report)?;
+    if report.found == 0 {
+        other_types::note_bucket(&args.bucket.name(), &session, out).await;
+    }
     if report.failures.len() >= MOST_FAILED {
         out.warn(format!(
             "stopped after {MOST_FAILED} failures; further deletes were in flight, and may have failed or happened too. \
@@ -98,7 +102,7 @@ async fn delete_pages(
 ) -> Result<DeleteAllReport, Failure> {
     let began = Instant::now();
     let mut report = DeleteAllReport {
-        bucket: args.bucket.to_string(),
+        bucket: NamedBucket::of(&args.bucket.name()),
         prefix: Blob(args.prefix.clone()),
         dry_run,
         found: 0,
@@ -107,7 +111,7 @@ async fn delete_pages(
         failures: Vec::new(),
         elapsed_ms: 0,
     };
-    let bucket = session.bucket(&args.bucket)?;
+    let bucket = session.bucket(&args.bucket.name());
     let walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), None, args.timeout);
     let mut walk = walk.scanning(|scan| if dry_run { scan } else { scan.clocks() });
     let mut round = Vec::new();

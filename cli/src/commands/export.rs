@@ -18,16 +18,18 @@ use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt as _;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{age, millis, moment};
 use starling_client::{Bucket, ClientError};
 use starling_core::metadata::Metadata;
-use starling_core::name::BucketName;
+use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_core::wall::WallTime;
-use starling_import::export::{ExportError, FORMAT, Header, Line, Lines, PartialExport, Totals, write_entry};
+use starling_import::export::{ExportError, Header, Line, Lines, PartialExport, Totals, write_entry};
 use tokio::task::JoinSet;
 
-use crate::args::{Global, ReadQuorum, bytes_parser, parse_duration};
+use crate::args::{BucketArg, Global, ReadQuorum, bytes_parser, parse_duration};
+use crate::commands::other_types;
 use crate::connect::bucket_walk::{Batch, BucketWalk};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out, json_line};
@@ -40,6 +42,7 @@ const EXAMPLES: &str = "\
 Examples:
   starling export carts carts.jsonl
   starling export carts carts.jsonl --prefix al
+  starling export views views.jsonl --type counters
   starling export carts | gzip >carts.jsonl.gz
   starling import carts carts.jsonl        restore it, with all siblings
 
@@ -63,8 +66,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ExportArgs {
-    /// The bucket's name
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     /// The file, which must not exist yet [default: standard output]
     file: Option<PathBuf>,
     /// Only keys with this prefix
@@ -84,18 +87,14 @@ pub struct ExportArgs {
 }
 
 pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let began = Instant::now();
+    let (began, bucket) = (Instant::now(), args.bucket.name());
     let session = Session::open(global, args.timeout).await?;
-    session.check_read(&args.bucket, args.read.r, args.read.pr)?;
-    let header = Header {
-        format: FORMAT,
-        cluster: session.layout().cluster().to_string(),
-        bucket: args.bucket.to_string(),
-        prefix: args.prefix.clone(),
-    };
+    session.check_read(&bucket, args.read.r, args.read.pr)?;
+    let header = Header::new(session.layout().cluster().to_string(), &bucket, args.prefix.clone());
     let Some(path) = args.file.as_deref().filter(|path| *path != Path::new("-")) else {
         let stdout = Sink::begin(io::stdout(), &header).map_err(|error| Failure::output(&error))?;
         export(&args, &session, None, stdout, Failure::output).await?;
+        other_types::note_bucket(&bucket, &session, out).await;
         return Ok(ExitCode::SUCCESS);
     };
     let partial = PartialFile::open(path, header, args.restart)?;
@@ -122,7 +121,17 @@ pub async fn run(args: ExportArgs, global: &Global, out: &Out) -> Result<ExitCod
     if keys == 0 {
         out.warn("there are no such keys: `starling buckets` lists all buckets that have any");
     }
-    out.print(&ExportReport { bucket: args.bucket.to_string(), file, keys, values, bytes, resumed_after, elapsed_ms })?;
+    out.print(&ExportReport {
+        bucket: NamedBucket::of(&bucket),
+        file,
+        keys,
+        values,
+        bytes,
+        resumed_after,
+        elapsed_ms,
+    })?;
+    // An export has one type, so the user may miss the others even if this type has keys.
+    other_types::note_bucket(&bucket, &session, out).await;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -134,7 +143,7 @@ async fn export<W: Write>(
     mut sink: Sink<W>,
     writing: impl Fn(&io::Error) -> Failure,
 ) -> Result<Totals, Failure> {
-    let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket)?, args.read.clone());
+    let (bucket, ReadQuorum { r, pr }) = (session.bucket(&args.bucket.name()), args.read.clone());
     let mut walk = BucketWalk::new(bucket.clone(), args.prefix.clone(), after, args.timeout);
     if (r, pr) == (Level::Default, Level::Default) && reads_at_most_a_majority(session, &bucket, args).await? {
         walk = walk.scanning(|scan| scan.values().at_once(args.concurrency.into()));
@@ -173,7 +182,7 @@ async fn reads_at_most_a_majority(session: &Session, bucket: &Bucket, args: &Exp
         Err(ClientError::ReadQuorumNotMet { quorum, .. }) => Some(quorum),
         Err(error) => return Err(session.failure(error, Intent::Read)),
     };
-    let majority = usize::from(session.layout().replicas_of(&args.bucket).majority());
+    let majority = usize::from(session.layout().replicas_of(bucket.name()).majority());
     Ok(quorum.is_some_and(|quorum| quorum.replicas().max(quorum.primaries()) <= majority))
 }
 
@@ -355,7 +364,8 @@ fn refuse_other_export(path: &Path, found: &Header, wanted: &Header) -> Result<(
     if found == wanted {
         return Ok(());
     }
-    let Header { bucket, prefix, .. } = found;
+    let Header { bucket, bucket_type, prefix, .. } = found;
+    let bucket = NamedBucket { name: bucket.clone(), bucket_type: bucket_type.map(BucketType::as_str) };
     Err(Failure::failed(format!(
         "{} is an export of bucket {bucket}, with the prefix '{}', or of another cluster",
         path.display(),
@@ -389,8 +399,7 @@ mod tests {
     use super::*;
 
     fn header() -> Header {
-        let (cluster, bucket) = ("c1".to_owned(), "carts".to_owned());
-        Header { format: FORMAT, cluster, bucket, prefix: Bytes::new() }
+        Header::new("c1".to_owned(), &"carts".parse().unwrap(), Bytes::new())
     }
 
     #[test]

@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use starling_admin::bucket_names::how_to_overwrite;
 use starling_admin::units::plural;
 use starling_client::Fetched;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 
 use crate::args::{Global, KeyArgs, ReadQuorum, Timeout};
+use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, NOT_FOUND, Out};
@@ -54,7 +56,7 @@ pub struct GetArgs {
 }
 
 pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object()?;
+    let key = args.place.object(BucketType::Default)?;
     let session = Session::open(global, args.timeout.timeout).await?;
     let (fetched, trace) = traced(args.trace, &session, out, async |session| fetch(&args, &key, session).await).await?;
     let names = args.explain.then_some(&session.names);
@@ -63,9 +65,14 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
     if !(is_found || out.is_json() || args.explain || args.trace) {
         out.note(report.not_found());
     } else if args.raw && !out.is_json() {
-        out.raw(only_value(&fetched)?)?;
+        out.raw(only_value(&key, &fetched)?)?;
     } else {
         out.print(&Traced { report, trace })?;
+    }
+    match fetched.siblings().len() {
+        0 if args.replica.is_none() => other_types::note_key(&key, &session, out).await,
+        2.. => out.note(how_to_resolve(&key)),
+        _ => {}
     }
     Ok(if is_found { ExitCode::SUCCESS } else { NOT_FOUND.into() })
 }
@@ -78,20 +85,24 @@ async fn fetch(args: &GetArgs, key: &ObjectKey, session: &Session) -> Result<Fet
         }
         None => {
             session.check_read(key.bucket(), args.read.r, args.read.pr)?;
-            let bucket = session.bucket(key.bucket())?;
+            let bucket = session.bucket(key.bucket());
             bucket.get(key.key().clone()).r(args.read.r).pr(args.read.pr).wait_for_repair(args.wait_repair).await
         }
     };
     fetched.map_err(|error| session.failure(error, Intent::Read))
 }
 
-fn only_value(fetched: &Fetched) -> Result<&[u8], Failure> {
+fn only_value<'a>(key: &ObjectKey, fetched: &'a Fetched) -> Result<&'a [u8], Failure> {
     match fetched.siblings() {
         [only] => Ok(&only.value),
         several => {
             let siblings = plural(several.len(), "sibling");
             Err(Failure::failed(format!("the key has {siblings}, and --raw prints only a single value"))
-                .hint("`starling get` without --raw shows them, `starling put --resolve` replaces them by one value"))
+                .hint(format!("`starling get` without --raw shows them; {}", how_to_resolve(key))))
         }
     }
+}
+
+fn how_to_resolve(key: &ObjectKey) -> String {
+    format!("`starling put --resolve` replaces the siblings by one value; {}", how_to_overwrite(key.bucket().as_str()))
 }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use starling_admin::blob::Blob;
-use starling_core::name::BucketName;
+use starling_admin::bucket_names::NamedBucket;
 use starling_proto::data::{KeysPage, MAX_PAGE};
 
-use crate::args::{Global, bytes_parser, parse_duration};
+use crate::args::{BucketArg, Global, bytes_parser, parse_duration};
+use crate::commands::other_types;
 use crate::connect::bucket_walk::BucketWalk;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
@@ -19,6 +20,7 @@ use crate::report::listing::KeysReport;
 const EXAMPLES: &str = "\
 Examples:
   starling keys carts
+  starling keys views --type counters
   starling keys carts --prefix al --limit 10
   starling keys carts --after alice        only keys after alice
   starling keys carts -o json | jq '.keys | length'";
@@ -30,8 +32,8 @@ const MAX_LISTED: usize = 10 * MAX_PAGE;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct KeysArgs {
-    /// The bucket's name
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser())]
     prefix: Option<Bytes>,
@@ -48,7 +50,11 @@ pub struct KeysArgs {
 
 pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     let session = Session::open(global, args.timeout).await?;
-    let mut all = KeysReport { bucket: args.bucket.to_string(), keys: Vec::new(), next: args.after.clone().map(Blob) };
+    let mut all = KeysReport {
+        bucket: NamedBucket::of(&args.bucket.name()),
+        keys: Vec::new(),
+        next: args.after.clone().map(Blob),
+    };
     let (limit, mut found) = (args.limit.unwrap_or(usize::MAX), 0);
     loop {
         let after = all.next.take().map(|Blob(key)| key);
@@ -67,7 +73,10 @@ pub async fn run(args: KeysArgs, global: &Global, out: &Out) -> Result<ExitCode,
     match &all.next {
         _ if out.is_json() => out.print(&all)?,
         Some(next) => out.note(how_to_continue(next)),
-        None if found == 0 => out.note(no_keys(&args)),
+        None if found == 0 => {
+            out.note(no_keys(&args));
+            other_types::note_bucket(&args.bucket.name(), &session, out).await;
+        }
         None => {}
     }
     Ok(ExitCode::SUCCESS)
@@ -83,7 +92,7 @@ async fn scan_rest(
 ) -> Result<usize, Failure> {
     let (prefix, mut last) = (args.prefix.clone().unwrap_or_default(), all.next.take().map(|Blob(key)| key));
     let mut walk =
-        BucketWalk::new(session.bucket(&args.bucket)?, prefix, last.clone(), args.timeout).scanning(|scan| scan);
+        BucketWalk::new(session.bucket(&args.bucket.name()), prefix, last.clone(), args.timeout).scanning(|scan| scan);
     let mut found = 0;
     while let Some(batch) = walk.next().await.map_err(|error| session.failure(error, Intent::Read))? {
         let mut keys = batch.into_keys();
@@ -112,8 +121,10 @@ fn show(keys: Vec<Bytes>, all: &mut KeysReport, out: &Out) -> Result<(), Failure
 
 fn no_keys(args: &KeysArgs) -> String {
     match (&args.prefix, &args.after) {
-        (None, None) => format!("bucket {} has no keys; `starling buckets` lists all buckets", args.bucket),
-        _ => format!("bucket {} has no such keys", args.bucket),
+        (None, None) => {
+            format!("bucket {} has no keys; `starling buckets` lists all buckets", args.bucket.name().label())
+        }
+        _ => format!("bucket {} has no such keys", args.bucket.name().label()),
     }
 }
 
@@ -128,7 +139,7 @@ fn how_to_continue(next: &Blob) -> String {
 }
 
 async fn fetch(session: &Session, args: &KeysArgs, after: Option<Bytes>, left: usize) -> Result<KeysPage, Failure> {
-    let mut request = session.bucket(&args.bucket)?.keys().limit(left.min(MAX_PAGE)).timeout(args.timeout);
+    let mut request = session.bucket(&args.bucket.name()).keys().limit(left.min(MAX_PAGE)).timeout(args.timeout);
     if let Some(prefix) = &args.prefix {
         request = request.prefix(prefix.clone());
     }

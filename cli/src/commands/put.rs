@@ -4,17 +4,16 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use starling_admin::units::size;
 use starling_client::{Context, MAX_PAYLOAD_BYTES, Metadata, Stored};
 use starling_core::metadata::CONTENT_TYPE;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
-use crate::args::{Global, KeyArgs, WriteArgs, bytes_parser, parse_duration};
+use crate::args::{Global, KeyArgs, Ttl, WriteArgs, bytes_parser, parse_ttl};
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
@@ -33,7 +32,8 @@ Examples:
   starling put names alice 'user 17' --if-absent
   starling put carts alice '5 apples' --if-context AQIDBA
 
-Without --context or --resolve, the value becomes a sibling of the values that are there.
+Without --context or --resolve, the value becomes a sibling of the values that are there. After `starling bucket \
+overwrite`, each put replaces them instead.
 
 A TTL belongs to the value, not to the key: a value that is put later without --ttl gets the bucket's TTL, if there \
 is one. With --keep-ttl it expires when the current value does. Combine --keep-ttl with --resolve: with a context from \
@@ -89,23 +89,13 @@ pub struct PutArgs {
     write: WriteArgs,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Ttl {
-    Never,
-    After(Duration),
-}
-
-fn parse_ttl(text: &str) -> Result<Ttl, String> {
-    if text == "never" { Ok(Ttl::Never) } else { parse_duration(text).map(Ttl::After) }
-}
-
 fn parse_content_type(text: &str) -> Result<Metadata, String> {
     let metadata = Metadata::new([(CONTENT_TYPE, text)]).ok().filter(|_| text.contains('/'));
     metadata.ok_or_else(|| "expected a media type such as application/json".to_owned())
 }
 
 pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
-    let key = args.place.object()?;
+    let key = args.place.object(BucketType::Default)?;
     let value = read_value(&args)?;
     let session = Session::open(global, args.write.timeout.timeout).await?;
     session.check_write(key.bucket(), args.write.quorum.w, args.write.quorum.pw)?;
@@ -119,7 +109,7 @@ pub async fn run(args: PutArgs, global: &Global, out: &Out) -> Result<ExitCode, 
 
 async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session) -> Result<Stored, Failure> {
     let context = if args.resolve { read_context(args, key, session).await? } else { args.context.clone() };
-    let bucket = session.bucket(key.bucket())?;
+    let bucket = session.bucket(key.bucket());
     let mut put =
         bucket.put(key.key().clone(), value).context(context).r(args.r).w(args.write.quorum.w).pw(args.write.quorum.pw);
     if let Some(metadata) = args.content_type.clone() {
@@ -145,7 +135,7 @@ async fn write(args: &PutArgs, key: &ObjectKey, value: Bytes, session: &Session)
 }
 
 async fn read_context(args: &PutArgs, key: &ObjectKey, session: &Session) -> Result<Option<Context>, Failure> {
-    let read = session.bucket(key.bucket())?.get(key.key().clone()).r(args.r).await;
+    let read = session.bucket(key.bucket()).get(key.key().clone()).r(args.r).await;
     let fetched = read.map_err(|error| session.failure(error, Intent::Read))?;
     Ok(fetched.context())
 }

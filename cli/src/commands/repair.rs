@@ -8,12 +8,12 @@ use futures::future::join_all;
 use starling_admin::network;
 use starling_admin::probe::{STATUS_LIMIT, is_denial};
 use starling_client::{ClientError, ControlClient};
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::token::Partition;
 use starling_proto::control::{RepairProgress, RepairScope};
 use starling_proto::deadline_in;
 
-use crate::args::{Global, parse_duration};
+use crate::args::{Global, parse_duration, type_parser};
 use crate::connect::admin::AdminSession;
 use crate::output::{FAILED, Failure, Kind, Out};
 use crate::report::repair::RepairReport;
@@ -35,6 +35,9 @@ const POLL: Duration = Duration::from_millis(200);
 pub struct RepairArgs {
     /// Only this bucket
     bucket: Option<BucketName>,
+    /// Only the counters, sets or maps of that name; with `default`, the repair covers all types
+    #[arg(long = "type", value_name = "TYPE", default_value_t, value_parser = type_parser(), requires = "bucket")]
+    bucket_type: BucketType,
     /// Only this partition of the ring: `locate` shows the partition of a key
     #[arg(long, value_name = "P")]
     partition: Option<u16>,
@@ -60,7 +63,8 @@ pub async fn run(args: RepairArgs, global: &Global, out: &Out) -> Result<ExitCod
         let last = partitions - 1;
         return Err(Failure::usage(format!("there is no partition {partition}: they are numbered from 0 to {last}")));
     }
-    let scope = RepairScope { bucket: args.bucket, partition: args.partition.map(Partition) };
+    let bucket = args.bucket.map(|bucket| bucket.with_type(args.bucket_type));
+    let scope = RepairScope { bucket, partition: args.partition.map(Partition) };
     let begin = async |address: &str| begin(address, scope.clone()).await;
     let (repairs, silent) = session.ask_each(session.members()?, begin).await;
     if let ([], Some(first)) = (repairs.as_slice(), silent.first()) {

@@ -50,8 +50,8 @@ impl Session {
     }
 
     /// A handle to a bucket, with the time that is left.
-    pub fn bucket(&self, name: &BucketName) -> Result<Bucket, Failure> {
-        self.client().bucket(name.as_str()).map_err(|error| self.failure(error, Intent::Read))
+    pub fn bucket(&self, name: &BucketName) -> Bucket {
+        self.client().bucket_named(name.clone())
     }
 
     pub fn layout(&self) -> Arc<Layout> {

@@ -12,6 +12,9 @@ use crate::output::{Failure, Format, Out, shortened};
 /// Commands that begin with a bucket and a key.
 pub const WITH_KEYS: [&str; 4] = ["get", "put", "delete", "locate"];
 
+/// Commands whose subcommands all begin with a bucket and a key. Each is named after its bucket type.
+pub const TYPED: [&str; 3] = ["counters", "sets", "maps"];
+
 /// Prints why a command line cannot be parsed. clap also returns help and version as errors; they exit with 0.
 pub fn refuse(error: clap::Error, words: &[String], format: Format) -> ExitCode {
     let error = explain(error, words);
@@ -80,7 +83,8 @@ fn separate_bucket_and_key(words: &[String]) -> Option<String> {
     let (bucket, key) =
         words.get(at + 1)?.split_once('/').filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty())?;
     let value = if words[at] == "put" { " VALUE" } else { "" };
-    Some(format!("{} {bucket} {key}{value}", words[at]))
+    let first = at.checked_sub(1).filter(|before| TYPED.contains(&words[*before].as_str())).unwrap_or(at);
+    Some(format!("{} {bucket} {key}{value}", words[first..=at].join(" ")))
 }
 
 #[cfg(test)]
@@ -116,6 +120,7 @@ mod tests {
     #[test]
     fn a_key_behind_a_slash_gets_a_suggestion_without_the_value() {
         assert!(explained("get carts/bob").contains("tip: did you mean `starling get carts bob`?"));
+        assert!(explained("maps get carts/bob").contains("did you mean `starling maps get carts bob`?"));
         let put = explained("put carts/bob hunter2");
         assert!(put.contains("did you mean `starling put carts bob VALUE`?") && !put.contains("hunter2"), "{put}");
         assert!(!explained("get carts").contains("tip"));

@@ -9,9 +9,11 @@ mod reference;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use starling_core::name::BucketType;
 use starling_proto::BUILD;
 
 use crate::args::Global;
+use crate::commands::datatype::{counters, maps, sets};
 use crate::commands::{
     access, backup, bench, bucket, buckets, certs, chaos, cluster, delete, delete_all, doctor, export, get, import,
     keys, local, locate, node, put, repair, report, tombstones, watch,
@@ -23,6 +25,7 @@ Examples:
   starling local up                        start five nodes on this machine
   starling put carts alice '3 apples'      write a value
   starling get carts alice                 read it back
+  starling counters add views home 1       count, without conflicts
   starling import packages packages.jsonl --key Package
   starling cluster status                  show every node
 
@@ -65,6 +68,9 @@ pub enum Command {
     Get(get::GetArgs),
     Put(put::PutArgs),
     Delete(delete::DeleteArgs),
+    Counters(counters::CountersArgs),
+    Sets(sets::SetsArgs),
+    Maps(maps::MapsArgs),
     DeleteAll(delete_all::DeleteAllArgs),
     Keys(keys::KeysArgs),
     Watch(watch::WatchArgs),
@@ -114,7 +120,10 @@ pub async fn run(cli: Cli, out: &Out) -> Result<ExitCode, Failure> {
     match command {
         Command::Get(args) => get::run(args, &global, out).await,
         Command::Put(args) => put::run(args, &global, out).await,
-        Command::Delete(args) => delete::run(args, &global, out).await,
+        Command::Delete(args) => delete::run(args, BucketType::Default, &global, out).await,
+        Command::Counters(args) => counters::run(args, &global, out).await,
+        Command::Sets(args) => sets::run(args, &global, out).await,
+        Command::Maps(args) => maps::run(args, &global, out).await,
         Command::DeleteAll(args) => delete_all::run(args, &global, out).await,
         Command::Keys(args) => keys::run(args, &global, out).await,
         Command::Watch(args) => watch::run(args, &global, out).await,

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_admin::names::Names;
 use starling_backup::BackupError;
-use starling_client::ClientError;
+use starling_client::{ClientError, ErrorKind};
 use starling_core::ids::RequestId;
 use starling_core::report::{Outcome, ReplicaReport, Role};
 use starling_import::ImportError;
@@ -44,6 +44,8 @@ pub enum Kind {
     QuorumNotMet,
     /// The write may survive or not.
     OutcomeUnknown,
+    /// An increment has counted once or not at all. Repeating the command may count it twice.
+    IncrementUnknown,
     /// Too few nodes are up for a complete answer.
     Incomplete,
     /// The nodes do not belong to a cluster yet.
@@ -66,7 +68,7 @@ impl Kind {
             Kind::ReaderGone => 0,
             Kind::Refused | Kind::Failed | Kind::Internal | Kind::Declined => FAILED,
             Kind::Usage => 2,
-            Kind::QuorumNotMet | Kind::OutcomeUnknown | Kind::Incomplete => UNDECIDED,
+            Kind::QuorumNotMet | Kind::OutcomeUnknown | Kind::IncrementUnknown | Kind::Incomplete => UNDECIDED,
             Kind::NoCluster | Kind::Unreachable => 5,
             Kind::ConditionNotMet => 6,
             Kind::Denied => 7,
@@ -177,6 +179,17 @@ impl Failure {
         let message = std::iter::once(first.trim_start_matches("error: ")).chain(listed).collect::<Vec<_>>().join(" ");
         let tip = text.lines().find_map(|line| line.trim().strip_prefix("tip: "));
         Failure::usage(message).hint(tip.unwrap_or("see `--help`"))
+    }
+
+    /// Like [`Failure::from_client`], with the kinds that [`ClientError`] lacks.
+    pub fn from_error(error: starling_client::Error, intent: Intent, names: &Names) -> Failure {
+        let (kind, advice) = (error.kind(), error.advice());
+        let failure = Failure::from_client(error.into_details(), intent, names);
+        match kind {
+            ErrorKind::IncrementUnknown => Failure { kind: Kind::IncrementUnknown, ..failure }.hint(advice),
+            ErrorKind::Unsupported => failure.hint(advice),
+            _ => failure,
+        }
     }
 
     pub fn from_client(error: ClientError, intent: Intent, names: &Names) -> Failure {

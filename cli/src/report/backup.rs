@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::units::{count, moment, parse_moment, plural, size};
 use starling_backup::{GenerationReport, Point, Scope};
+use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
 use crate::output::{Page, Report, Table, Tone};
@@ -19,7 +20,7 @@ pub struct PointReport {
     pub full: bool,
     /// Whether the point continues an interrupted backup.
     pub resumed: bool,
-    /// The buckets in the point.
+    /// The buckets in the point. In all reports of backups, a type follows its name, as in `views (counters)`.
     pub buckets: Vec<String>,
     /// The buckets that had to be scanned again, because their change feeds had a gap.
     pub rescanned: Vec<String>,
@@ -118,8 +119,8 @@ impl From<&Point> for PointReport {
             generation: point.generation.clone(),
             full: point.is_full,
             resumed: point.is_resumed,
-            buckets: point.buckets.iter().map(ToString::to_string).collect(),
-            rescanned: point.rescanned.iter().map(ToString::to_string).collect(),
+            buckets: point.buckets.iter().map(BucketName::label).collect(),
+            rescanned: point.rescanned.iter().map(BucketName::label).collect(),
             complete_through: moment(point.complete_through),
             closed: moment(point.closed),
             keys: point.keys,
@@ -137,7 +138,7 @@ impl From<GenerationReport> for ListedGeneration {
             complete_through: generation.complete_through.map(moment),
             points: generation.points,
             bytes: generation.bytes,
-            buckets: generation.buckets.iter().map(ToString::to_string).collect(),
+            buckets: generation.buckets.iter().map(BucketName::label).collect(),
             first_partition: scope.map(|scope| scope.first_partition),
             last_partition: scope.map(|scope| scope.last_partition),
             encrypted: scope.map(|Scope { recipients, .. }| !recipients.is_empty()),

@@ -3,11 +3,32 @@
 use std::slice;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::Serialize;
 use starling_admin::bucket::{BucketReport, BucketSetting, BucketsReport};
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::size;
 use starling_core::settings::{AnySetting, Setting};
 
 use crate::output::{Page, Report, Table, Tone};
+
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct OverwriteReport {
+    pub bucket: String,
+    /// The sibling mode or the TTL was different before.
+    pub changed: bool,
+    /// The TTL of `--ttl`; `null` if the bucket's TTL was left as it is.
+    pub ttl_ms: Option<u64>,
+}
+
+impl Report for OverwriteReport {
+    fn show(&self, page: &mut Page) {
+        let ttl = self.ttl_ms.map(|millis| humantime::format_duration(Duration::from_millis(millis)));
+        let ttl = ttl.map(|ttl| format!(", with a TTL of {ttl}")).unwrap_or_default();
+        let when = if self.changed { "now" } else { "already" };
+        page.line(format!("bucket {} is {when} last-write-wins{ttl}", self.bucket));
+    }
+}
 
 /// The value of a setting without spaces, such as `30m`, `64.0KiB` or `quorum`.
 fn readable(setting: &BucketSetting) -> String {
@@ -38,7 +59,7 @@ fn rules_table(buckets: &[BucketReport]) -> Table<'_, BucketReport> {
 
 impl Report for BucketsReport {
     fn show(&self, page: &mut Page) {
-        let (bucket, rules, settings) = ("all others".to_owned(), self.others, Vec::new());
+        let (bucket, rules, settings) = (NamedBucket::plain("all others"), self.others, Vec::new());
         let mut rows = self.buckets.clone();
         rows.push(BucketReport { bucket, own_rules: false, rules, feed: false, settings });
         let settings = |bucket: &BucketReport| {
@@ -60,7 +81,7 @@ impl Report for BucketReport {
                 .left("set at", |setting| Tone::Faint.cell(&setting.set_at))
                 .left("on", |setting| setting.set_on.clone())
                 .show(page);
-        } else if !self.own_rules {
+        } else if !self.own_rules && self.bucket.bucket_type.is_none() {
             page.blank();
             page.prose("the bucket has the same rules as all others: `starling bucket set` changes them");
         }
@@ -116,6 +137,10 @@ pub mod tests {
     pub fn all() -> BucketsReport {
         let (layout, names) = ruled();
         BucketsReport::new(&layout, &set(), &names)
+    }
+
+    pub fn overwriting() -> OverwriteReport {
+        OverwriteReport { bucket: "sessions".to_owned(), changed: true, ttl_ms: Some(1_800_000) }
     }
 
     pub fn one(bucket: &str) -> BucketReport {

@@ -9,6 +9,7 @@ use starling_admin::units::{age, count, millis, plural};
 use starling_chaos::outcome::{AssertionResult, Availability, NodeTimeline, ViolationReport};
 use starling_chaos::plan::Step;
 use starling_chaos::{Fault, FaultSchedule, Finding, Outcome, SecondStats, Workload};
+use starling_core::name::BucketType;
 
 use crate::output::{Cell, Page, Report, Table, Tone};
 
@@ -73,6 +74,8 @@ pub struct ChaosReport {
     /// The bucket of an experiment in an existing cluster, if its keys could not be deleted, or were kept because a
     /// promise was broken.
     pub left_behind: Option<String>,
+    #[serde(skip)]
+    pub bucket_type: BucketType,
 }
 
 /// The percentage of requests that were answered during a fault, and the percentage that the quorums predicted.
@@ -175,6 +178,7 @@ impl ChaosReport {
             page,
             kept: outcome.kept.clone(),
             left_behind: outcome.left_behind.clone(),
+            bucket_type: outcome.experiment.workload.bucket_type(),
         }
     }
 
@@ -287,6 +291,10 @@ impl Report for ChaosReport {
         page.blank();
         self.show_promises(page);
         if let Some(bucket) = &self.left_behind {
+            let bucket = match self.bucket_type {
+                BucketType::Default => bucket.clone(),
+                typed => format!("{bucket} --type {typed}"),
+            };
             page.next(format!("its keys are still there: `starling delete-all {bucket}` deletes them"));
         }
         page.blank();
@@ -438,6 +446,7 @@ pub mod tests {
             page: Some("out/index.html".to_owned()),
             kept: Some("/tmp/starling-x".to_owned()),
             left_behind: None,
+            bucket_type: BucketType::Default,
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, latency, plural};
 
 use crate::output::{Kind, Page, Report, Tone};
@@ -14,7 +15,8 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DeleteAllReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// The prefix of the keys.
     pub prefix: Blob,
     /// With `--dry-run`, nothing was deleted.
@@ -72,7 +74,7 @@ pub mod tests {
 
     pub fn dry() -> DeleteAllReport {
         let keys = vec![Blob("al".into()), Blob("alice".into())];
-        let (bucket, prefix, failures) = ("carts".to_owned(), Blob("al".into()), Vec::new());
+        let (bucket, prefix, failures) = (NamedBucket::plain("carts"), Blob("al".into()), Vec::new());
         DeleteAllReport { bucket, prefix, dry_run: true, found: 2, deleted: 0, keys, failures, elapsed_ms: 3 }
     }
 

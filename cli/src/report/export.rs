@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{latency, plural, size};
 
 use crate::output::{Page, Report};
@@ -12,7 +13,8 @@ use crate::output::{Page, Report};
 /// This is the output of an export into a file. An export to standard output prints only the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ExportReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// The name of the file, as given.
     pub file: String,
     /// The number of keys with a value.
@@ -44,7 +46,7 @@ pub mod tests {
 
     pub fn report() -> ExportReport {
         ExportReport {
-            bucket: "carts".to_owned(),
+            bucket: NamedBucket::plain("carts"),
             file: "carts.jsonl".to_owned(),
             keys: 2,
             values: 3,

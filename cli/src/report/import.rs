@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, latency, plural, size};
 
 use crate::output::{Kind, Page, Report, Tone, shortened};
@@ -14,13 +15,14 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ImportReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// The name of the file, as given.
     pub file: String,
     /// The whole file was read, and each record is finished. If not, the same command continues.
     pub complete: bool,
-    /// The number of records in this run: the sum of `stored`, `repeated`, `unchanged`, `expired`, and `failed`, minus
-    /// `carried`.
+    /// The number of records in this run: the sum of `stored`, `repeated`, `unchanged`, `kept`, `expired`, and `failed`,
+    /// minus `carried`.
     pub records: u64,
     /// Records that an interrupted run had already imported.
     pub skipped: u64,
@@ -28,8 +30,10 @@ pub struct ImportReport {
     pub stored: u64,
     /// Records that an earlier import had already written.
     pub repeated: u64,
-    /// With `--replace`: records whose key already had this value.
+    /// With `--replace` or `--type`: records whose key already had this value.
     pub unchanged: u64,
+    /// Without `--replace`: counters, sets and maps that had another value, and were left alone.
+    pub kept: u64,
     /// Values of an export that have expired since, and were left out.
     pub expired: u64,
     /// How many of the `stored` records became siblings of other values.
@@ -49,14 +53,15 @@ pub struct ImportReport {
     /// The file changed during the import, so the same command cannot continue.
     #[serde(skip)]
     pub outdated: bool,
-    /// `--replace` does not apply to exports: siblings would overwrite each other.
+    /// `--replace` does not apply to exports of plain values: siblings would overwrite each other.
     #[serde(skip)]
     pub is_export: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct VerifyReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// The name of the file, as given.
     pub file: String,
     /// The whole file was read, and each record was compared.
@@ -126,6 +131,12 @@ impl ImportReport {
             let keys = plural(self.with_siblings, "key");
             page.prose(format!("new values became siblings of existing ones on {keys}: --replace overwrites instead"));
         }
+        if self.kept > 0 {
+            page.prose(format!(
+                "{} had another value, and kept it: --replace overwrites instead",
+                plural(self.kept, "key")
+            ));
+        }
         if self.repeated > 0 && self.skipped == 0 && !self.is_export {
             page.prose("records that were imported before are left as they are: --replace writes them again");
         }
@@ -171,6 +182,7 @@ impl Report for ImportReport {
             (self.stored, "stored", true),
             (self.repeated, "imported before", false),
             (self.unchanged, "unchanged", false),
+            (self.kept, "kept", false),
             (self.expired, "expired", false),
             (self.failed, "failed", false),
         ]);
@@ -216,7 +228,7 @@ pub mod tests {
         let malformed = failure(3, 4, None, Problem::Malformed, "not a JSON object");
         let refused = failure(8, 9, Some("bash"), Problem::Request(Kind::Refused), "too many siblings");
         ImportReport {
-            bucket: "packages".to_owned(),
+            bucket: NamedBucket::plain("packages"),
             file: "p.jsonl".to_owned(),
             complete: true,
             records: 63_439,
@@ -234,7 +246,7 @@ pub mod tests {
     pub fn verification() -> VerifyReport {
         let different = failure(2, 2, Some("bash"), Problem::Different, "another value is stored");
         VerifyReport {
-            bucket: "packages".to_owned(),
+            bucket: NamedBucket::plain("packages"),
             file: "p.jsonl".to_owned(),
             complete: true,
             records: 63_440,

@@ -3,12 +3,14 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 
 use crate::output::{Page, Report};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct KeysReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     /// In ascending order of their bytes, without deleted and expired keys.
     pub keys: Vec<Blob>,
     /// The key to pass to `--after` if `--limit` ended the list; otherwise `null`.
@@ -17,7 +19,7 @@ pub struct KeysReport {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct BucketNamesReport {
-    /// The names of all buckets that have keys, or had keys that were deleted.
+    /// The names of all buckets of one type that have keys, or had keys that were deleted.
     pub buckets: Vec<String>,
 }
 
@@ -41,7 +43,7 @@ pub mod tests {
 
     pub fn keys() -> KeysReport {
         let keys = vec![Blob("alice".into()), Blob(Bytes::from_static(b"\xff"))];
-        KeysReport { bucket: "carts".to_owned(), keys, next: Some(Blob("b".into())) }
+        KeysReport { bucket: NamedBucket::plain("carts"), keys, next: Some(Blob("b".into())) }
     }
 
     pub fn buckets() -> BucketNamesReport {

@@ -5,9 +5,10 @@ use starling_admin::units::plural;
 
 use crate::output::{Cell, Page, Report, Table, Tone};
 
-fn holding(replica: &Replica) -> Cell {
+fn holding(replica: &Replica, is_typed: bool) -> Cell {
     match (replica.siblings, &replica.reason) {
         (Some(0), _) => Tone::Plain.cell("deleted or expired"),
+        (Some(_), _) if is_typed => Tone::Good.cell("a value"),
         (Some(siblings), _) => Tone::Good.cell(plural(siblings, "sibling")),
         (None, Some(reason)) => Tone::Warn.cell(format!("? {reason}")),
         (None, None) => Tone::Faint.cell("nothing"),
@@ -25,11 +26,12 @@ fn clock(replica: &Replica) -> Cell {
 
 impl Report for LocateReport {
     fn show(&self, page: &mut Page) {
+        let is_typed = self.bucket.bucket_type.is_some();
         page.facts(&[
             ("key", format!("{}/{}", self.bucket, self.key.line())),
             ("token", self.token.clone()),
             ("partition", format!("{} of {}", self.partition, self.partitions)),
-            ("conflicts", self.mode.replace('_', " ")),
+            ("conflicts", if is_typed { format!("merged as a {}", self.mode) } else { self.mode.replace('_', " ") }),
         ]);
         page.blank();
         Table::of(&self.replicas)
@@ -41,7 +43,7 @@ impl Report for LocateReport {
                 Some(false) => Tone::Bad.cell("down"),
                 None => Tone::Faint.cell("?"),
             })
-            .left("holds", holding)
+            .left("holds", |replica| holding(replica, is_typed))
             .left("clock", clock)
             .show(page);
     }

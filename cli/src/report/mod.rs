@@ -16,6 +16,7 @@ pub mod bucket;
 pub mod certs;
 pub mod chaos;
 pub mod cluster;
+pub mod datatype;
 pub mod delete_all;
 pub mod doctor;
 pub mod export;

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::SilentNode;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{count, size};
 use starling_proto::control::{Flaw, FlawKind, VerifiedPage};
 
@@ -39,6 +40,9 @@ struct FoundFlaw {
     partition: u16,
     /// The bucket, if it is known.
     bucket: Option<String>,
+    /// `counters`, `sets` or `maps`; absent for a bucket of plain values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket_type: Option<&'static str>,
     /// The key, if it is known.
     key: Option<Blob>,
     /// `unreadable`: the record cannot be read. `wrong_leaf`: the hash tree has another hash for the record.
@@ -71,12 +75,14 @@ impl FoundFlaw {
             FlawKind::WrongSum => ("wrong_sum", "a sum in the hash tree does not match its leaves", None),
             FlawKind::Misplaced => ("misplaced", "a record has an invalid key", None),
         };
+        let bucket_type = key.as_ref().and_then(|key| NamedBucket::of(key.bucket()).bucket_type);
         let (bucket, key) = key.map(|key| (key.bucket().to_string(), Blob(key.key().clone()))).unzip();
-        FoundFlaw { partition: partition.0, bucket, key, flaw, reason, description }
+        FoundFlaw { partition: partition.0, bucket, bucket_type, key, flaw, reason, description }
     }
 
     fn describe(&self) -> String {
-        let key = self.bucket.as_ref().zip(self.key.as_ref());
+        let bucket = self.bucket.clone().map(|name| NamedBucket { name, bucket_type: self.bucket_type });
+        let key = bucket.zip(self.key.as_ref());
         let key = key.map(|(bucket, key)| format!("{bucket} {}: ", key.shell_word())).unwrap_or_default();
         let reason = self.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
         format!("partition {}: {key}{}{reason}", self.partition, self.description)

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::moment;
 use starling_client::scan::Entry;
 use starling_client::watch::{self, Event};
@@ -26,7 +27,8 @@ pub struct ChangeLine {
     #[serde(rename = "type")]
     #[schemars(extend("enum" = ["change"]))]
     kind: &'static str,
-    bucket: String,
+    #[serde(flatten)]
+    bucket: NamedBucket,
     key: Blob,
     /// The key has at least one value.
     found: bool,
@@ -88,7 +90,7 @@ impl ChangeLine {
         });
         ChangeLine {
             kind: "change",
-            bucket: bucket.to_string(),
+            bucket: NamedBucket::of(bucket),
             key: Blob(entry.key().clone()),
             found: !entry.siblings().is_empty(),
             deleted: entry.is_deleted(),
@@ -135,7 +137,7 @@ pub mod tests {
 
     pub fn change(values: &[&'static str]) -> ChangeLine {
         let GetReport { bucket, key, found, deleted, siblings, context, .. } = report(values);
-        ChangeLine { kind: "change", bucket, key, found, deleted, siblings, context }
+        ChangeLine { kind: "change", bucket: NamedBucket::plain(&bucket), key, found, deleted, siblings, context }
     }
 
     pub fn markers() -> [MarkerLine; 3] {

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_admin::blob::Blob;
+use starling_admin::bucket_names::{NamedBucket, how_to_overwrite};
 use starling_admin::names::Names;
 use starling_admin::units::{moment, plural};
 use starling_client::Stored;
@@ -16,7 +17,8 @@ use crate::report::shows_context;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct WriteReport {
-    pub bucket: String,
+    #[serde(flatten)]
+    pub bucket: NamedBucket,
     pub key: Blob,
     /// The kind of write.
     #[schemars(extend("enum" = ["put", "delete"]))]
@@ -56,7 +58,7 @@ impl WriteReport {
     pub fn new(done: &'static str, key: &ObjectKey, stored: &Stored, names: Option<&Names>) -> WriteReport {
         let Tally { primaries, fallbacks } = stored.acknowledged();
         WriteReport {
-            bucket: key.bucket().to_string(),
+            bucket: NamedBucket::of(key.bucket()),
             key: Blob(key.key().clone()),
             done,
             siblings: stored.siblings(),
@@ -90,8 +92,10 @@ impl Report for WriteReport {
         let fallback_part = if fallbacks > 0 { format!(", {fallbacks} of them fallbacks") } else { String::new() };
         page.line(format!("{verb}, durable on {}{fallback_part}", plural(primaries + fallbacks, "replica")));
         if self.siblings > 1 {
-            let siblings = plural(self.siblings, "sibling");
-            page.prose(format!("the key has {siblings} now: a put with --resolve replaces them by one value"));
+            let (siblings, overwrite) = (plural(self.siblings, "sibling"), how_to_overwrite(&self.bucket.name));
+            page.prose(format!(
+                "the key has {siblings} now: a put with --resolve replaces them by one value; {overwrite}"
+            ));
         }
         if let Some(at) = &self.expires_at {
             page.line(format!("{} {at}", page.paint("expires", Tone::Faint)));
@@ -113,7 +117,7 @@ pub mod tests {
 
     pub fn report(siblings: usize) -> WriteReport {
         WriteReport {
-            bucket: "carts".to_owned(),
+            bucket: NamedBucket::plain("carts"),
             key: Blob("alice".into()),
             done: "put",
             siblings,

@@ -9,6 +9,7 @@ use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use starling_admin::names::natural;
+use starling_core::name::{BucketName, BucketType};
 use starling_local::{ClusterView, LocalCluster};
 use tokio::runtime::Handle;
 
@@ -17,14 +18,14 @@ use crate::commands::access::accounts;
 use crate::connect::admin::connect;
 use crate::connect::session::Session;
 use crate::dispatch::Cli;
-use crate::dispatch::mistakes::WITH_KEYS;
+use crate::dispatch::mistakes::{TYPED, WITH_KEYS};
 use crate::output::{Failure, Intent};
 
 /// A completion should not make the user wait.
 const LIMIT: Duration = Duration::from_secs(1);
 const MOST_KEYS: usize = 50;
-/// Commands that begin with a bucket.
-const WITH_BUCKETS: [&str; 9] = ["get", "put", "delete", "delete-all", "keys", "watch", "locate", "export", "import"];
+/// Commands that begin with a bucket, and have no key.
+const WITH_BUCKETS: [&str; 7] = ["delete-all", "keys", "watch", "export", "import", "repair", "overwrite"];
 /// The names of arguments that take a node.
 const NODE_ARGUMENTS: [&str; 3] = ["NODE", "OLD", "NEW"];
 /// Commands of the shell itself.
@@ -40,12 +41,12 @@ impl Completer {
     }
 
     /// The possible completions of a word. Buckets and keys are read each time.
-    fn offers(&self, wanted: Wanted, word: &str) -> Vec<String> {
+    fn offers(&self, wanted: Wanted, bucket_type: BucketType, word: &str) -> Vec<String> {
         let stored = |offers: Result<Vec<String>, Failure>| offers.unwrap_or_default();
         let offers = match wanted {
             Wanted::Names(names) => names,
-            Wanted::Buckets => stored(Handle::current().block_on(self.buckets())),
-            Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, word))),
+            Wanted::Buckets => stored(Handle::current().block_on(self.buckets(bucket_type))),
+            Wanted::KeysOf(bucket) => stored(Handle::current().block_on(self.keys(&bucket, bucket_type, word))),
             Wanted::Nodes => stored(Handle::current().block_on(self.nodes())),
             Wanted::Users => stored(Handle::current().block_on(self.users())),
             Wanted::Roles => stored(Handle::current().block_on(self.roles())),
@@ -55,9 +56,10 @@ impl Completer {
         offers.into_iter().filter(|offer| offer.starts_with(word)).collect()
     }
 
-    async fn buckets(&self) -> Result<Vec<String>, Failure> {
+    async fn buckets(&self, bucket_type: BucketType) -> Result<Vec<String>, Failure> {
         let session = Session::open(&self.global, LIMIT).await?;
-        let buckets = session.client().buckets().await.map_err(|error| session.failure(error, Intent::Read))?;
+        let buckets = session.client().buckets_of(bucket_type).await;
+        let buckets = buckets.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))?;
         Ok(buckets.iter().map(ToString::to_string).collect())
     }
 
@@ -81,10 +83,11 @@ impl Completer {
     }
 
     /// Offers only keys that can be typed.
-    async fn keys(&self, bucket: &str, word: &str) -> Result<Vec<String>, Failure> {
+    async fn keys(&self, bucket: &str, bucket_type: BucketType, word: &str) -> Result<Vec<String>, Failure> {
+        let Ok(bucket) = bucket.parse::<BucketName>() else { return Ok(Vec::new()) };
         let session = Session::open(&self.global, LIMIT).await?;
         let failed = |error| session.failure(error, Intent::Read);
-        let bucket = session.client().bucket(bucket).map_err(failed)?;
+        let bucket = session.bucket(&bucket.with_type(bucket_type));
         let page = bucket.keys().prefix(word.to_owned()).limit(MOST_KEYS).await.map_err(failed)?;
         let typed = |key: &bytes::Bytes| {
             let text = std::str::from_utf8(key).ok()?;
@@ -99,7 +102,7 @@ impl Complete for Completer {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
         let Cursor { before, word, start } = Cursor::at_end_of(&line[..pos]);
-        let offers = self.offers(wanted(&before, &word), &word);
+        let offers = self.offers(wanted(&before, &word), type_among(&before), &word);
         let is_only = offers.len() == 1;
         let pair = |display: String| {
             let quoted = shlex::try_quote(&display).map_or_else(|_| display.clone(), Into::into);
@@ -191,12 +194,16 @@ fn wanted(before: &[String], word: &str) -> Wanted {
         return Wanted::Names(names.chain(own).filter(|name| name != "shell").collect());
     }
     let name = command.get_name();
-    let words: Vec<&String> = others.iter().filter(|word| !word.starts_with('-')).collect();
+    let has_key = WITH_KEYS.contains(&name) || TYPED.contains(&before[0].as_str());
+    let is_type = |at: usize| at > 0 && others[at - 1] == "--type";
+    let positional = others.iter().enumerate().filter(|(at, word)| !word.starts_with('-') && !is_type(*at));
+    let words: Vec<&String> = positional.map(|(_, word)| word).collect();
     let follows_bucket_flag = others.last().is_some_and(|flag| matches!(flag.as_str(), "--bucket" | "--into"));
     match words[..] {
         _ if follows_bucket_flag => Wanted::Buckets,
-        [] if WITH_BUCKETS.contains(&name) => Wanted::Buckets,
-        [bucket] if WITH_KEYS.contains(&name) => Wanted::KeysOf(bucket.clone()),
+        _ if is_type(others.len()) => Wanted::Names(BucketType::ALL.iter().map(ToString::to_string).collect()),
+        [] if has_key || WITH_BUCKETS.contains(&name) => Wanted::Buckets,
+        [bucket] if has_key => Wanted::KeysOf(bucket.clone()),
         _ if is_next(command, words.len(), &["USER"]) => Wanted::Users,
         _ if is_next(command, words.len(), &["ROLE"]) => Wanted::Roles,
         _ if is_next(command, words.len(), &NODE_ARGUMENTS) => {
@@ -208,6 +215,13 @@ fn wanted(before: &[String], word: &str) -> Wanted {
         }
         _ => Wanted::Nothing,
     }
+}
+
+/// The bucket type that `--type` or the command names.
+fn type_among(words: &[String]) -> BucketType {
+    let apart = words.iter().skip_while(|word| *word != "--type").nth(1).or(words.first()).map(String::as_str);
+    let joined = words.iter().find_map(|word| word.strip_prefix("--type="));
+    joined.or(apart).and_then(|name| name.parse().ok()).unwrap_or_default()
 }
 
 /// Whether the next argument has one of these names. `others`: the number of arguments before it.
@@ -247,6 +261,21 @@ mod tests {
         assert_eq!(cursor("get carts 'it is"), (words(&["get", "carts"]), "it is".to_owned(), 10));
         assert_eq!(cursor(r#"put "a \"b" c\ d"#), (words(&["put", "a \"b"]), "c d".to_owned(), 12));
         assert_eq!(cursor("get '' "), (words(&["get", ""]), String::new(), 7));
+    }
+
+    #[test]
+    fn buckets_and_keys_are_completed_within_their_type() {
+        let views = || Wanted::KeysOf("views".to_owned());
+        for (line, expected, bucket_type) in [
+            ("get views ", views(), BucketType::Default),
+            ("sets remove ", Wanted::Buckets, BucketType::Sets),
+            ("counters add views ", views(), BucketType::Counters),
+            ("keys --type maps ", Wanted::Buckets, BucketType::Maps),
+            ("locate --type=counters views ", views(), BucketType::Counters),
+        ] {
+            assert_eq!((at(line), type_among(&cursor(line).0)), (expected, bucket_type), "{line}");
+        }
+        assert!(matches!(at("keys views --type "), Wanted::Names(types) if types.contains(&"maps".to_owned())));
     }
 
     #[test]

@@ -8,9 +8,11 @@ use starling_core::quorum::Level;
 
 use crate::args::parse_duration;
 use crate::dispatch::Cli;
+use crate::dispatch::mistakes::TYPED;
 use crate::output::Failure;
 
-/// The options that can be set, with their commands. Other commands use the same names for something else.
+/// The options that can be set, with their commands besides [`TYPED`]. Other commands use the same names for something
+/// else.
 const OPTIONS: [(&str, &[&str]); 5] = [
     ("pr", &["get", "export"]),
     ("pw", &["put", "delete", "delete-all", "import"]),
@@ -72,8 +74,8 @@ impl Settings {
         // Options can stand before the command.
         let command = Cli::command().try_get_matches_from(&line)?.subcommand_name().unwrap_or_default().to_owned();
         for (name, value) in &self.0 {
-            let applies =
-                OPTIONS.iter().any(|(option, commands)| option == name && commands.contains(&command.as_str()));
+            let applies = TYPED.contains(&command.as_str())
+                || OPTIONS.iter().any(|(option, commands)| option == name && commands.contains(&command.as_str()));
             let (flag, with_value) = (format!("--{name}"), format!("--{name}="));
             // After `--` there are no options.
             let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
@@ -122,6 +124,8 @@ mod tests {
         assert!(levels(&settings, "put carts alice '3 apples' --if-absent").contains("r: One"));
         assert!(levels(&settings, "put carts alice x --w=2").contains("w: Count(2)"));
         assert!(levels(&settings, "-o json put carts alice x").contains("w: All"));
+        let add = levels(&settings, "counters add views home -1");
+        assert!(add.contains("w: All") && add.contains("by: -1"), "{add}");
         assert!(levels(&settings, "get carts alice").contains("r: One"));
         assert!(
             levels(&settings, "bucket set carts --r all").contains("All"),

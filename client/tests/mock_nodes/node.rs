@@ -246,7 +246,7 @@ impl DataService for MockNode {
             quorum: Quorum::of_write(Level::All, Level::All, ReplicaCount::DEFAULT).unwrap(),
             acknowledged: Tally { primaries: 3, fallbacks: 0 },
             replicas: Vec::new(),
-            options: NoOptions {},
+            options: Default::default(),
         };
         Ok(results.into_iter().map(|result| result.map(reply)).collect::<Vec<_>>().into())
     }

@@ -9,10 +9,13 @@
 mod last_write_wins;
 mod sibling_mode;
 mod siblings;
+mod typed;
 
 pub use self::sibling_mode::SiblingMode;
+use crate::datatype::DataType;
+use crate::expiry::ExpiryTime;
 use crate::layout::Layout;
-use crate::name::{BucketName, BucketType, ObjectKey};
+use crate::name::{BucketName, ObjectKey};
 use crate::object::{CausalContext, Object, Sibling};
 use crate::wall::WallTime;
 
@@ -23,6 +26,8 @@ pub enum ValueKind {
     Siblings,
     /// Readers see only the write with the greatest timestamp.
     LastWriteWins,
+    /// Readers see one value, which Starling computes from all siblings.
+    Typed(DataType),
 }
 
 /// What each kind decides.
@@ -38,17 +43,25 @@ trait Behaviour {
 
     /// The siblings that a reader sees at time `now`, ascending by dot.
     fn visible<'a>(&self, object: &'a Object, now: WallTime) -> Vec<&'a Sibling>;
+
+    /// See [`ValueKind::combined`].
+    fn combined(&self, _: &Object, _: WallTime) -> Option<Sibling> {
+        None
+    }
+
+    /// The context for a reader who has seen `seen`.
+    fn context(&self, _: &Object, seen: CausalContext, _: WallTime) -> CausalContext {
+        seen
+    }
 }
 
 impl ValueKind {
     pub fn of(layout: &Layout, key: &ObjectKey) -> ValueKind {
-        ValueKind::of_bucket(layout, BucketType::Default, key.bucket())
+        ValueKind::of_bucket(layout, key.bucket())
     }
 
-    pub fn of_bucket(layout: &Layout, bucket_type: BucketType, bucket: &BucketName) -> ValueKind {
-        match bucket_type {
-            BucketType::Default => layout.rules(bucket).mode.into(),
-        }
+    pub fn of_bucket(layout: &Layout, bucket: &BucketName) -> ValueKind {
+        DataType::of(bucket.bucket_type()).map_or_else(|| layout.rules(bucket).mode.into(), ValueKind::Typed)
     }
 
     /// The name of the kind in JSON reports.
@@ -62,6 +75,16 @@ impl ValueKind {
         self.behaviour().orders_by_time()
     }
 
+    /// The one sibling that clients get in place of the visible siblings. None if they get the visible siblings themselves.
+    pub fn combined(self, object: &Object, now: WallTime) -> Option<Sibling> {
+        self.behaviour().combined(object, now)
+    }
+
+    /// The context of a read at this time. A typed object needs its values for this, so an outline is not enough.
+    pub fn context(self, object: &Object, time: &ExpiryTime) -> CausalContext {
+        self.behaviour().context(object, object.seen_at(time), time.now)
+    }
+
     pub(crate) fn superseded(self, object: &Object, seen: CausalContext) -> CausalContext {
         self.behaviour().superseded(object, seen)
     }
@@ -70,10 +93,11 @@ impl ValueKind {
         self.behaviour().visible(object, now)
     }
 
-    fn behaviour(self) -> &'static dyn Behaviour {
+    fn behaviour(&self) -> &dyn Behaviour {
         match self {
             ValueKind::Siblings => &siblings::Siblings,
             ValueKind::LastWriteWins => &last_write_wins::LastWriteWins,
+            ValueKind::Typed(data_type) => data_type,
         }
     }
 }

@@ -1,8 +1,12 @@
 //! Siblings: a write replaces only what its writer has read, and readers see all concurrent values (Dynamo, section 4.4).
 
+use std::cmp::Reverse;
+
 use super::Behaviour;
 use crate::fault::{self, Fault};
+use crate::ids::RequestId;
 use crate::object::{CausalContext, Object, Sibling};
+use crate::request::ValueHash;
 use crate::wall::WallTime;
 
 pub(super) struct Siblings;
@@ -22,17 +26,26 @@ impl Behaviour for Siblings {
 
     fn visible<'a>(&self, object: &'a Object, now: WallTime) -> Vec<&'a Sibling> {
         let live = object.siblings().iter().filter(|sibling| sibling.is_live(now));
-        live.filter(|sibling| fault::is_on(Fault::ForgetRequests) || !is_duplicate(object, sibling)).collect()
+        if fault::is_on(Fault::ForgetRequests) {
+            return live.collect();
+        }
+        let mut visible: Vec<&Sibling> = live.filter(|sibling| !is_replaced(object, sibling)).collect();
+        // Of several attempts of one write, readers see the one that expires last (R7).
+        let lifetime = |sibling: &Sibling| (sibling.value.until().is_none(), sibling.value.until(), sibling.dot);
+        visible.sort_unstable_by_key(|sibling| (write_of(sibling), Reverse(lifetime(sibling))));
+        visible.dedup_by_key(|sibling| write_of(sibling));
+        visible.sort_unstable_by_key(|sibling| sibling.dot);
+        visible
     }
 }
 
-/// Whether the sibling repeats a write (R7). Either a later writer has already replaced that write, or readers see
-/// another attempt of it.
-///
+/// Whether a later writer has already replaced another attempt of the sibling's write (R7).
+fn is_replaced(object: &Object, sibling: &Sibling) -> bool {
+    object.superseded_requests().traces_of(sibling.request).any(|trace| trace.value_hash == sibling.value_hash)
+}
+
 /// Two attempts belong to the same write only if their values are equal too. Otherwise a client that reuses a request id
 /// would hide an unrelated write.
-fn is_duplicate(object: &Object, sibling: &Sibling) -> bool {
-    let mut superseded = object.superseded_requests().traces_of(sibling.request);
-    superseded.any(|trace| trace.value_hash == sibling.value_hash)
-        || object.longest_lived_attempt(sibling).dot != sibling.dot
+fn write_of(sibling: &Sibling) -> (RequestId, ValueHash) {
+    (sibling.request, sibling.value_hash)
 }

@@ -44,6 +44,10 @@ crate::options! {
 }
 
 impl Value {
+    /// The expiry time of a value that only records a removal, such as the reset of a counter. Listings and tombstone GC then
+    /// know from an outline that readers see no value.
+    pub(crate) const NEVER_LIVE: WallTime = WallTime(0);
+
     pub fn new(bytes: Bytes, until: Option<WallTime>, metadata: Metadata) -> Value {
         Value::with_options(bytes, until, metadata, ValueOptions::default())
     }

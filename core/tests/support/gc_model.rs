@@ -343,6 +343,7 @@ impl Run {
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(self.clock(at).0),
+            typed: None,
             fresh_birth: Birth(self.births),
         };
         let (expires, seen) = (write.value.bytes().map(|_| write.value.until()), write.seen.clock.clone());

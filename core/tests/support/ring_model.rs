@@ -122,6 +122,7 @@ fn object_of(write: WriteNumber) -> Object {
         condition: None,
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(number),
+        typed: None,
         fresh_birth: Birth(number),
     };
     coordinate(&mut object, &mut None, write, &minter(COORDINATOR), &UNLIMITED)

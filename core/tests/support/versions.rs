@@ -64,6 +64,7 @@ fn write(value: &str, request: u64, seen: CausalContext) -> Mutation {
         condition: None,
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(request),
+        typed: None,
         fresh_birth: Birth(1),
     }
 }

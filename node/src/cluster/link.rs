@@ -190,7 +190,7 @@ impl Link {
     /// Sends an object for the peer to merge. Success means that it is durable. The timeout grows by a second for each MiB.
     pub async fn store(&self, request: Store, trace: Trace, timeout: Duration) -> Result<(), Failure> {
         let link = self.carrier_of(&request.key, &request.object).ok_or(Failure::Refused(Refusal::TooLarge))?;
-        let timeout = timeout + time_to_send(request.object.value_bytes());
+        let timeout = timeout + time_to_send(request.object.weight());
         let call = |client: Arc<PeerClient>, context| async move { client.store(context, request.into()).await };
         link.timed(&link.writes, trace, timeout, call).await?.map_err(peer_failure)
     }

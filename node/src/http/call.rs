@@ -108,7 +108,7 @@ impl Api {
 fn timed_out(verb: Verb, timeout: Duration) -> HttpError {
     let message = format!("request timed out after {} ms", timeout.as_millis());
     match verb {
-        Verb::Put | Verb::Delete | Verb::PutMany => {
+        Verb::Put | Verb::Delete | Verb::Update | Verb::PutMany => {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, Outcome::Unknown, message)
         }
         Verb::Get | Verb::GetMany | Verb::Scan | Verb::ListKeys | Verb::ListBuckets => HttpError::unavailable(message),

@@ -9,18 +9,18 @@ use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHEN
 use serde::Serialize;
 use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
-use starling_proto::data::{Effect, RequestError};
+use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::login::{Denied, DeniedKind};
 
 use crate::http::headers::IDEMPOTENCY_KEY;
-use crate::http::text;
 use crate::http::transport::Channel;
+use crate::http::{json, text};
 use crate::node::Node;
 use crate::support::telemetry::labels::Outcome;
 use crate::support::telemetry::slow_requests::describe_legs;
 
-/// The header with the machine-readable kind of an error: an [`Outcome`], `denied`, or a refusal of the feed.
+/// The header with the machine-readable kind of an error: an [`Outcome`], `denied`, or a specific kind such as `feed_off`.
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
@@ -156,6 +156,9 @@ impl HttpError {
             RequestError::Other(other) if other.kind == FEED_OFF => {
                 return HttpError::refused(StatusCode::CONFLICT, &other.message).with_kind(FEED_OFF);
             }
+            RequestError::Other(other) if other.kind == UPGRADE_NEEDED => {
+                return HttpError::refused(StatusCode::CONFLICT, &other.message).with_kind(UPGRADE_NEEDED);
+            }
             RequestError::Other(other) => match other.effect {
                 Effect::NothingDone => (StatusCode::BAD_REQUEST, error.to_string()),
                 Effect::TryElsewhere => return HttpError::unavailable(error),
@@ -174,6 +177,11 @@ impl HttpError {
 
     pub fn with_status(mut self, status: StatusCode) -> HttpError {
         self.0.status = status;
+        self
+    }
+
+    pub fn with_kind(mut self, kind: &'static str) -> HttpError {
+        self.0.kind = Some(kind);
         self
     }
 
@@ -234,11 +242,6 @@ impl HttpError {
         )
     }
 
-    fn with_kind(mut self, kind: &'static str) -> HttpError {
-        self.0.kind = Some(kind);
-        self
-    }
-
     fn kind(&self) -> &'static str {
         let is_denied = matches!(self.0.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         self.0.kind.unwrap_or(if is_denied { "denied" } else { self.0.outcome.as_str() })
@@ -261,6 +264,14 @@ impl IntoResponse for HttpError {
         response.headers_mut().extend(headers);
         response
     }
+}
+
+/// A failure for which Riak's contract has a body of JSON.
+pub fn json_error(status: StatusCode, outcome: Outcome, body: &serde_json::Value) -> Response {
+    let mut response = json(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(outcome.as_str()));
+    response
 }
 
 /// Describes a missed quorum, as in `w unsatisfied: got 1, wanted 2`.

@@ -23,7 +23,7 @@ use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::parameters::{limit, timeout};
-use crate::http::target::{Query, bucket_of, check_bucket_type};
+use crate::http::target::{Query, bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, JSON, json, json_line, response};
 use crate::support::telemetry::labels::Verb;
 
@@ -48,7 +48,7 @@ struct Listing {
 
 pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let (head, _body) = request.into_parts();
-    check_bucket_type(head.uri.path())?;
+    let (bucket_type, _) = split_bucket_type(head.uri.path())?;
     let mut query = Query::of(&head.uri);
     let (form, timeout) = (Form::of(&mut query, "buckets")?, timeout(&mut query)?);
     // Accept and ignore `props`, because Riak's clients send `props=false`.
@@ -62,7 +62,8 @@ pub async fn buckets(State(api): State<Arc<Api>>, Extension(who): Extension<Auth
     };
     let mut buckets = api.call(call, list).await?;
     let rights = api.node.security.rights(&who.caller);
-    buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
+    buckets.retain(|bucket| bucket.bucket_type() == bucket_type && rights.allows(&Need::List(bucket.clone())));
+    let buckets: Vec<&str> = buckets.iter().map(BucketName::as_str).collect();
     if form == Form::Whole {
         return Ok(json(&json!({ "buckets": buckets })));
     }
@@ -99,10 +100,10 @@ pub async fn page(State(api): State<Arc<Api>>, Extension(who): Extension<Authori
     let listing = Listing::of(Arc::clone(&api), who, query.bucket()?, &mut query, api.trace(&head.headers))?;
     let after = query.bytes("after")?.map(|after| after.into_owned().into());
     let limit = limit(&mut query, MAX_PAGE)?;
-    query.finish("bucket, prefix, after, limit and timeout")?;
+    query.finish("bucket, type, prefix, after, limit and timeout")?;
     let KeysPage { keys, next } = listing.page(after, limit.unwrap_or(MAX_PAGE)).await?;
     let keys: Vec<Blob> = keys.into_iter().map(Blob).collect();
-    let page = json_line(&json!({ "bucket": listing.bucket, "keys": keys, "next": next.map(Blob) }));
+    let page = json_line(&json!({ "bucket": listing.bucket.as_str(), "keys": keys, "next": next.map(Blob) }));
     Ok(response(JSON, api.outgoing.send(page)?))
 }
 

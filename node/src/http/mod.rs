@@ -1,11 +1,11 @@
-//! The HTTP interface: Riak's contract for objects, lists and properties, and Starling's own resources. `docs/reference/http.md` describes
-//! it, and `openapi.rs` specifies it.
+//! The HTTP interface: Riak's contract for objects, data types, lists and properties, and Starling's own resources.
+//! `docs/reference/http.md` describes it, and `openapi.rs` specifies it.
 //!
 //! A put, in reading order: `listener.rs` accepts the connection → `transport.rs` does the TLS handshake →
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
 //! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
-//! keys in `bulk/`, and the change feed in `feed/`.
+//! keys in `bulk/`, counters, sets and maps in `datatypes/`, and the change feed in `feed/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
@@ -16,6 +16,7 @@ mod bulk;
 mod call;
 mod conditions;
 mod connection;
+mod datatypes;
 mod error;
 mod feed;
 mod forwarded;
@@ -29,6 +30,7 @@ mod lists;
 mod login;
 mod metrics;
 mod openapi;
+mod overwriting;
 mod page;
 mod parameters;
 mod placement;

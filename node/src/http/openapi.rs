@@ -4,6 +4,7 @@
 //!
 //! - An object with the field `x-like` gets all fields that it lacks from the object at that JSON pointer.
 //! - The operations and schemas of the reports come from their declarations in `starling-admin`.
+//! - Each path under `/types/{type}` gets that parameter, and the 404 for an unknown type.
 //! - Each operation gets the refusals that follow from its permission and its request body.
 //!
 //! `docs/reference/openapi.json` is a copy of the complete document.
@@ -23,6 +24,8 @@ fn document() -> Value {
     let written: Value = serde_json::from_str(include_str!("openapi.json")).expect("a test parses this file");
     let mut document = expanded(&written, &written);
     add_reports(&mut document);
+    let paths = document["paths"].as_object_mut().into_iter().flatten();
+    paths.filter(|(path, _)| path.starts_with("/types/{type}")).for_each(|(_, item)| add_bucket_type(item));
     for path_items in ["/paths", "/components/pathItems"] {
         let parts = document.pointer_mut(path_items).into_iter().flat_map(fields).flat_map(fields);
         parts.filter(|part| part.get("responses").is_some()).for_each(add_refusals);
@@ -72,8 +75,10 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
     }
     let parameters = match declaration.parameters {
         Parameters::None => vec![],
-        Parameters::Bucket => vec![component("parameters/bucket")],
-        Parameters::Key => vec![component("parameters/bucketInQuery"), component("parameters/keyInQuery")],
+        Parameters::Bucket => vec![component("parameters/bucket"), component("parameters/typeInQuery")],
+        Parameters::Key => {
+            ["parameters/bucketInQuery", "parameters/typeInQuery", "parameters/keyInQuery"].map(component).into()
+        }
     };
     if !parameters.is_empty() {
         responses["400"] = component("responses/Invalid");
@@ -85,6 +90,14 @@ fn operation(declaration: &Declaration, schema: &Schema) -> Value {
         "x-right": declaration.right,
         "responses": responses,
     })
+}
+
+fn add_bucket_type(path_item: &mut Value) {
+    let others = path_item["parameters"].as_array().cloned().unwrap_or_default();
+    path_item["parameters"] = [component("parameters/type")].into_iter().chain(others).collect();
+    for responses in fields(path_item).filter_map(|part| part.get_mut("responses")?.as_object_mut()) {
+        responses.entry("404").or_insert_with(|| component("responses/WrongType"));
+    }
 }
 
 /// A response that the operation describes itself is kept.

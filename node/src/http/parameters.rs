@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_core::quorum::{Level, ReplicaCount};
+use starling_core::quorum::{Level, Quorum, ReplicaCount};
 use starling_core::settings::BucketSettings;
 use starling_core::token::Partition;
 use starling_core::wall::Lifetime;
@@ -91,10 +91,17 @@ impl Parameters {
     }
 
     /// `w`, raised to `dw` and `node_confirms`. As in Riak, a request's own `w` overrides the bucket's `dw`.
-    pub fn write_level(&self, bucket: Defaults) -> Result<Level, HttpError> {
+    fn write_level(&self, bucket: Defaults) -> Result<Level, HttpError> {
         let dw = bucket.or_setting(self.dw, bucket.settings.http.dw.filter(|_| self.w == Level::Default));
         let confirms = bucket.or_setting(self.node_confirms, bucket.settings.http.node_confirms);
         bucket.raise(bucket.settings.w_for(self.w, bucket.replicas), [("dw", dw), ("node_confirms", confirms)])
+    }
+
+    /// The `r` and the `w` of a write. Both are validated, even if the write will not read.
+    pub fn levels_of_write(&self, bucket: Defaults) -> Result<(Level, Level), HttpError> {
+        let (r, w) = (self.read_level(bucket)?, self.write_level(bucket)?);
+        let possible = Quorum::of_read(r, self.pr, bucket.replicas).and(Quorum::of_write(w, self.pw, bucket.replicas));
+        possible.map(|_| (r, w)).map_err(HttpError::invalid)
     }
 
     /// With `notfound_ok=false`, a read that found nothing is repeated with a larger quorum. Returns that quorum, or

@@ -27,7 +27,8 @@ pub async fn preflist(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
 pub async fn locate(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
     let mut query = Query::of(&uri);
     let key = key_of(&uri, &mut query)?;
-    query.finish("bucket and key")?;
+    query.finish("bucket, type and key")?;
+    api.node.coordinator.check_members_have_type(key.bucket()).map_err(|error| api.error(error))?;
     let deadline = deadline_in(api.node.cluster.config.request_timeout);
     let request = api.node.coordinator.request(Trace::random(), deadline).map_err(|not| api.error(not.into()))?;
     let located = tokio::time::timeout_at(deadline.into(), api.node.coordinator.locate(&request, key.clone())).await;

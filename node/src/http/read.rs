@@ -11,7 +11,7 @@ use crate::http::call::Call;
 use crate::http::conditions::Preconditions;
 use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
-use crate::http::representation::{SiblingsAs, Snapshot, tag_of, validators};
+use crate::http::representation::{SiblingsAs, Snapshot, tag_of};
 use crate::http::target::{Query, key_of};
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
@@ -31,7 +31,12 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     .await
 }
 
-async fn find(api: &Api, request: Request, key: &ObjectKey, parameters: &Parameters) -> Result<Snapshot, HttpError> {
+pub async fn find(
+    api: &Api,
+    request: Request,
+    key: &ObjectKey,
+    parameters: &Parameters,
+) -> Result<Snapshot, HttpError> {
     let bucket = api.defaults(&request, key);
     let (r, pr) = (parameters.read_level(bucket)?, parameters.pr);
     let get = GetRequest { r, pr, ..GetRequest::new(key.clone()) };
@@ -58,7 +63,7 @@ fn respond(
     if let Some(vtag) = &parameters.vtag {
         values.retain(|sibling| tag_of(&[sibling]) == *vtag);
     }
-    let present = validators(&values).ok_or_else(HttpError::not_found)?;
+    let present = snapshot.validators(&values).ok_or_else(HttpError::not_found)?;
     if conditions.is_not_modified(&present)? {
         return Ok(snapshot.without_body(&values, StatusCode::NOT_MODIFIED));
     }

@@ -40,6 +40,9 @@ pub struct Snapshot {
     key: ObjectKey,
     found: Found,
     time: ExpiryTime,
+    kind: ValueKind,
+    /// The one value of a counter, a set or a map.
+    combined: Option<Sibling>,
 }
 
 /// How a client wants to see siblings.
@@ -57,7 +60,9 @@ impl SiblingsAs {
 
 impl Snapshot {
     pub fn new(key: &ObjectKey, found: Found, time: ExpiryTime) -> Snapshot {
-        Snapshot { key: key.clone(), found, time }
+        let kind = ValueKind::of(found.ring.read(), key);
+        let combined = kind.combined(&found.answer.object, time.now);
+        Snapshot { key: key.clone(), found, time, kind, combined }
     }
 
     pub fn object(&self) -> &Object {
@@ -70,7 +75,21 @@ impl Snapshot {
 
     /// The values that a reader sees.
     pub fn values(&self) -> Vec<&Sibling> {
-        self.object().present(ValueKind::of(self.found.ring.read(), &self.key), self.time.now)
+        match &self.combined {
+            Some(combined) => vec![combined],
+            None => self.object().present(self.kind, self.time.now),
+        }
+    }
+
+    /// The entity tag and the modification time of the values. `None` if there are no values.
+    pub fn validators(&self, values: &[&Sibling]) -> Option<Validators> {
+        if self.combined.is_none() || values.is_empty() {
+            return validators(values);
+        }
+        // A combined value can change and keep its dot: a removal changes only other siblings, and an expiry hides some.
+        let mut siblings = self.object().present(self.kind, self.time.now);
+        siblings.extend(self.object().siblings());
+        validators(&siblings)
     }
 
     /// Whether the key has no value, even allowing for clock skew that might make a value look expired.
@@ -80,12 +99,13 @@ impl Snapshot {
 
     /// The context that covers the values that a reader sees. `None` if the key was never written.
     pub fn context(&self) -> Option<Bytes> {
-        (!self.object().is_unwritten()).then(|| self.found.context(&self.key, self.object().seen_at(&self.time)))
+        (!self.object().is_unwritten())
+            .then(|| self.found.context(&self.key, self.kind.context(self.object(), &self.time)))
     }
 
     /// The context for a delete. It also covers values that may only look expired because of clock skew.
     pub fn whole_context(&self) -> Bytes {
-        self.found.context(&self.key, self.object().seen())
+        self.found.context(&self.key, self.kind.context(self.object(), &ExpiryTime::agreed(self.time.now)))
     }
 
     /// The 404 of a key without a value.
@@ -125,7 +145,7 @@ impl Snapshot {
     pub fn without_body(&self, values: &[&Sibling], status: StatusCode) -> Response {
         let mut headers = HeaderMap::with_capacity(12);
         headers.extend(self.context().map(|context| (VCLOCK, context_value(&context))));
-        if let Some(Validators { tag, modified }) = validators(values) {
+        if let Some(Validators { tag, modified }) = self.validators(values) {
             headers.insert(ETAG, value_of(["\"", &tag, "\""].concat()));
             headers.insert(LAST_MODIFIED, value_of(httpdate::fmt_http_date(modified)));
         }
@@ -182,8 +202,7 @@ pub fn add_sandbox(headers: &mut HeaderMap) {
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
-/// The entity tag and the modification time of the values. `None` if there are no values.
-pub fn validators(values: &[&Sibling]) -> Option<Validators> {
+fn validators(values: &[&Sibling]) -> Option<Validators> {
     let newest = values.iter().map(|sibling| sibling.stamp.wall()).max()?;
     Some(Validators { tag: tag_of(values), modified: date_of(newest) })
 }

@@ -23,10 +23,10 @@ use crate::http::error::HttpError;
 use crate::http::guard::{Authorized, Resource, Routes};
 use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
-use crate::http::target::check_bucket_type;
+use crate::http::target::split_bucket_type;
 use crate::http::{
-    Api, JSON, accounts, bulk, feed, health, json, lists, metrics, page, placement, props, read, reports, response,
-    write,
+    Api, JSON, accounts, bulk, datatypes, feed, health, json, lists, metrics, overwriting, page, placement, props,
+    read, reports, response, write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -49,12 +49,13 @@ fn routes() -> Routes {
         .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))
+        .route("/v1/buckets/{bucket}/overwriting", Resource::default().on(Method::PUT, See, overwriting::ensure))
         .report::<LocateReport, _>(placement::locate)
         .report::<BucketsReport, _>(reports::buckets)
         .report::<BucketReport, _>(reports::bucket)
         .report::<RingsReport, _>(reports::ring)
         .route("/types/{type}/props", get(Login, props::of_type).on(Method::PUT, Operate, props::set_type));
-    let own = surveyed_reports().fold(with_accounts(own), with_surveyed_report);
+    let own = surveyed_reports().fold(with_datatypes(with_accounts(own)), with_surveyed_report);
     ["", "/types/{type}"].into_iter().fold(own, with_buckets)
 }
 
@@ -87,6 +88,17 @@ fn with_accounts(routes: Routes) -> Routes {
         .report::<TokensReport, _>(accounts::list::<TokensReport>)
         .route("/v1/tokens", post(Admin, accounts::create_token))
         .route("/v1/tokens/{id}", delete(Admin, accounts::revoke_token))
+}
+
+fn with_datatypes(routes: Routes) -> Routes {
+    let key = get(Read, datatypes::get).on(Method::POST, Write, datatypes::update);
+    let key = key.on(Method::DELETE, Write, datatypes::delete);
+    let counter = get(Read, datatypes::get_counter).on(Method::POST, Write, datatypes::update_counter);
+    routes
+        .route("/v1/datatype", key.clone())
+        .route("/types/{type}/buckets/{bucket}/datatypes", post(Write, datatypes::create))
+        .route("/types/{type}/buckets/{bucket}/datatypes/{key}", key)
+        .route("/buckets/{bucket}/counters/{key}", counter)
 }
 
 /// Riak's resources.
@@ -132,6 +144,8 @@ async fn root(request: Request) -> Response {
             "riak_kv_wm_props": "/buckets",
             "riak_kv_wm_preflist": "/buckets",
             "riak_kv_wm_bucket_type": "/types",
+            "riak_kv_wm_crdt": "/types",
+            "riak_kv_wm_counter": "/buckets",
             "riak_kv_wm_ping": "/ping",
             "riak_kv_wm_stats": "/stats",
             "starling_openapi": "/v1/openapi.json",
@@ -144,22 +158,20 @@ async fn root(request: Request) -> Response {
 }
 
 async fn no_resource(uri: Uri) -> HttpError {
-    let rest = match check_bucket_type(uri.path()) {
-        Ok(rest) => rest,
+    let rest = match split_bucket_type(uri.path()) {
+        Ok((_, rest)) => rest,
         Err(unknown) => return unknown,
     };
     let missing = |message| HttpError::refused(StatusCode::NOT_FOUND, message);
     match rest.split('/').collect::<Vec<_>>()[..] {
         // Answer 400, because a client would read a 404 as "this key has no value".
-        ["", "buckets", _, "keys", _, _, ..] => {
+        ["", "buckets", _, "keys" | "datatypes" | "counters", _, _, ..] => {
             HttpError::invalid("a key is one segment of the path: write `/` in it as %2F")
         }
         ["", "buckets", _, "index", ..] => {
             missing("secondary indexes cannot be queried: list keys by prefix with /v1/keys")
         }
-        ["", "buckets", _, "datatypes" | "counters", ..] => {
-            missing("there are no data types: store a value, and merge its siblings")
-        }
+        ["", "buckets", _, "datatypes" | "counters", ..] => datatypes::wrong_type(),
         ["", "riak", ..] => missing("the prefix /riak is not served: use /buckets/BUCKET/keys/KEY"),
         _ => missing(
             "no such resource: objects are at /buckets/BUCKET/keys/KEY, and /v1/openapi.json lists all resources",
@@ -197,9 +209,7 @@ mod tests {
                 }
             }
         }
-        let line = |(path, method, right): (&str, &Method, Right)| {
-            format!("{method} {} {right:?}", path.replace("{type}", "default")).to_lowercase()
-        };
+        let line = |(path, method, right): (&str, &Method, Right)| format!("{method} {path} {right:?}").to_lowercase();
         assert_eq!(routes().operations().map(line).collect::<BTreeSet<_>>(), documented);
     }
 }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hyper::{StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use starling_core::name::{BucketName, InvalidName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, InvalidName, ObjectKey};
 
 use crate::http::error::HttpError;
 
@@ -17,16 +17,16 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// The query parameters of a request. A handler takes out those that it knows, and `finish` refuses the rest.
 pub struct Query<'a>(Vec<(&'a str, &'a str)>);
 
-/// The path without `/types/default`.
+/// The bucket type that a path names, and the path without `/types/TYPE`.
 ///
 /// # Errors
-/// 404 for any other bucket type.
-pub fn check_bucket_type(path: &str) -> Result<&str, HttpError> {
-    let Some(typed) = path.strip_prefix("/types/") else { return Ok(path) };
+/// 404 for an unknown type.
+pub fn split_bucket_type(path: &str) -> Result<(BucketType, &str), HttpError> {
+    let Some(typed) = path.strip_prefix("/types/") else { return Ok((BucketType::Default, path)) };
     let (name, rest) = typed.split_at(typed.find('/').unwrap_or(typed.len()));
     let name = decode(name)?;
-    if *name == *b"default" {
-        return Ok(rest);
+    if let Ok(bucket_type) = String::from_utf8_lossy(&name).parse() {
+        return Ok((bucket_type, rest));
     }
     let message = format!("Unknown bucket type: {}", String::from_utf8_lossy(&name).escape_debug());
     Err(HttpError::refused(StatusCode::NOT_FOUND, message))
@@ -51,8 +51,11 @@ pub fn bucket_of(uri: &Uri) -> Result<BucketName, HttpError> {
     if is_named_by_query(uri) {
         return Query::of(uri).bucket();
     }
-    let path = uri.path().strip_prefix("/v1").unwrap_or(uri.path());
-    bucket_named(&decode(check_bucket_type(path)?.split('/').nth(2).unwrap_or_default())?)
+    let (bucket_type, path) = match uri.path().strip_prefix("/v1") {
+        Some(path) => (Query::of(uri).bucket_type()?, path),
+        None => split_bucket_type(uri.path())?,
+    };
+    Ok(bucket_named(&decode(path.split('/').nth(2).unwrap_or_default())?)?.with_type(bucket_type))
 }
 
 /// The key in the path, or under `/v1/` in the parameters `bucket` and `key`. Browsers and `fetch` remove `.` and `..`
@@ -61,7 +64,7 @@ pub fn key_of(uri: &Uri, query: &mut Query<'_>) -> Result<ObjectKey, HttpError> 
     let (bucket, key) = if is_named_by_query(uri) {
         (query.bucket()?, query.required("key")?)
     } else {
-        (bucket_of(uri)?, decode(check_bucket_type(uri.path())?.split('/').nth(4).unwrap_or_default())?)
+        (bucket_of(uri)?, decode(split_bucket_type(uri.path())?.1.split('/').nth(4).unwrap_or_default())?)
     };
     ObjectKey::new(bucket, Bytes::from(key.into_owned())).map_err(HttpError::invalid)
 }
@@ -71,9 +74,10 @@ pub fn segment(uri: &Uri, position: usize) -> Result<Cow<'_, [u8]>, HttpError> {
     decode(uri.path().split('/').nth(position + 1).unwrap_or_default())
 }
 
-/// The path of a bucket: `/buckets/NAME`.
+/// The path of a bucket: `/buckets/NAME`, or `/types/TYPE/buckets/NAME`.
 pub fn path_of(bucket: &BucketName) -> String {
-    format!("/buckets/{}", percent_encode(bucket.as_str().as_bytes(), ENCODED))
+    let path = format!("/buckets/{}", percent_encode(bucket.as_str().as_bytes(), ENCODED));
+    if bucket.is_typed() { format!("/types/{}{path}", bucket.bucket_type()) } else { path }
 }
 
 impl<'a> Query<'a> {
@@ -117,8 +121,13 @@ impl<'a> Query<'a> {
         self.parsed(name, "true or false", parse).map(Option::flatten)
     }
 
+    /// Takes the parameters `bucket` and `type`.
     pub fn bucket(&mut self) -> Result<BucketName, HttpError> {
-        bucket_named(&self.required("bucket")?)
+        Ok(bucket_named(&self.required("bucket")?)?.with_type(self.bucket_type()?))
+    }
+
+    fn bucket_type(&mut self) -> Result<BucketType, HttpError> {
+        self.parsed("type", "default, counters, sets or maps", |text| text.parse().ok()).map(Option::unwrap_or_default)
     }
 
     fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {

@@ -15,6 +15,7 @@ use axum::extract::{self, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::header::{CONTENT_RANGE, LOCATION};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use starling_admin::units::moment;
 use starling_core::access::Need;
@@ -22,7 +23,7 @@ use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Value;
-use starling_core::quorum::{Level, Quorum};
+use starling_core::quorum::Level;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -35,7 +36,7 @@ use crate::http::headers::{
     self, EXPIRES_AT, IDEMPOTENCY_KEY, IF_NOT_MODIFIED, SIBLINGS, VCLOCK, context_value, value_of,
 };
 use crate::http::parameters::Parameters;
-use crate::http::representation::{SiblingsAs, Snapshot, validators};
+use crate::http::representation::{SiblingsAs, Snapshot};
 use crate::http::target::{Query, bucket_of, key_of, path_of};
 use crate::http::{Answer, Api};
 use crate::runtime::memory::Share;
@@ -68,7 +69,7 @@ pub async fn put(
     write.store(&api, &who, body).await
 }
 
-/// A POST without a key. The key is derived from the request id, so a repeated request creates only one object.
+/// A POST without a key.
 pub async fn create(
     State(api): State<Arc<Api>>,
     Extension(who): Extension<Authorized>,
@@ -76,7 +77,7 @@ pub async fn create(
 ) -> Answer {
     let (head, body) = request.into_parts();
     let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
-    let name = format!("{:032x}", xxh3_128(&id.0.to_le_bytes()));
+    let name = new_key(id);
     let prefix = if head.uri.path().starts_with("/types/") { "/types/default" } else { "" };
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
@@ -93,12 +94,18 @@ pub async fn delete(
     request: extract::Request,
 ) -> Answer {
     let (head, _body) = request.into_parts();
+    delete_with(&api, &who, &head, None).await
+}
+
+/// A delete whose `context`, if there is one, takes the place of `X-Riak-Vclock`.
+pub async fn delete_with(api: &Api, who: &Authorized, head: &Parts, context: Option<Bytes>) -> Answer {
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let mut write = HttpWrite::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
     (write.parameters.ttl, write.parameters.returns_body) = (Ttl::BucketDefault, false);
-    let may_read = write.check_reading(&api, &who)?;
-    match write.send(&api, &who, Value::Tombstone).await {
+    write.context = context.or(write.context);
+    let may_read = write.check_reading(api, who)?;
+    match write.send(api, who, Value::Tombstone).await {
         Ok(_) if !may_read => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(error) if !may_read && error.outcome() == Outcome::NotFound => Ok(StatusCode::NO_CONTENT.into_response()),
         answer => answer,
@@ -113,6 +120,9 @@ impl<'a> HttpWrite<'a> {
         headers: &'a HeaderMap,
     ) -> Result<HttpWrite<'a>, HttpError> {
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
+        if key.bucket().is_typed() {
+            check_unconditional(headers)?;
+        }
         let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
         let names_tags = matches!(preconditions.if_match, Some(Tags::Listed(_)));
         if is_if_not_modified && (names_tags || preconditions.if_none_match.is_some()) {
@@ -130,6 +140,11 @@ impl<'a> HttpWrite<'a> {
     }
 
     async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
+        if self.key.bucket().is_typed() {
+            let path = path_of(self.key.bucket());
+            let message = format!("counters, sets and maps are changed by updates: POST one to {path}/datatypes/KEY");
+            return Err(HttpError::invalid(message));
+        }
         let may_read = self.check_reading(api, who)?;
         let (value, _share) = self.receive_value(api, body).await?;
         let mut response = self.send(api, who, value).await?;
@@ -225,10 +240,7 @@ impl<'a> HttpWrite<'a> {
         let bucket = api.defaults(request, &self.key);
         let parameters = self.parameters.clone();
         let parameters = if value == Value::Tombstone { parameters.of_delete(bucket) } else { parameters };
-        let (r, w, pw) = (parameters.read_level(bucket)?, parameters.write_level(bucket)?, parameters.pw);
-        // Validate both quorums, even if this write will not read.
-        let possible = Quorum::of_read(r, parameters.pr, bucket.replicas).and(Quorum::of_write(w, pw, bucket.replicas));
-        possible.map_err(HttpError::invalid)?;
+        let ((r, w), pw) = (parameters.levels_of_write(bucket)?, parameters.pw);
         let condition = match self.preconditions.if_none_match {
             Some(Tags::Any) => Some(Condition::Absent),
             Some(Tags::Listed(_)) | None => self.is_if_not_modified.then_some(Condition::Unchanged),
@@ -252,11 +264,13 @@ impl<'a> HttpWrite<'a> {
         put: &mut PutRequest,
     ) -> Result<(), HttpError> {
         let is_delete = put.is_delete();
-        // Skip the checks if an earlier attempt of this request has met the conditions and changed the key.
-        if snapshot.object().traces_of(self.id).any(|trace| trace.value_hash == put.value.hash()) {
+        // Skip the checks if an earlier attempt of this request has met the conditions and changed the key. The
+        // entries of a typed key have hashes of their own, which the coordinator compares.
+        let is_typed = self.key.bucket().is_typed();
+        if snapshot.object().traces_of(self.id).any(|trace| is_typed || trace.value_hash == put.value.hash()) {
             return Ok(());
         }
-        self.preconditions.check_write(validators(&snapshot.values()).as_ref())?;
+        self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
         if is_delete && snapshot.is_certainly_absent() {
             // Answer 404 only if the read covers the client's context. Otherwise the read has missed a write that the
             // client has seen.
@@ -279,6 +293,19 @@ impl<'a> HttpWrite<'a> {
         let values = Some(snapshot.values()).filter(|values| !values.is_empty())?;
         snapshot.respond(&values, SiblingsAs::accepted_by(self.headers), &api.outgoing).ok()
     }
+}
+
+/// The key for a POST that names none. It is derived from the request id, so a repeated request creates only one object.
+pub fn new_key(id: RequestId) -> String {
+    format!("{:032x}", xxh3_128(&id.0.to_le_bytes()))
+}
+
+/// Refuses the conditions of a write of a typed key. If they were ignored, the write would be unconditional.
+pub fn check_unconditional(headers: &HeaderMap) -> Result<(), HttpError> {
+    if headers.contains_key(IF_NOT_MODIFIED) || Preconditions::of(headers)?.restrict_a_write() {
+        return Err(HttpError::invalid("counters, sets and maps have no conditional writes: leave the condition out"));
+    }
+    Ok(())
 }
 
 /// If the outcome of a write is unknown, names the id with which the write can be repeated.

@@ -23,6 +23,8 @@ pub const MAX_BUCKETS: usize = 10_000;
 
 /// Maximum number of records in one answer, including deleted and expired records.
 pub const MAX_LISTED: usize = 4096;
+/// An answer takes no further record once its outlines weigh this much.
+const MAX_LISTED_BYTES: usize = 8 << 20;
 
 /// How long a node reads for one answer. A page of a listing may need several answers of each node within [`PAGE_TIME`].
 ///
@@ -75,7 +77,9 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     }
     let began = (limits.now)();
     let limit = request.limit.clamp(1, MAX_LISTED);
-    let read_ahead = (limit / request.partitions.len().max(1)).clamp(4, limit.max(4));
+    let share = (limit / request.partitions.len().max(1)).clamp(4, limit.max(4));
+    // A few large sets can fill the answer, and all further records would be read in vain.
+    let read_ahead = if request.bucket.is_typed() { 1 } else { share };
     let left_out = usize::from(fault::is_on(Fault::ListTooLittle));
     let cursors: Result<Vec<Cursor>, StoreError> = request
         .partitions
@@ -92,15 +96,16 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     let mut nearest: BinaryHeap<Reverse<(Bytes, usize)>> =
         cursors.iter().enumerate().filter_map(|(index, cursor)| Some(Reverse((cursor.peek()?, index)))).collect();
     let stop_at = limits.stop_at(began);
-    let (mut keys, mut present) = (Vec::new(), 0);
+    let (mut keys, mut present, mut bytes) = (Vec::new(), 0, 0);
     while let Some(Reverse((key, index))) = nearest.pop() {
         // There is at least one more key.
-        if present == limit || keys.len() == MAX_LISTED {
+        if present == limit || keys.len() == MAX_LISTED || bytes >= MAX_LISTED_BYTES {
             return Ok(ListReply { keys, more: true });
         }
         let cursor = &mut cursors[index];
         if let Some(listed) = cursor.ahead.pop_front() {
-            let outline = listed.outline()?;
+            let outline = listed.outline(store)?;
+            bytes += outline.weight();
             present += usize::from(outline.may_be_present(limits.wall));
             keys.push((key.clone(), outline));
         }
@@ -181,11 +186,13 @@ mod tests {
 
     use starling_core::clock::Clock;
     use starling_core::coordinate::Mutation;
+    use starling_core::datatype::{DataType, TypedWrite};
+    use starling_core::expiry::ExpiryTime;
     use starling_core::hlc::Hlc;
     use starling_core::ids::{Birth, ClusterId, DirectoryId, NodeId, RequestId};
     use starling_core::kind::ValueKind;
     use starling_core::layout::{FirstLayout, Member};
-    use starling_core::name::ObjectKey;
+    use starling_core::name::{BucketType, ObjectKey};
     use starling_core::object::Value;
     use starling_core::quorum::ReplicaCount;
     use starling_core::ring::Epoch;
@@ -220,18 +227,22 @@ mod tests {
         store
     }
 
-    async fn write(store: &Store, number: u64, value: Value) {
-        let write = Mutation {
+    fn mutation(number: u64, value: Value) -> Mutation {
+        Mutation {
             value,
             seen: Clock::default().into(),
             request: RequestId(number.into()),
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
+            typed: None,
             fresh_birth: Birth(number),
-        };
+        }
+    }
+
+    async fn write(store: &Store, number: u64, value: Value) {
         let key = ObjectKey::new("b".parse().unwrap(), name(number)).unwrap();
-        store.coordinate(Epoch(1), key, write, None).await.unwrap();
+        store.coordinate(Epoch(1), key, mutation(number, value), None).await.unwrap();
     }
 
     fn name(number: u64) -> Bytes {
@@ -264,6 +275,27 @@ mod tests {
         assert_eq!((names(&reply), reply.more), ((0..252).map(name).collect(), true));
         let rest = list_partitions(&store, &request(&store, Some(name(251)), 100), &limits).unwrap();
         assert_eq!((names(&rest), rest.more), ((252..300).map(name).collect(), false));
+    }
+
+    #[tokio::test]
+    async fn the_siblings_of_large_sets_count_in_listings_and_pages() {
+        let (store, bucket) = (store(), "b".parse::<BucketName>().unwrap().with_type(BucketType::Sets));
+        let keys: Vec<_> = (0..9).map(|number| ObjectKey::new(bucket.clone(), name(number)).unwrap()).collect();
+        let json = Value::live(format!("{:?}", (0..10_000).map(|n| n.to_string()).collect::<Vec<_>>()).into());
+        let typed = Box::new(TypedWrite::new(DataType::Set, &json, None, ExpiryTime::agreed(NOON)).unwrap());
+        for key in &keys {
+            let write = Mutation { typed: Some(typed.clone()), ..mutation(1, json.clone()) };
+            store.coordinate(Epoch(1), key.clone(), write, None).await.unwrap();
+        }
+        let now = Instant::now();
+        let limits = ScanLimits::new(now + Duration::from_secs(1), NOON, || now);
+        for (after, listed, more) in [(None, 0..7, true), (Some(name(6)), 7..9, false)] {
+            let list = List { bucket: bucket.clone(), ..request(&store, after, 100) };
+            let reply = list_partitions(&store, &list, &limits).unwrap();
+            assert_eq!((names(&reply), reply.more), (listed.map(name).collect(), more));
+        }
+        assert_eq!(store.get_many(&keys, 3 << 20).unwrap().len(), 2);
+        assert_eq!(store.look_up(keys, 3 << 20).unwrap().looked_at, 2);
     }
 
     /// The clock is frozen at the time limit, so each answer has only the keys from the first read.

@@ -196,7 +196,7 @@ impl LocalStore {
     pub async fn read_to_send(&self, key: &ObjectKey) -> Result<Option<(Object, Share)>, StoreError> {
         let read = |key: ObjectKey| self.read_objects(move |store| store.get(&key));
         let Some(object) = read(key.clone()).await? else { return Ok(None) };
-        let bytes = object.value_bytes();
+        let bytes = object.weight();
         if let Some(share) = self.background_sends.try_take(bytes) {
             return Ok(Some((object, share)));
         }

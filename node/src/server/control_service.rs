@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use starling_core::access::{Accounts, Need, Permission, Rights};
 use starling_core::change::Change;
@@ -14,6 +14,7 @@ use starling_core::name::{BucketName, NodeName, ObjectKey};
 use starling_core::ring::{Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
 use starling_core::token::Partition;
+use starling_core::wall::Lifetime;
 use starling_proto::access::{
     AccessCommand, AccessError, AccessReply, ExportedAccounts, KeySummaries, OidcLogin, SecurityOffer, WhoamiReply,
 };
@@ -22,10 +23,10 @@ use starling_proto::compat::control::audit_name;
 use starling_proto::control::call::ControlService;
 use starling_proto::control::{
     Accepted, BucketRefusals, BusiestKeys, ClusterView, Committed, ControlError, ControlRequest, ControlResponse,
-    DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, PeerHealth, PeerProbe,
-    PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError, RepairProgress,
-    RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections, Tombstones,
-    Transfers, Transition, VerifiedPage,
+    DrainStatus, ForceRemove, ForceRemoved, Init, InjectedFaults, NodeMetrics, NodeStatus, OverwriteError, PeerHealth,
+    PeerProbe, PeerView, Plan, ProcessUsage, RebuildProgress, RefusedWrites, Registration, RegistrationError,
+    RepairProgress, RepairScope, Requirement, RestoreCopies, RestoredCopies, SettingsChange, SilencedConnections,
+    Tombstones, Transfers, Transition, VerifiedPage,
 };
 use starling_proto::problems::NodeProblem;
 use starling_proto::trace::Span;
@@ -184,6 +185,12 @@ impl ControlService for Control {
 
     async fn change_settings(self, request: SettingsChange) -> Result<Registers, ControlError> {
         self.node.settings.set(request).await
+    }
+
+    async fn ensure_overwriting(self, bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> {
+        let ttl =
+            ttl.map(Lifetime::try_from).transpose().map_err(|error| OverwriteError::Invalid(error.to_string()))?;
+        self.node.overwriting.ensure(&self.caller, bucket, ttl).await
     }
 
     async fn force_plan(self, dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> {

@@ -17,8 +17,8 @@ use starling_proto::calls::server::serve;
 use starling_proto::connection::{MAX_LARGE_BYTES, ReceiveBudget, UnsentAnswers};
 use starling_proto::data::{
     BucketsRequest, DataService, DataServiceRequest as Request, DataServiceResponse as Response, Expiry, GetReply,
-    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutRequest, RequestError, SiblingView, Ttl,
-    WithOptions,
+    GetRequest, KeysPage, KeysRequest, LocateRequest, Location, PutReply, PutReplyOptions, PutRequest, RequestError,
+    SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest};
 use starling_proto::hello::Class;
@@ -258,8 +258,8 @@ fn event_bytes(event: &FeedEvent) -> usize {
 /// The reply for a caller who may write a key but not read it. The context is removed, because it contains hashes of
 /// the key's latest values.
 fn without_former_content(reply: PutReply, ttl: Ttl) -> PutReply {
-    let expiry = if ttl == Ttl::Keep { Expiry::Unknown } else { reply.expiry };
-    PutReply { context: None, siblings: 1, expiry, ..reply }
+    let expiry = if ttl == Ttl::Keep || reply.options.updated.is_some() { Expiry::Unknown } else { reply.expiry };
+    PutReply { context: None, siblings: 1, expiry, options: PutReplyOptions::default(), ..reply }
 }
 
 impl DataService for Data {
@@ -276,7 +276,11 @@ impl DataService for Data {
     }
 
     async fn put(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
-        let verb = if put.is_delete() { Verb::Delete } else { Verb::Put };
+        let verb = match put.options.update {
+            Some(_) => Verb::Update,
+            None if put.is_delete() => Verb::Delete,
+            None => Verb::Put,
+        };
         let observation = self.observe(&context, verb, put.w, Some(&put.key));
         let trace = observation.trace();
         let span =
@@ -299,16 +303,17 @@ impl DataService for Data {
     async fn buckets(
         self,
         context: CallContext,
-        _: BucketsRequest,
+        BucketsRequest { bucket_type, .. }: BucketsRequest,
     ) -> Result<WithOptions<Vec<BucketName>>, RequestError> {
         let mut buckets = self.list(context, Verb::ListBuckets, Coordinator::list_buckets).await?;
         let rights = self.node.security.rights(&self.caller);
-        buckets.retain(|bucket| rights.allows(&Need::List(bucket.clone())));
+        buckets.retain(|bucket| bucket.bucket_type() == bucket_type && rights.allows(&Need::List(bucket.clone())));
         Ok(WithOptions::from(buckets))
     }
 
     async fn locate(self, context: CallContext, locate: LocateRequest) -> Result<WithOptions<Location>, RequestError> {
         let request = self.node.coordinator.request(Trace::of_call(&context), context.deadline)?;
+        self.node.coordinator.check_members_have_type(locate.key.bucket())?;
         let span = self.span("locate", &context);
         Ok(WithOptions::from(self.node.coordinator.locate(&request, locate.key).instrument(span).await))
     }

@@ -130,7 +130,7 @@ impl Peer {
             step.end_with(&copy);
             let (state, object) = copy?;
             if !digest_only {
-                self.check_room(key_bytes, object.as_ref().map_or(0, Object::value_bytes))?;
+                self.check_room(key_bytes, object.as_ref().map_or(0, Object::weight))?;
             }
             Ok(ReadReply { state, content: object.map(|object| Content::of(object, digest_only)) })
         }
@@ -185,7 +185,7 @@ impl Peer {
             let (mut replies, mut bytes) = (Vec::with_capacity(reads.len()), 0);
             for (copy, read) in copies?.into_iter().zip(&reads) {
                 replies.push(copy.map_err(peer_error).map(|(state, object)| {
-                    bytes += object.as_ref().filter(|_| !read.digest_only).map_or(0, Object::value_bytes);
+                    bytes += object.as_ref().filter(|_| !read.digest_only).map_or(0, Object::weight);
                     ReadReply { state, content: object.map(|object| Content::of(object, read.digest_only)) }
                 }));
             }

@@ -64,6 +64,11 @@ impl SettingsSync {
     /// they may not be durable.
     pub async fn set(&self, SettingsChange { bucket, mut changes }: SettingsChange) -> Result<Registers, ControlError> {
         self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
+        if let Some(member) = self.cluster.member_without(Features::DATA_TYPES).filter(|_| bucket.is_typed()) {
+            return Err(ControlError::Invalid(format!(
+                "{member} runs a release without counters, sets and maps: upgrade all nodes first"
+            )));
+        }
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
         if let Some(member) = self.cluster.member_without(Features::FEED).filter(|_| turns_feed_on) {
             return Err(ControlError::Invalid(format!(
@@ -83,7 +88,7 @@ impl SettingsSync {
             SetError::Store(error) => ControlError::Internal(error.to_string()),
         })?;
         if !names.is_empty() {
-            tracing::info!(bucket = %bucket.as_str(), settings = ?names, "settings of a bucket were changed on this node");
+            tracing::info!(bucket = %bucket.label(), settings = ?names, "settings of a bucket were changed on this node");
         }
         Ok(settings.registers(&bucket).cloned().unwrap_or_default())
     }

@@ -9,6 +9,7 @@ pub mod feed;
 pub mod health;
 pub(crate) mod hinted_handoff;
 pub(crate) mod joining;
+pub mod overwriting;
 pub mod replica;
 pub mod ring_change;
 pub(crate) mod stats;

@@ -41,7 +41,7 @@ impl Replica {
         object: Object,
         role: Role,
     ) -> Result<(), StoreError> {
-        let _share = self.waiting.try_take(object.value_bytes()).ok_or(StoreError::Refused(Refusal::Overloaded))?;
+        let _share = self.waiting.try_take(object.weight()).ok_or(StoreError::Refused(Refusal::Overloaded))?;
         let began = Instant::now();
         self.store.merge(epoch, gc_fence, key, object, role).await?;
         self.store.pace.note_request(LocalWork::Write, began);
@@ -58,7 +58,7 @@ impl Replica {
     /// # Errors
     /// [`Refusal::Overloaded`] if too many bytes are waiting to be stored.
     pub async fn store_many(&self, copies: Vec<peer::Store>) -> Result<Vec<Result<(), StoreError>>, StoreError> {
-        let bytes = copies.iter().map(|copy| copy.key.key().len() + copy.object.value_bytes()).sum();
+        let bytes = copies.iter().map(|copy| copy.key.key().len() + copy.object.weight()).sum();
         let _share = self.waiting.try_take(bytes).ok_or(StoreError::Refused(Refusal::Overloaded))?;
         let is_hint: Vec<bool> = copies.iter().map(|copy| matches!(copy.role, Role::Fallback { .. })).collect();
         let merge = |peer::Store { epoch, key, object, role, gc_fence }| Merge { epoch, gc_fence, key, object, role };

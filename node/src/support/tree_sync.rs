@@ -290,7 +290,8 @@ pub fn encode_page(objects: &[(ObjectKey, Object)], capacity: Capacity) -> Resul
     Ok((page.into(), checksum))
 }
 
-fn decode_page(page: &Bytes, checksum: u64) -> Option<Vec<(ObjectKey, Object)>> {
+/// None if the page is damaged.
+pub fn decode_page(page: &Bytes, checksum: u64) -> Option<Vec<(ObjectKey, Object)>> {
     if xxh3_64(page) != checksum {
         return None;
     }

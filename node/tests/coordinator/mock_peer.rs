@@ -9,7 +9,6 @@ use starling_core::get::ReplicaState;
 use starling_core::ids::NodeId;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
-use starling_core::options::NoOptions;
 use starling_core::quorum::{Quorum, ReplicaCount, Tally};
 use starling_core::report::Refusal;
 use starling_core::ring::Epoch;
@@ -193,7 +192,7 @@ impl Script {
         self.write_error.clone().map_or(Ok(()), Err)?;
         let quorum = Quorum::of_write(put.w, put.pw, ReplicaCount::DEFAULT).unwrap();
         let acknowledged = Tally { primaries: 2, fallbacks: 0 };
-        let (expiry, replicas, options) = (Expiry::Unknown, Vec::new(), NoOptions {});
+        let (expiry, replicas, options) = (Expiry::Unknown, Vec::new(), Default::default());
         Ok(PutReply { siblings: 1, context: None, repeated: false, expiry, quorum, acknowledged, replicas, options })
     }
 

@@ -114,20 +114,28 @@ starling_core::options! {
 /// The first method of the data service, as a later release may have it.
 #[tarpc::service]
 trait LaterData {
-    async fn get(bucket_type: String, get: Get, options: LaterOptions) -> Result<GetReply, RequestError>;
+    async fn get(
+        key: (String, String),
+        quorums: (Level, Level),
+        wait_for_repair: bool,
+        options: LaterOptions,
+    ) -> Result<GetReply, RequestError>;
 }
 
 #[tokio::test]
 async fn an_unknown_optional_field_is_skipped_and_an_unknown_required_field_or_bucket_type_is_refused_in_words() {
     let (_cluster, _members, caller) = connect(PROTOCOLS.newest).await;
     let node = LaterDataClient::from(caller);
-    let read = async |bucket_type: &str, options| node.get(call(), bucket_type.to_owned(), get("alice"), options).await;
+    let read = async |bucket: &str, options| {
+        node.get(call(), (bucket.to_owned(), "alice".to_owned()), (Level::Default, Level::Default), false, options)
+            .await
+    };
 
     let required = LaterOptions { is_linearizable: true, ..LaterOptions::default() };
-    let refused = read("default", required).await.unwrap_err();
+    let refused = read("carts", required).await.unwrap_err();
     assert!(not_understood(&refused).unwrap().contains("it requires option 99"), "{refused}");
-    let refused = read("counters", LaterOptions::default()).await.unwrap_err();
-    assert!(not_understood(&refused).unwrap().contains("the only type is `default`"), "{refused}");
+    let refused = read("queues\0carts", LaterOptions::default()).await.unwrap_err();
+    assert!(not_understood(&refused).unwrap().contains("there is no such bucket type"), "{refused}");
     let optional = LaterOptions { is_urgent: true, ..LaterOptions::default() };
-    assert_eq!(read("default", optional).await.unwrap().unwrap().siblings[0].value, "figs");
+    assert_eq!(read("carts", optional).await.unwrap().unwrap().siblings[0].value, "figs");
 }

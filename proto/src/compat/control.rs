@@ -14,7 +14,7 @@ use starling_core::change::Change;
 use starling_core::codec::{self, DecodeError};
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutChecksum, Member};
-use starling_core::name::NodeName;
+use starling_core::name::{BucketName, NodeName, ObjectKey};
 use starling_core::options::NoOptions;
 use starling_core::ring::{Entry, Epoch, LogEntry};
 use starling_core::settings::{Registers, Settings};
@@ -130,7 +130,22 @@ pub(crate) async fn send(
         return Ok(ControlResponse::new(&(refused, NoOptions {})));
     }
     let request = ControlServiceRequest::try_from(&request).map_err(|error| refusal("5c3b54d", error.reason()))?;
+    if names_typed_bucket(&request) {
+        return Err(refusal("5c3b54d", "it has no counters, sets and maps").into());
+    }
     Ok(ControlResponse::from(&channel.call(context, request).await?))
+}
+
+fn names_typed_bucket(request: &ControlServiceRequest) -> bool {
+    match request {
+        ControlServiceRequest::Init { request } => request.buckets.keys().any(BucketName::is_typed),
+        ControlServiceRequest::Stage { changes } => {
+            changes.iter().any(|change| matches!(change, Change::Bucket { bucket, .. } if bucket.is_typed()))
+        }
+        ControlServiceRequest::Repair { scope } => scope.bucket.as_ref().is_some_and(BucketName::is_typed),
+        ControlServiceRequest::Set { request } => request.bucket.is_typed(),
+        _ => false,
+    }
 }
 
 impl From<&ControlServiceRequest> for ControlRequest {
@@ -174,7 +189,22 @@ impl ControlServiceResponse {
         if request.number == accounts.request().number {
             return Ok(ControlServiceResponse::Accounts(accounts.reply(response)?.map(Accounts::view)));
         }
-        drop_options(request.number, &response.0)
+        drop_options(request.number, &response.0).map(ControlServiceResponse::without_typed_buckets)
+    }
+
+    /// The releases cannot decode the name of a typed bucket.
+    fn without_typed_buckets(mut self) -> ControlServiceResponse {
+        let is_plain = |key: &ObjectKey| !key.bucket().is_typed();
+        match &mut self {
+            ControlServiceResponse::Settings(settings) => *settings = settings.only_of(|bucket| !bucket.is_typed()),
+            ControlServiceResponse::RefusedWrites(refused) => refused.retain(|writes| is_plain(&writes.key)),
+            ControlServiceResponse::BusiestKeys(busiest) => busiest.keys.retain(|busy| is_plain(&busy.key)),
+            ControlServiceResponse::Verify(Ok(page)) => {
+                page.flaws.iter_mut().for_each(|flaw| flaw.key = flaw.key.take().filter(is_plain));
+            }
+            _ => {}
+        }
+        self
     }
 }
 

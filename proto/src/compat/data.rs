@@ -185,9 +185,9 @@ async fn call_translated(
 ) -> Result<today::DataServiceResponse, RpcError> {
     use today::{DataServiceRequest as Request, DataServiceResponse as Response};
     Ok(match request {
-        Request::Get { request: GetRequest { bucket_type, key, r, pr, wait_for_repair, mut options } } => {
+        Request::Get { request: GetRequest { key, r, pr, wait_for_repair, mut options } } => {
             let is_own_copy = std::mem::take(&mut options.own_copy);
-            check_expressible(bucket_type, &options)?;
+            check_expressible(key.bucket().bucket_type(), &options)?;
             let reply = if is_own_copy {
                 node.get_own_lasting(context, key).await?.map(|got| GetReplyWithMetadata { got, metadata: Vec::new() })
             } else {
@@ -200,8 +200,8 @@ async fn call_translated(
             let reply = node.put_lasting(context, request).await?;
             Response::Put(reply.map(|reply| today::PutReply { expiry: reply.expiry, ..reply.written.into() }))
         }
-        Request::Keys { request: KeysRequest { bucket_type, bucket, prefix, after, limit, options } } => {
-            check_expressible(bucket_type, &options)?;
+        Request::Keys { request: KeysRequest { bucket, prefix, after, limit, options } } => {
+            check_expressible(bucket.bucket_type(), &options)?;
             Response::Keys(node.keys(context, Keys { bucket, prefix, after, limit }).await?.map(WithOptions::from))
         }
         Request::Buckets { request } => {
@@ -209,7 +209,7 @@ async fn call_translated(
             Response::Buckets(node.buckets(context).await?.map(WithOptions::from))
         }
         Request::Locate { request } => {
-            check_expressible(request.bucket_type, &request.options)?;
+            check_expressible(request.key.bucket().bucket_type(), &request.options)?;
             Response::Locate(node.locate(context, request.key).await?.map(WithOptions::from))
         }
         Request::Layout { options } => {
@@ -332,7 +332,7 @@ impl TryFrom<PutRequest> for Put {
     type Error = ServerError;
 
     fn try_from(put: PutRequest) -> Result<Put, ServerError> {
-        check_expressible(put.bucket_type, &put.options)?;
+        check_expressible(put.key.bucket().bucket_type(), &put.options)?;
         if put.value.options().is_some() {
             return Err(refusal("an earlier release", "protocol 1 has no values with options"));
         }
@@ -343,7 +343,7 @@ impl TryFrom<PutRequest> for Put {
 
 impl From<PutReply> for today::PutReply {
     fn from(PutReply { siblings, context, repeated, quorum, acknowledged, replicas }: PutReply) -> Self {
-        let (expiry, options) = (Expiry::Unknown, NoOptions {});
+        let (expiry, options) = (Expiry::Unknown, today::PutReplyOptions::default());
         today::PutReply { siblings, context, repeated, expiry, quorum, acknowledged, replicas, options }
     }
 }

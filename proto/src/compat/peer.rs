@@ -1,6 +1,9 @@
 //! The peer service of protocol 1, and the stub that translates today's calls for a node of 5c3b54d.
 //!
 //! Most calls have the same bodies in both protocols. Protocol 1 only lacks the options after them.
+//!
+//! A node of 5c3b54d closes the connection if it receives the name of a typed bucket. Nodes refuse typed requests while they know
+//! of such a member, but that member may have been down or joined later. So no call here passes a typed name on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +14,7 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
 use starling_core::options::Options;
 use starling_core::paxos::Ballot;
-use starling_core::report::Role;
+use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
@@ -96,6 +99,13 @@ impl Stub for PeerStub {
 
 async fn call_translated(node: &OldClient, context: CallContext, request: Request) -> Result<Response, RpcError> {
     Ok(match request {
+        // After this refusal, handoff and anti-entropy keep the object and continue with the next one.
+        Request::Store { request } if is_typed(&request.body.key) => {
+            Response::Store(Err(PeerError::Refused(Refusal::TooLarge)).into())
+        }
+        request if asks_for_typed_keys(&request) => {
+            return Err(refusal("release 5c3b54d", "it has no counters, sets and maps").into());
+        }
         Request::Read { request } => {
             let Read { epoch, key, digest_only } = body(request)?;
             let reply = if digest_only {
@@ -114,7 +124,7 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
             };
             Response::Forward(reply.map(Into::into).into())
         }
-        Request::Offer { request } => Response::Offer(node.offer(context, body(request)?).await?.into()),
+        Request::Offer { request } => Response::Offer(offer(node, context, body(request)?).await?.into()),
         Request::List { request } => Response::List(node.list(context, body(request)?).await?.into()),
         Request::Buckets { request } => Response::Buckets(node.buckets(context, body(request)?).await?.into()),
         Request::Clock { request } => Response::Clock(body(request).map(|()| node.clock(context))?.await?.into()),
@@ -135,6 +145,38 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
             return Err(refusal("release 5c3b54d", "it has no bulk calls").into());
         }
     })
+}
+
+fn asks_for_typed_keys(request: &Request) -> bool {
+    match request {
+        Request::Read { request } => is_typed(&request.body.key),
+        Request::List { request } => request.body.bucket.is_typed(),
+        Request::Pull { request } => request.body.after.as_ref().is_some_and(is_typed),
+        Request::Fetch { request } => request.body.keys.iter().any(is_typed),
+        Request::GcStep { request } => match &request.body {
+            GcStep::Ask(round) => round.tombstones.keys().any(is_typed),
+            GcStep::Mark { keys, .. } | GcStep::End { keys, .. } => keys.iter().any(is_typed),
+        },
+        _ => false,
+    }
+}
+
+/// Offers only the plain keys. The node lacks all typed keys, so their hints have to stay.
+async fn offer(
+    node: &OldClient,
+    context: CallContext,
+    mut offer: Offer,
+) -> Result<Result<OfferReply, PeerError>, RpcError> {
+    let typed: Vec<bool> = offer.hints.iter().map(|(key, _)| is_typed(key)).collect();
+    offer.hints.retain(|(key, _)| !is_typed(key));
+    Ok(node.offer(context, offer).await?.map(|reply| {
+        let mut plain = reply.wanted.into_iter();
+        OfferReply { wanted: typed.into_iter().map(|typed| typed || plain.next().unwrap_or(true)).collect() }
+    }))
+}
+
+fn is_typed(key: &ObjectKey) -> bool {
+    key.bucket().is_typed()
 }
 
 /// Drops the options of a request, unless one of them is required.

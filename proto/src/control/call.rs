@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use starling_core::access::Need::{Admin, Login, Metrics, Operate};
 use starling_core::access::{Accounts, Need, Permission};
@@ -108,15 +109,18 @@ calls! {
     /// change reaches the other nodes within seconds.
     20 => fn change_settings(change: SettingsChange) -> Result<Registers, ControlError> {
         needs: Need::Settings(change.bucket.clone()),
-        audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.as_str())
+        audit: format!("change {} of bucket {}", list(change.changes.keys()), change.bucket.label())
     }
+    /// Makes a bucket last-write-wins, sets its TTL if one is given, and returns whether anything has changed. Safe to repeat.
+    /// The handler checks the permissions for what changes, and writes the audit records.
+    50 => fn ensure_overwriting(bucket: BucketName, ttl: Option<Duration>) -> Result<bool, OverwriteError> { needs: Login }
 
     // Maintenance.
 
     /// Starts anti-entropy with all peers now. Returns a number for [`repair_progress`].
     13 => fn repair(scope: RepairScope) -> Result<u64, ControlError> {
         needs: Operate,
-        audit: scope.bucket.as_ref().map_or("repair".to_owned(), |bucket| format!("repair bucket {}", bucket.as_str()))
+        audit: scope.bucket.as_ref().map_or("repair".to_owned(), |bucket| format!("repair bucket {}", bucket.label()))
     }
     /// The progress of a repair. None if the repair ended long ago, or before this node's last start.
     14 => fn repair_progress(number: u64) -> Option<RepairProgress> { needs: Metrics }

@@ -31,6 +31,7 @@ pub struct UndeliveredHints {
 /// What a repair covers; everything by default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RepairScope {
+    /// A plain name covers the buckets of all types with this name.
     pub bucket: Option<BucketName>,
     pub partition: Option<Partition>,
 }

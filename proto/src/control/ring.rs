@@ -14,6 +14,12 @@ use starling_core::settings::Changes;
 use starling_core::token::PartitionCount;
 use starling_core::transition::WaitReason;
 
+use super::ControlError;
+use crate::login::Denied;
+
+/// How long a node works on [`ensure_overwriting`](super::call::ensure_overwriting).
+pub const OVERWRITE_TIMEOUT: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Init {
     /// The members' names. If empty, every node that gossip knows becomes a member.
@@ -101,4 +107,27 @@ pub struct CopyProgress {
 pub struct SettingsChange {
     pub bucket: BucketName,
     pub changes: Changes,
+}
+
+/// Why [`ensure_overwriting`](super::call::ensure_overwriting) has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum OverwriteError {
+    #[error(transparent)]
+    Denied(Denied),
+    /// The change may still take effect. Repeating the call is safe.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<ControlError> for OverwriteError {
+    fn from(error: ControlError) -> OverwriteError {
+        match error {
+            ControlError::Invalid(_) | ControlError::AlreadyMember(_) => OverwriteError::Invalid(error.to_string()),
+            ControlError::Incomplete(_) | ControlError::Internal(_) | ControlError::Waiting(_) => {
+                OverwriteError::Unavailable(error.to_string())
+            }
+        }
+    }
 }

@@ -11,15 +11,16 @@ use starling_core::ring::{Epoch, Ring};
 use starling_core::token::Partition;
 use starling_proto::compat::control::{ControlServiceRequest, ControlServiceResponse, audit_name};
 use starling_proto::control::{
-    BucketRefusals, Call, ControlRequest, ControlResponse, ForceRemove, KeyLimit, RepairScope, RestoreCopies,
-    SettingsChange, call,
+    BucketRefusals, Call, ControlRequest, ControlResponse, ForceRemove, KeyLimit, OverwriteError, RepairScope,
+    RestoreCopies, SettingsChange, call,
 };
+use starling_proto::login::{Denied, DeniedKind};
 use starling_proto::problems::{Impact, NodeProblem};
 use tarpc::RequestName as _;
 
 use crate::access;
 use crate::control::{change, changes, faults, init, registration, silenced};
-use crate::examples::{bucket, layout};
+use crate::examples::{bucket, layout, text};
 use crate::table::{Table, every};
 
 #[test]
@@ -40,6 +41,7 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::bucket_refusals(), &vec![refusals]);
     calls.add(&call::export_accounts(), &Ok(access::exported_accounts()));
     calls.add(&call::change_rules(bucket(), BucketRules::default()), &Ok(Some(LayoutVersion(2))));
+    calls.add(&call::ensure_overwriting(bucket(), Some(first)), &Ok(true));
 
     let mut table = calls.into_table();
     table.heading("Impact");
@@ -51,6 +53,12 @@ fn the_control_calls_have_not_changed() {
     });
     table.heading("AccessCommand");
     table.row("RestoreUser", &access::restore_user());
+    table.heading("OverwriteError");
+    every!(table, OverwriteError {
+        Denied => OverwriteError::Denied(Denied { kind: DeniedKind::Forbidden, message: text() }),
+        Unavailable => OverwriteError::Unavailable(text()),
+        Invalid => OverwriteError::Invalid(text()),
+    });
     table.compare("control.golden");
 }
 

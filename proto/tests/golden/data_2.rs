@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use starling_core::condition::Condition;
+use starling_core::datatype::{FieldType, Update, UpdateAttempt};
 use starling_core::hlc::Hlc;
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketType, ObjectKey};
+use starling_core::object::Value;
 use starling_core::options::NoOptions;
 use starling_core::quorum::Level;
 use starling_core::token::Partition;
 use starling_core::wall::WallTime;
 use starling_proto::data::{
     BucketsRequest, DataServiceRequest, DataServiceResponse, Effect, Expiry, GetReply, GetRequest, KeysPage,
-    KeysRequest, LocateRequest, OtherError, PutReply, RequestError, SiblingView, Ttl, WithOptions,
+    KeysRequest, LocateRequest, OtherError, PutReply, PutRequest, RequestError, SiblingView, Ttl, WithOptions,
 };
 use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::scan::{ScanContents, ScanEntry, ScanPage, ScanPosition, ScanRequest};
@@ -27,6 +31,7 @@ fn the_data_service_has_not_changed() {
     add_requests(&mut table);
     add_responses(&mut table);
     add_feed_enums(&mut table);
+    add_data_types(&mut table);
     table.compare("data.golden");
 }
 
@@ -67,6 +72,7 @@ fn add_requests(table: &mut Table) {
         ..FeedRequest::new(bucket())
     };
     table.row("feed after a cursor", &DataServiceRequest::Feed { request });
+    table.row("update", &DataServiceRequest::Put { request: update() });
 }
 
 fn add_responses(table: &mut Table) {
@@ -113,6 +119,36 @@ fn add_feed_enums(table: &mut Table) {
         Change => FeedEvent::Change(ScanEntry { key: bytes("pb"), deleted: true, ..ScanEntry::default() }),
         Scanned => FeedEvent::Scanned,
     });
+}
+
+fn add_data_types(table: &mut Table) {
+    table.heading("data types");
+    let mut reply = PutReply::from(written());
+    reply.options.updated = Some(bytes(r#"{"figs_counter":2}"#));
+    table.row("updated", &DataServiceResponse::Put(Ok(reply)));
+    for bucket_type in BucketType::ALL {
+        table.row(bucket_type.as_str(), &(*bucket_type, bucket().with_type(*bucket_type)));
+    }
+    FieldType::ALL.iter().for_each(|field_type| table.row(field_type.as_str(), field_type));
+    table.heading("UpdateAttempt");
+    every!(table, UpdateAttempt {
+        Apply => UpdateAttempt::Apply,
+        Confirm => UpdateAttempt::Confirm,
+    });
+}
+
+fn update() -> PutRequest {
+    let mut update = Update::default();
+    update.increment("figs", -2);
+    update.enable("gift");
+    update.assign("coupon", "X");
+    update.add_element("tags", "a");
+    update.remove_element("tags", "b");
+    update.remove_field("milk", FieldType::Counter);
+    let key = ObjectKey::new(bucket().with_type(BucketType::Maps), "alice").unwrap();
+    let mut put = PutRequest::new(key, Value::live(update.encode()), RequestId(7));
+    put.options.update = Some(UpdateAttempt::Apply);
+    put
 }
 
 fn position() -> ScanPosition {

@@ -92,6 +92,7 @@ pub fn object() -> Object {
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_700_000_000_000),
+            typed: None,
             fresh_birth: Birth(3),
         };
         coordinate(&mut object, &mut mark, write, &minter, &limits).unwrap();

@@ -13,7 +13,7 @@ use crate::record;
 const MAX_READ_AT_ONCE: usize = 16;
 
 impl Store {
-    /// The objects of the first keys: at least one, and as many as have at most `bytes` of values together.
+    /// The objects of the first keys: at least one, and as many as [weigh](Object::weight) at most `bytes` together.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve. A damaged record fails its own key, and may fail the keys beside it.
@@ -30,7 +30,7 @@ impl Store {
             let at_once = found.len().min(bytes / largest).clamp(1, most_at_once);
             let next = keys[found.len()..].iter().take(at_once);
             for object in self.read_at_once(next.map(|key| RecordKey::new(layout.partition_of(key), key)).collect()) {
-                let size = object.iter().flatten().map(Object::value_bytes).sum::<usize>();
+                let size = object.iter().flatten().map(Object::weight).sum::<usize>();
                 (total, largest) = (total + size, largest.max(size));
                 if total > bytes && !found.is_empty() {
                     return Ok(found);

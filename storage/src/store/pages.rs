@@ -82,7 +82,7 @@ impl Store {
                 Err(_) if page.looked_at > 0 => break,
                 held => held?,
             };
-            let size = held.as_ref().map_or(0, |object| key.key().len() + object.value_bytes());
+            let size = held.as_ref().map_or(0, |object| key.key().len() + object.weight());
             if page.looked_at > 0 && page.bytes + size > bytes {
                 break;
             }

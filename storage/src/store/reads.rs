@@ -17,6 +17,8 @@ use crate::trees::PartitionTree;
 
 /// A longer record is decoded immediately, because keeping its encoded values would take too much memory.
 const MAX_ENCODED: usize = 1024;
+/// A longer record of a typed key is read again on demand, because even its outline may take too much memory.
+const MAX_DECODED: usize = 4096;
 
 /// A key of a bucket, with the outline of its object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,18 +33,20 @@ enum Outline {
     /// The whole record.
     Encoded(Bytes),
     Decoded(Object),
+    Unread(ObjectKey),
 }
 
 impl ListedKey {
-    /// The object without its values.
+    /// The object without its values. It may be newer than the listing, and is unwritten if the record has gone since.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if the record cannot be read. Skipping the key would make the listing claim that the key
     /// does not exist.
-    pub fn outline(self) -> Result<Object, StoreError> {
+    pub fn outline(self, store: &Store) -> Result<Object, StoreError> {
         match self.outline {
             Outline::Encoded(record) => record::read_outline(&record),
             Outline::Decoded(outline) => Ok(outline),
+            Outline::Unread(key) => Ok(store.get(&key)?.unwrap_or_default().outline()),
         }
     }
 }
@@ -102,6 +106,10 @@ impl Store {
         let entries = range.entries_up_to(&*self.shared.engine, Space::Objects, limit);
         let listed = entries.map(|entry| {
             let (key, value) = entry?;
+            if bucket.is_typed() && value.len() > MAX_DECODED {
+                let name = keys::object_of(&key).ok_or_else(misplaced)?;
+                return Ok(ListedKey { key: name.key().clone(), outline: Outline::Unread(name) });
+            }
             let outline = match value.len() {
                 0..=MAX_ENCODED => Outline::Encoded(value),
                 _ => Outline::Decoded(record::read_outline(&value)?),
@@ -111,14 +119,14 @@ impl Store {
         listed.collect()
     }
 
-    /// Up to `limit` buckets that have records in a partition, even if these are only tombstones. Costs one seek for
+    /// Up to `limit` buckets of any type that have records in a partition, even if these are only tombstones. Costs one seek for
     /// each bucket.
     ///
     /// # Errors
     /// [`StoreError`] if the store does not serve, or is damaged.
     pub fn buckets(&self, partition: Partition, limit: usize) -> Result<Vec<BucketName>, StoreError> {
         self.serving_layout()?;
-        let mut rest = Some(KeyRange::with_prefix(keys::bucket_type_start(partition)));
+        let mut rest = Some(keys::records_of(partition, None));
         let mut buckets = Vec::new();
         while let Some(range) = rest.take_if(|_| buckets.len() < limit) {
             let found = range.first(&*self.shared.engine, Space::Objects, 1)?;

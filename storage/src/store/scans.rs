@@ -30,7 +30,7 @@ pub struct ScanStep {
     pub values: bool,
     /// The most records, including those of deleted keys.
     pub records: usize,
-    /// The most bytes of keys and values.
+    /// The most bytes of keys and [objects](Object::weight).
     pub bytes: usize,
     /// The first record may exceed `bytes` if its key is at most this key. None allows any first record.
     pub oversized_up_to: Option<Bytes>,
@@ -81,7 +81,7 @@ impl Store {
                     return Ok(Scanned { records, next: Some(copied()), is_full: false });
                 }
                 let object = if step.values { record::read(&encoded)?.object } else { record::read_outline(&encoded)? };
-                kept_bytes += key.len() + object.value_bytes();
+                kept_bytes += key.len() + object.weight();
                 read_bytes += encoded.len();
                 if kept_bytes > step.bytes && !(records.is_empty() && step.allows_oversized(&key)) {
                     return Ok(Scanned { records, next: Some(copied()), is_full: true });

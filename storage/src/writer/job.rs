@@ -80,7 +80,7 @@ impl Job {
     pub(super) fn bytes(&self) -> usize {
         match &self.change {
             Change::Coordinate { write, .. } => write.value.size(),
-            Change::Merge { object, .. } | Change::Copy { object, .. } => object.value_bytes(),
+            Change::Merge { object, .. } | Change::Copy { object, .. } => object.weight(),
             Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } => 0,
         }
     }

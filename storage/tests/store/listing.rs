@@ -101,7 +101,9 @@ fn a_listing_contains_deleted_keys_and_no_values(machine: &dyn Machine) {
     let written = block_on(store.coordinate(EPOCH, deleted.clone(), put(2, "gone"), None)).unwrap().object;
     block_on(store.coordinate(EPOCH, deleted.clone(), delete_after(&written.seen(), 3), None)).unwrap();
     let listed = store.list(at, &"b".parse().unwrap(), b"", None, 9).unwrap();
-    let of = |key: &ObjectKey| listed.iter().find(|listed| listed.key == key.key()).unwrap().clone().outline().unwrap();
+    let of = |key: &ObjectKey| {
+        listed.iter().find(|listed| listed.key == key.key()).unwrap().clone().outline(&store).unwrap()
+    };
     assert_eq!(of(&live).siblings()[0].value, Value::live(Bytes::new()), "an outline has no values");
     assert_eq!(of(&long).siblings()[0].value, Value::live(Bytes::new()));
     assert_eq!(of(&deleted).siblings()[0].value, Value::Tombstone);

@@ -24,4 +24,5 @@ mod salvage;
 mod settings;
 mod tombstone_gc;
 mod trees;
+mod typed_buckets;
 mod writes;

@@ -166,6 +166,7 @@ pub fn put(n: u64, value: &str) -> Mutation {
         condition: None,
         kind: ValueKind::Siblings,
         wall: Hlc::from_millis(1_000 + n),
+        typed: None,
         fresh_birth: Birth(n),
     }
 }

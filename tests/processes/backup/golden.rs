@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
+use serde_json::json;
 use starling_client::Metadata;
 use starling_core::object::SiblingMode;
 use starling_tests::{Cluster, PATIENT_NODES, Starling, copy_directory, text};
 
 use super::{
-    Target, contents, mode_of, new_identity, path_in, sessions_with_last_write_wins, set, setting_of, single_node,
+    Target, contents, mode_of, new_identity, path_in, run, sessions_with_last_write_wins, set, setting_of, single_node,
 };
 
 const NINETY_YEARS: Duration = Duration::from_secs(90 * 365 * 24 * 60 * 60);
@@ -45,6 +46,24 @@ async fn a_backup_of_format_1_is_restored() {
     assert_eq!(contents(&client, "decrypted").await, ["alice=logged in"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_counters_sets_and_maps_is_restored() {
+    if env::var_os("UPDATE_GOLDEN").is_some() && !fixture().join("typed").exists() {
+        write_typed_fixture().await;
+    }
+    let (_cluster, starling, _) = single_node().await;
+    let typed = Target { starling: &starling, path: format!("{}/typed", copy_fixture(&starling, "fixture")) };
+    assert_eq!(typed.restore(&[])["buckets"], json!(["shop (counters)", "shop (maps)", "shop (sets)"]));
+
+    let stock = run(&starling, "counters get shop stock");
+    assert!(stock["value"] == -3 && stock["expires_at"].is_string(), "{stock}");
+    assert_eq!(run(&starling, "keys shop --type counters")["keys"], json!([{ "utf8": "stock" }]));
+    assert_eq!(run(&starling, "sets get shop tags")["value"], json!(["Zoë", "fruit"]));
+    let cart = json!({ "figs_counter": 2, "gift_flag": true, "coupon_register": "XMAS", "notes_set": ["fragile"] });
+    assert_eq!(run(&starling, "maps get shop alice")["value"], cart);
+    assert_eq!(run(&starling, "bucket show shop --type sets")["settings"][0]["value"], "all");
+}
+
 /// Copies the fixture into the CLI's home, and returns the path of the copy.
 pub fn copy_fixture(starling: &Starling, name: &str) -> String {
     assert!(fixture().join("plain").exists(), "the fixture is missing: see tests/fixtures/backup-1/README.txt");
@@ -55,6 +74,22 @@ pub fn copy_fixture(starling: &Starling, name: &str) -> String {
 
 fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures/backup-1")
+}
+
+async fn write_typed_fixture() {
+    let (_cluster, starling, _) = single_node().await;
+    let typed = Target::new(&starling, "written");
+    run(&starling, "bucket set shop --type sets --r all");
+    run(&starling, "counters add shop stock 5 --ttl 90years");
+    run(&starling, "counters add shop gone 1");
+    run(&starling, "sets add shop tags fruit Zoë");
+    typed.create(&[]);
+
+    run(&starling, "counters add shop stock -8");
+    run(&starling, "counters delete shop gone");
+    run(&starling, "maps update shop alice --add figs=2 --enable gift --set coupon=XMAS --add-to notes=fragile");
+    typed.create(&[]);
+    copy_directory(Path::new(&typed.path), &fixture().join("typed"));
 }
 
 async fn write_fixture() {

@@ -1,5 +1,6 @@
 //! `starling backup` and `starling restore`, with a directory as the target. `tests/interop/test_backup.py` uses S3.
 
+mod data_types;
 mod encryption;
 mod faults;
 mod golden;
@@ -108,6 +109,11 @@ async fn contents(client: &Client, bucket: &str) -> Vec<String> {
     }
     lines.sort();
     lines
+}
+
+/// Runs a command whose words have no spaces.
+fn run(starling: &Starling, line: &str) -> Value {
+    starling.json(0, &Vec::from_iter(line.split(' ')))
 }
 
 /// The counts of a restore that are not zero, such as `1 created, 2 kept`.

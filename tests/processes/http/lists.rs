@@ -70,7 +70,7 @@ async fn clients_of_riak_find_what_they_look_for() {
     let stats = http.get("/stats").await.json();
     assert!(text(&stats["riak_kv_version"]).starts_with("2.") && stats["nodename"] == "n1", "{stats}");
     let resources = http.send("GET", "/", &[("Accept", "application/json")], "").await.json();
-    for name in ["buckets", "keys", "object", "props", "bucket_type", "preflist", "ping", "stats"] {
+    for name in ["buckets", "keys", "object", "props", "bucket_type", "preflist", "crdt", "counter", "ping", "stats"] {
         assert!(text(&resources[format!("riak_kv_wm_{name}")]).starts_with('/'), "{name}");
     }
     let page = http.send("GET", "/", &[("Accept", "text/html,*/*;q=0.8")], "").await.expect(200);
@@ -88,9 +88,9 @@ async fn clients_of_riak_find_what_they_look_for() {
         "buckets/b/keys/k",
         "buckets/b/keys/k/preflist",
     ] {
-        assert_eq!(http.get(&format!("/types/maps/{path}")).await.expect(404).text(), "Unknown bucket type: maps\n");
+        assert_eq!(http.get(&format!("/types/hlls/{path}")).await.expect(404).text(), "Unknown bucket type: hlls\n");
     }
-    http.put("/types/maps/buckets/b/keys/k", "v").await.expect_saying(404, "Unknown bucket type: maps");
+    http.put("/types/hlls/buckets/b/keys/k", "v").await.expect_saying(404, "Unknown bucket type: hlls");
 }
 
 #[tokio::test(flavor = "multi_thread")]

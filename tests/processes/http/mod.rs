@@ -3,6 +3,7 @@
 mod bulk;
 mod conditions;
 mod connections;
+mod data_types;
 mod failures;
 mod feed;
 mod lists;

@@ -94,3 +94,22 @@ async fn pr_and_pw_of_a_bucket_apply_to_both_protocols() {
     let put = starling_tests::put_request("carts", "alice", "milk", starling_core::ids::RequestId(7));
     assert!(cluster.direct(up).await.put(put).await.is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_request_makes_a_bucket_overwrite_and_may_be_repeated() {
+    let cluster = Cluster::start(1).await;
+    let (http, path) = (cluster.http(1), "/v1/buckets/carts/overwriting");
+    for wrong in ["{", "[]", r#"{"tll":5}"#, r#"{"ttl":0}"#, r#"{"ttl":"never"}"#] {
+        http.put(path, wrong).await.expect_saying(400, "ttl");
+    }
+    for query in ["ttl=30m", "type=sets"] {
+        http.put(&format!("{path}?{query}"), "").await.expect(400);
+    }
+    assert_eq!(http.get(PROPS).await.json()["props"]["last_write_wins"], false);
+    for body in [r#"{"ttl":"30m"}"#, r#"{"ttl":1800}"#, "{}", ""] {
+        http.put(path, body).await.expect(204);
+        http.put(ALICE, body).await.expect(204);
+        assert_eq!(http.get(ALICE).await.expect(200).text(), body);
+        assert_eq!(http.get(PROPS).await.json()["props"]["ttl"], 1800);
+    }
+}

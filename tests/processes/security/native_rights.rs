@@ -4,11 +4,12 @@ mod every_method;
 
 use std::collections::BTreeMap;
 
-use starling_client::{Client, ClientError, ControlClient};
+use starling_client::{BucketType, Client, ClientError, ControlClient, ErrorKind};
 use starling_core::layout::BucketRules;
 use starling_core::name::BucketName;
 use starling_core::object::SiblingMode;
 use starling_proto::control::SettingsChange;
+use starling_proto::data::Expiry;
 use starling_tests::{Cluster, eventually, texts};
 
 use crate::security::WITHIN;
@@ -138,4 +139,30 @@ async fn the_busiest_keys_are_those_of_buckets_that_the_user_may_list() {
         if before == BUCKETS && after == BUCKETS { Ok(shown) } else { Err(format!("{before:?}, {after:?}")) }
     });
     assert_eq!(shown.await, ["carts"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_permission_covers_all_types_of_a_name_and_a_user_who_may_only_write_sees_no_value() {
+    let cluster = Cluster::start_secure(1).await;
+    cluster.add_user("alice", &["write:carts"], None).await;
+    cluster.add_user("bob", &["read:carts", "list:carts"], None).await;
+    let root = cluster.patient_client().await;
+    for bucket in BUCKETS {
+        root.maps(bucket).unwrap().update("k").add("figs", 2).add("milk", 1).ttl(WITHIN * 100).await.unwrap();
+    }
+    let (alice, bob) = (client_of(&cluster, "alice").await, client_of(&cluster, "bob").await);
+    let (written, read) = (alice.maps("carts").unwrap(), bob.maps("carts").unwrap());
+
+    let updated = written.update("k").add("figs", 1).remove("milk").await.unwrap();
+    assert_eq!((updated.value, updated.stored.context(), updated.stored.expiry()), (None, None, Expiry::Unknown));
+    assert_eq!(read.get("k").await.unwrap().value.counters, BTreeMap::from([("figs".to_owned(), 3)]));
+    let refusals = [
+        written.get("k").await.unwrap_err(),
+        read.update("k").add("figs", 1).await.unwrap_err(),
+        alice.counters("salaries").unwrap().add("k", 1).await.unwrap_err(),
+        bob.sets("salaries").unwrap().get("k").await.unwrap_err(),
+    ];
+    assert_eq!(refusals.map(|refused| refused.kind()), [ErrorKind::Denied; 4]);
+    assert_eq!(names(&bob.buckets_of(BucketType::Maps).await.unwrap()), ["carts"]);
+    assert!(alice.buckets_of(BucketType::Maps).await.unwrap().is_empty());
 }

@@ -37,6 +37,10 @@ pub struct SingleRun {
     /// Switch on a deliberate fault of the product
     #[arg(long, value_name = "FAULT")]
     pub fault: Option<Fault>,
+    /// Whether the clients also use counters, sets or maps [default: if the deliberate fault needs them; without a fault, in
+    /// half of the seeds]
+    #[arg(long, value_name = "BOOL")]
+    pub data_types: Option<bool>,
     #[command(flatten)]
     pub reduction: Reduction,
     /// Print a summary as one line of JSON

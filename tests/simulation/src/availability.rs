@@ -5,6 +5,7 @@
 //! faulty node. While several nodes are faulty, any request may fail.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use starling_core::quorum::Level;
@@ -56,7 +57,7 @@ impl Expectation {
         if may_exceed_siblings || scenario.link_quality.loss > 0.0 {
             return None;
         }
-        let mut faulty = faulty_nodes(scenario, operation)?.into_iter();
+        let mut faulty = faulty_nodes(scenario, operation.session, operation.invoked..=operation.ended)?.into_iter();
         match (faulty.next(), faulty.next()) {
             (None, _) => Some(Expectation::Success),
             (Some(node), None) => {
@@ -100,23 +101,28 @@ impl Expectation {
     }
 }
 
-/// All nodes that may have been faulty during the operation, plus its client if the client's connections were silenced.
+/// Whether no fault can have affected a client during these nanoseconds of the run.
+pub fn is_without_faults(scenario: &Scenario, session: usize, during: RangeInclusive<u64>) -> bool {
+    scenario.link_quality.loss == 0.0 && faulty_nodes(scenario, session, during).is_some_and(|nodes| nodes.is_empty())
+}
+
+/// All nodes that may have been faulty during an operation, plus its client if the client's connections were silenced.
 /// `None` if the affected nodes are unknown.
-fn faulty_nodes(scenario: &Scenario, operation: &ClientOperation) -> Option<BTreeSet<HostId>> {
+fn faulty_nodes(scenario: &Scenario, session: usize, during: RangeInclusive<u64>) -> Option<BTreeSet<HostId>> {
     let mut faulty = BTreeSet::new();
     for ScheduledFault { start, duration, fault, .. } in &scenario.faults {
         let recovered = match fault {
             InjectedFault::ConnectionResets { .. } => *start + RECONNECT,
             InjectedFault::SilentConnections { links, .. } => match client_of(scenario, links) {
-                Some(client) if client != scenario.client_host(operation.session) => continue,
+                Some(client) if client != scenario.client_host(session) => continue,
                 Some(_) => *start + SILENT_FOR,
                 None => *start + RECONNECT,
             },
             _ => *start + *duration + RECOVERY,
         };
         // A fault that loses data never counts as over, because the node may stay out of service.
-        let is_over = recovered.0 < operation.invoked && !fault.loses_data();
-        if !is_over && operation.ended >= start.0 {
+        let is_over = recovered.0 < *during.start() && !fault.loses_data();
+        if !is_over && *during.end() >= start.0 {
             faulty.extend(affected_nodes(scenario, fault)?);
         }
     }

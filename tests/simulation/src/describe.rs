@@ -1,6 +1,7 @@
 //! Formats messages and disk changes for the transcript.
 
 use starling_core::condition::Condition;
+use starling_core::datatype::UpdateAttempt;
 use starling_core::name::ObjectKey;
 use starling_core::report::Role;
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, Ttl};
@@ -259,8 +260,13 @@ fn put(put: &PutRequest) -> String {
         Some(Condition::Absent) => ", if absent",
         Some(Condition::Unchanged) => ", if unchanged",
     };
+    let verb = match put.options.update {
+        None => "put",
+        Some(UpdateAttempt::Apply) => "update",
+        Some(UpdateAttempt::Confirm) => "confirm",
+    };
     format!(
-        "put {key} = {value}, {context}, w={} pw={}, request {}{condition}",
+        "{verb} {key} = {value}, {context}, w={} pw={}, request {}{condition}",
         put.w,
         put.pw,
         names::request(put.request_id)

@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, Value};
+use starling_core::object::{Object, Sibling, Value};
 use starling_storage::Identity;
 
 use crate::kernel::network::HostId;
@@ -102,7 +102,7 @@ impl Names {
         let siblings: Vec<String> = object
             .siblings()
             .iter()
-            .map(|sibling| format!("{}@{}", value(&sibling.value), self.dot(&sibling.dot)))
+            .map(|sibling| format!("{}@{}", content(sibling), self.dot(&sibling.dot)))
             .collect();
         format!("[{}] {}", siblings.join(", "), self.clock(object.clock()))
     }
@@ -117,11 +117,15 @@ pub fn host(host: HostId, nodes: usize, clients: usize) -> String {
     }
 }
 
+fn content(sibling: &Sibling) -> String {
+    if sibling.is_removal() && !sibling.is_tombstone() { "reset".to_owned() } else { value(&sibling.value) }
+}
+
 pub fn value(value: &Value) -> String {
     let Some(bytes) = value.bytes() else { return "deleted".to_owned() };
     let mut text = match bytes.len() {
         length if length > MAX_PRINTED_BYTES => format!("{length} bytes"),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
+        _ => bytes.escape_ascii().to_string(),
     };
     if let Some(until) = value.until() {
         let until = until.0.saturating_sub(SimTime::default().wall().0);

@@ -33,7 +33,7 @@ use crate::server::Server;
 use crate::transcript::Transcript;
 use crate::verdict::{RunOutcome, Verdict};
 use crate::witness::{Invariant, RollbackDetection, Witness};
-use crate::workload::{ConsumerCopy, OperationLog, WorkloadClient};
+use crate::workload::{ConsumerCopy, OperationLog, TypedClient, TypedLog, WorkloadClient};
 
 pub use cluster_setup::buckets;
 use supervision::Supervision;
@@ -56,6 +56,7 @@ pub struct Simulation {
     operator: Option<Process>,
     shared: Arc<Mutex<SharedState>>,
     operations: OperationLog,
+    typed_log: TypedLog,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
     /// The next event is the last element.
@@ -129,6 +130,7 @@ impl Simulation {
             operator: None,
             shared: Arc::default(),
             operations: OperationLog::default(),
+            typed_log: TypedLog::default(),
             schedule: schedule(&scenario),
             active_faults: BTreeSet::new(),
             injected: Vec::new(),
@@ -178,9 +180,17 @@ impl Simulation {
             if client == 0 && self.scenario.has_consumers() {
                 self.start_consumers(&process, &network);
             }
+            let typed = (!scenario.typed_keys().is_empty()).then(|| {
+                let (scenario, log, transcript) = (Arc::clone(&scenario), self.typed_log.clone(), transcript.clone());
+                process.spawn(TypedClient { number: client, scenario, log, transcript }.run(network.clone()))
+            });
             process.spawn(async move {
                 if let Some(client) = WorkloadClient::connect(client, scenario, network, operations, transcript).await {
                     client.run().await;
+                }
+                if let Some(typed) = typed {
+                    // The run reports a panic of the task.
+                    drop(typed.await);
                 }
                 lock(&shared).finished_clients += 1;
             });
@@ -252,7 +262,8 @@ impl Simulation {
     }
 
     fn finish(mut self, failure: Option<String>) -> Verdict {
-        for failure in failure.into_iter().chain(self.serves_from_lost_disk()) {
+        let typed = self.typed_log.take();
+        for failure in failure.into_iter().chain(self.serves_from_lost_disk()).chain(typed.failures) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);
         }
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
@@ -264,6 +275,7 @@ impl Simulation {
         let outcome = RunOutcome {
             lost_disks: std::mem::take(&mut self.disk_losses),
             away,
+            typed_operations: typed.operations,
             injected_faults: std::mem::take(&mut self.injected),
             final_checks_passed: self.final_checks_passed,
             ended: self.now,

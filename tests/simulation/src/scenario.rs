@@ -43,7 +43,8 @@ pub struct Scenario {
     pub active_clients: usize,
     /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
-    /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one.
+    /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one,
+    /// and then by the typed keys, if the run has any.
     pub keys: Vec<ObjectKey>,
     /// The maximum number of siblings that clients may create for one key.
     pub max_siblings: usize,
@@ -254,9 +255,17 @@ impl Scenario {
         self.nodes + self.clients + 1
     }
 
-    /// The keys of single reads and writes. Bulk operations and scans use all keys.
+    /// The keys of single reads and writes. Bulk operations and scans use all plain keys.
     pub fn single_keys(&self) -> &[ObjectKey] {
-        &self.keys[..self.keys.len() - workload::NEIGHBOURS]
+        &self.keys[..self.plain_keys().len() - workload::NEIGHBOURS]
+    }
+
+    pub fn plain_keys(&self) -> &[ObjectKey] {
+        &self.keys[..self.keys.partition_point(|key| !key.bucket().is_typed())]
+    }
+
+    pub fn typed_keys(&self) -> &[ObjectKey] {
+        &self.keys[self.plain_keys().len()..]
     }
 
     /// The addresses that clients know at the start.

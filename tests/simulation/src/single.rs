@@ -3,15 +3,27 @@
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
-use starling_core::fault;
+use rand::RngExt as _;
+use starling_core::fault::{self, Fault};
 
 use crate::arguments::{Reduction, SingleRun, Trace};
+use crate::kernel::rng::rng_for;
 use crate::logs::Logs;
 use crate::names;
 use crate::run::Simulation;
 use crate::scenario::Scenario;
 use crate::summary::Summary;
 use crate::transcript::{KeyFilter, Transcript, Verbosity};
+use crate::workload;
+
+/// The deliberate faults that only counters, sets and maps can reveal.
+const FAULTS_OF_DATA_TYPES: [Fault; 5] = [
+    Fault::RepeatIncrement,
+    Fault::RemoveUnseen,
+    Fault::RemoveOnlyHeld,
+    Fault::ForgetReset,
+    Fault::SendSeveralDotsEarly,
+];
 
 /// Returns whether the run has passed.
 ///
@@ -21,7 +33,10 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);
     }
-    let scenario = reduced(Scenario::from_seed(arguments.seed), &arguments.reduction);
+    let mut scenario = reduced(Scenario::from_seed(arguments.seed), &arguments.reduction);
+    if arguments.has_data_types() {
+        scenario.keys.extend(workload::typed_keys(arguments.seed));
+    }
     let transcript = Transcript::new(verbosity(arguments), key_filter(arguments, &scenario)?);
     if !arguments.json {
         print!("{}", scenario.describe());
@@ -89,13 +104,28 @@ impl Reduction {
 }
 
 impl SingleRun {
-    pub fn of(seed: u64, fault: Option<fault::Fault>) -> SingleRun {
-        SingleRun { seed, trace: None, key: None, fault, reduction: Reduction::default(), json: false }
+    pub fn of(seed: u64, fault: Option<Fault>) -> SingleRun {
+        SingleRun {
+            seed,
+            trace: None,
+            key: None,
+            fault,
+            data_types: None,
+            reduction: Reduction::default(),
+            json: false,
+        }
+    }
+
+    pub fn has_data_types(&self) -> bool {
+        let for_fault = self.fault.map(|fault| FAULTS_OF_DATA_TYPES.contains(&fault));
+        self.data_types.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "data types").random_bool(0.5))
     }
 
     fn flags(&self) -> Vec<String> {
         let fault = self.fault.map(|fault| format!("--fault={fault}"));
-        let all = [format!("--seed={}", self.seed)].into_iter().chain(fault);
+        let all = [format!("--seed={}", self.seed), format!("--data-types={}", self.has_data_types())]
+            .into_iter()
+            .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }
 

@@ -168,19 +168,21 @@ fn search_from(
     Ok((Some(seed - first + 1), failed.caught_by))
 }
 
-/// The seeds that have passed without a fault. Many faults are found by the same seed.
+/// The seeds that have passed without a fault, and whether they had data types. Many faults are found by the same seed.
 #[derive(Default)]
-struct CleanSeeds(Mutex<BTreeSet<u64>>);
+struct CleanSeeds(Mutex<BTreeSet<(u64, bool)>>);
 
 impl CleanSeeds {
     /// Checks that a seed which fails with `fault` passes without it.
     fn check(&self, seed: u64, fault: Fault) -> anyhow::Result<()> {
         let seeds = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !seeds().contains(&seed) {
-            let without_fault = SingleRun::of(seed, None).run_in_subprocess()?;
+        let has_data_types = SingleRun::of(seed, Some(fault)).has_data_types();
+        if !seeds().contains(&(seed, has_data_types)) {
+            let same_run = SingleRun { data_types: Some(has_data_types), ..SingleRun::of(seed, None) };
+            let without_fault = same_run.run_in_subprocess()?;
             let caught_by = without_fault.caught_by.join(", ");
             anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
-            seeds().insert(seed);
+            seeds().insert((seed, has_data_types));
         }
         Ok(())
     }

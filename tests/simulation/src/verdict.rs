@@ -24,6 +24,8 @@ pub struct RunOutcome {
     pub lost_disks: BTreeMap<usize, Vec<DiskLoss>>,
     /// Nodes with lost disks that do not serve any more.
     pub away: BTreeSet<usize>,
+    /// What the clients did to counters, sets or maps.
+    pub typed_operations: Vec<starling_checker::Operation>,
     /// One entry for each time that a fault was injected.
     pub injected_faults: Vec<&'static str>,
     pub final_checks_passed: bool,

@@ -30,9 +30,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use starling_core::clock::Clock;
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::layout::LayoutVersion;
 use starling_core::name::ObjectKey;
-use starling_core::object::SiblingMode;
+use starling_core::object::Object;
 use starling_core::ring::{Epoch, Membership, Ring};
 use starling_core::wall::WallTime;
 use starling_proto::control::NodeStanding;
@@ -191,8 +192,14 @@ impl Witness {
     pub fn live_values(&self, key: &ObjectKey, away: &BTreeSet<usize>, at: WallTime) -> BTreeSet<Bytes> {
         let mut present = self.primaries(key).into_iter().filter(|primary| !away.contains(primary));
         let held = present.find_map(|primary| self.disks[primary].record(key));
-        let live = held.into_iter().flat_map(|held| held.object.present(self.mode(key), at));
-        live.filter_map(|sibling| sibling.value.bytes().cloned()).collect()
+        held.into_iter().flat_map(|held| self.shown_values(key, &held.object, at)).collect()
+    }
+
+    /// The values that a read of this copy returns. A typed key has at most one, which is JSON.
+    pub fn shown_values(&self, key: &ObjectKey, object: &Object, at: WallTime) -> Vec<Bytes> {
+        let combined = self.kind(key).combined(object, at);
+        let shown = combined.as_ref().map_or_else(|| object.present(self.kind(key), at), |combined| vec![combined]);
+        shown.into_iter().filter_map(|sibling| sibling.value.bytes().cloned()).collect()
     }
 
     /// Whether an undetected old copy of a disk may have brought back deleted values of the key.
@@ -326,8 +333,8 @@ impl Witness {
         nodes.iter().filter_map(|node| self.node_indexes.get(node).copied()).collect()
     }
 
-    fn mode(&self, key: &ObjectKey) -> SiblingMode {
-        self.ring().map(|ring| ring.read().rules(key.bucket()).mode).unwrap_or_default()
+    fn kind(&self, key: &ObjectKey) -> ValueKind {
+        self.ring().map_or(ValueKind::Siblings, |ring| ValueKind::of(ring.read(), key))
     }
 
     pub fn count_check(&mut self, invariant: Invariant) {

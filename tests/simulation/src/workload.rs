@@ -7,6 +7,7 @@ mod consumer;
 mod direct;
 mod operation;
 mod scan;
+mod typed;
 mod write;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use starling_client::{Bucket, Client, ClientOptions, Fetched, Get};
 use starling_core::condition::Condition;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketName, ObjectKey};
 use starling_core::quorum::Level;
 use starling_core::token::{Partition, PartitionCount, Token};
 
@@ -32,6 +33,7 @@ use crate::transcript::Transcript;
 pub use consumer::{Consumer, ConsumerCopy, CopyState};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use scan::ScanOrder;
+pub use typed::{TypedClient, TypedLog, typed_keys};
 
 /// A bucket that keeps siblings.
 pub const CARTS: &str = "carts";
@@ -70,8 +72,16 @@ pub fn key(number: usize, rng: &mut SimRng) -> ObjectKey {
 }
 
 pub fn bucket(key: &ObjectKey) -> &'static str {
+    if key.bucket().is_typed() {
+        return key.bucket().bucket_type().as_str();
+    }
     let name = key.bucket().as_str();
     BUCKETS.into_iter().find(|bucket| *bucket == name).expect("the clients use no other bucket")
+}
+
+/// A bucket that is named after a type has that type.
+pub fn bucket_name(name: &str) -> BucketName {
+    name.parse::<BucketName>().expect("a valid name").with_type(name.parse().unwrap_or_default())
 }
 
 /// The number of replicas before any change of the ring.
@@ -91,7 +101,7 @@ pub struct WorkloadClient {
 }
 
 impl WorkloadClient {
-    /// Tries until a node can be reached. Returns `None` if the load ends first.
+    /// Returns `None` if no node can be reached before the load ends.
     pub async fn connect(
         number: usize,
         scenario: Arc<Scenario>,
@@ -99,16 +109,8 @@ impl WorkloadClient {
         log: OperationLog,
         transcript: Transcript,
     ) -> Option<WorkloadClient> {
-        let options = ClientOptions { timeout: Duration::from_secs(3), ..ClientOptions::default() };
-        while time::now() < scenario.load_end() {
-            if let Ok(client) =
-                Client::connect_over(Arc::new(network.clone()), scenario.seed_addresses(), options).await
-            {
-                let contexts = BTreeMap::new();
-                return Some(WorkloadClient { number, scenario, client, network, log, transcript, contexts });
-            }
-        }
-        None
+        let client = connect(&scenario, &network).await?;
+        Some(WorkloadClient { number, scenario, client, network, log, transcript, contexts: BTreeMap::new() })
     }
 
     /// Carries out one operation after another until the load ends.
@@ -263,6 +265,17 @@ impl Parameters {
         let (key, Levels { replicas, primaries }) = (names::key(&self.key), self.levels);
         format!("{key} {letter}={replicas} p{letter}={primaries}")
     }
+}
+
+/// Tries until a node can be reached. Returns `None` if the load ends first.
+async fn connect(scenario: &Scenario, network: &NetworkHandle) -> Option<Client> {
+    let options = ClientOptions { timeout: Duration::from_secs(3), ..ClientOptions::default() };
+    while time::now() < scenario.load_end() {
+        if let Ok(client) = Client::connect_over(Arc::new(network.clone()), scenario.seed_addresses(), options).await {
+            return Some(client);
+        }
+    }
+    None
 }
 
 /// Half of the requests use strict quorums, because only these give guarantees that the checker can test exactly.

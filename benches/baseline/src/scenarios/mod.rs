@@ -2,6 +2,7 @@
 
 mod bulk;
 mod conditions;
+mod counter;
 mod feed;
 mod peers;
 mod steady;
@@ -30,6 +31,8 @@ pub enum Scenario {
     Feed,
     /// Backups and a restore of --records, beside an export and an import
     Backup,
+    /// Increments of one counter, beside puts to different keys
+    Counter,
     /// Clusters of 3, 5, 9 and 15 nodes
     Growth,
     /// One of three nodes is paused, or has a slow disk
@@ -83,6 +86,7 @@ impl Scenario {
             Scenario::Steady => steady::measure(load, args.steady).await,
             Scenario::Feed => feed::measure(load).await,
             Scenario::Backup => bulk::backup::measure(load, args, data).await,
+            Scenario::Counter => counter::measure(load).await,
             Scenario::Growth => conditions::growth(load).await,
             Scenario::Faults => conditions::faults(load).await,
             Scenario::Large => conditions::large(load, data).await,

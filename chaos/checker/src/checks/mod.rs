@@ -3,6 +3,7 @@
 mod clock_regressions;
 mod completions;
 mod convergence;
+mod data_types;
 mod deletes;
 mod last_write_wins;
 mod lost_writes;
@@ -41,6 +42,10 @@ impl History {
         let mut report = Report::new(self);
         for (key, entries) in self.keys() {
             let index = KeyIndex::new(key, entries, |value| self.expiry(value), end)?;
+            if key.bucket().is_typed() {
+                check_typed_key(&index, self.has_tombstone_gc(), &mut report);
+                continue;
+            }
             clock_regressions::check(&index, self.has_tombstone_gc(), &mut report);
             check_key(&index, self.mode(key.bucket()), scope, &mut report);
         }
@@ -53,6 +58,12 @@ impl History {
         }
         Ok(report.into_verdict())
     }
+}
+
+fn check_typed_key(index: &KeyIndex<'_>, has_tombstone_gc: bool, report: &mut Report<'_>) {
+    convergence::check(index, report);
+    visible_values::check(index, report);
+    data_types::check(index, has_tombstone_gc, report);
 }
 
 fn check_key(index: &KeyIndex<'_>, mode: SiblingMode, scope: Scope, report: &mut Report<'_>) {

@@ -76,8 +76,9 @@ fn check_once(index: &KeyIndex<'_>, values: &[ValueId], seen_by: Option<&Entry>,
     for same in sorted.chunk_by(|value, next| value == next) {
         let value = same[0];
         let writer = index.writer_of(value).map(|writer| &index.writes[writer]);
-        let was_repeated = writer.is_some_and(|writer| writer.write.attempts > 1);
-        report.tested(ShownTwice, usize::from(was_repeated || same.len() > 1));
+        // An increment is recorded with one attempt, however often it was sent.
+        let may_be_repeated = index.key.bucket().is_typed() || writer.is_some_and(|writer| writer.write.attempts > 1);
+        report.tested(ShownTwice, usize::from(may_be_repeated || same.len() > 1));
         if same.len() > 1 {
             let culprits: Vec<&Entry> = writer.map(|writer| writer.entry).into_iter().chain(seen_by).collect();
             let value = report.value_name(value);

@@ -219,7 +219,7 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
         self.births += 1;
         let value = match change {
             Change::Put { value, .. } => Value::live(value.0.to_le_bytes().to_vec().into()),
-            Change::Delete { .. } => Value::Tombstone,
+            Change::Delete { .. } | Change::Remove { .. } => Value::Tombstone,
         };
         // The wall clocks differ by more than the duration of an operation.
         let wall = Hlc::from_millis(self.now + 50 * at as u64);
@@ -229,8 +229,16 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             Fault::RemovesUnread => self.replicas[at].0.seen(),
             _ => seen,
         };
-        let write =
-            coordinate::Mutation { value, seen, request, condition: None, kind: mode.into(), wall, fresh_birth };
+        let write = coordinate::Mutation {
+            value,
+            seen,
+            request,
+            condition: None,
+            kind: mode.into(),
+            wall,
+            typed: None,
+            fresh_birth,
+        };
         let minter = DotGenerator { directory: DirectoryId(at as u64), run: 1, trusted: TrustedCounters::OfThisRun };
         let (object, mark) = &mut self.replicas[at];
         coordinate(object, mark, write, &minter, &LIMITS).unwrap();

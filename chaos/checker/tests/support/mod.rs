@@ -8,13 +8,13 @@ pub mod cluster;
 use std::ops::Range;
 
 use starling_checker::{
-    Acknowledgement, Assertion, Change, ContextId, DiskFate, Expiry, FinalState, Found, HeldHints, History, LostDisk,
-    Operation, OperationKind, OperationNumber, Read, ReadOutcome, Recovery, Replica, RequestedQuorum, Session,
-    StoredCopy, ValueId, Verdict, Write, WriteOutcome,
+    Acknowledgement, Assertion, Change, ContextId, DiskFate, Expiry, FinalState, Found, HeldHints, History, Item,
+    LostDisk, Operation, OperationKind, OperationNumber, Read, ReadOutcome, Recovery, Replica, RequestedQuorum,
+    Session, StoredCopy, ValueId, Verdict, Write, WriteOutcome,
 };
 use starling_core::clock::{Clock, History as ClockHistory};
 use starling_core::ids::{Birth, DirectoryId, NodeId};
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::SiblingMode;
 
 /// An operation. By default it belongs to session 1, has a strict quorum of 2 out of 3 primaries, and is acknowledged
@@ -34,6 +34,11 @@ pub fn put(value: u64) -> Step {
 /// A delete without a context.
 pub fn delete() -> Step {
     write(Change::Delete { context: None })
+}
+
+/// A removal of items without a context.
+pub fn remove<const N: usize>(items: [u8; N]) -> Step {
+    write(Change::Remove { items: items.into_iter().map(Item).collect(), context: None })
 }
 
 pub fn read<const N: usize>(values: [u64; N]) -> Step {
@@ -70,7 +75,9 @@ impl Step {
     /// The write uses the context with this name.
     pub fn using(mut self, name: &str) -> Step {
         match &mut self.written().change {
-            Change::Put { context, .. } | Change::Delete { context } => *context = Some(ContextId::of(name.as_bytes())),
+            Change::Put { context, .. } | Change::Delete { context } | Change::Remove { context, .. } => {
+                *context = Some(ContextId::of(name.as_bytes()))
+            }
         }
         self
     }
@@ -163,9 +170,19 @@ pub struct Scenario {
     pub history: History,
     pub end: Option<FinalState>,
     now: u64,
+    bucket_type: BucketType,
 }
 
 impl Scenario {
+    /// Its keys are maps, so a put adds an item.
+    pub fn typed() -> Scenario {
+        Scenario { bucket_type: BucketType::Maps, ..Scenario::default() }
+    }
+
+    pub fn key(&self, name: &'static str) -> ObjectKey {
+        ObjectKey::new(key(name).bucket().clone().with_type(self.bucket_type), name.as_bytes()).unwrap()
+    }
+
     pub fn last_write_wins() -> Scenario {
         let mut scenario = Scenario::default();
         scenario.history.set_mode("bucket".parse().unwrap(), SiblingMode::LastWriteWins);
@@ -185,7 +202,7 @@ impl Scenario {
 
     pub fn at(&mut self, when: Range<u64>, step: Step) -> OperationNumber {
         self.now = self.now.max(when.end);
-        let (session, key) = (Session(step.session), key(step.key));
+        let (session, key) = (Session(step.session), self.key(step.key));
         let operation = Operation { session, key, invoked: when.start, ended: when.end, kind: step.kind };
         self.history.record(operation).unwrap()
     }
@@ -195,9 +212,9 @@ impl Scenario {
         let copy = StoredCopy { clock: clock([(1, 9)]), values: values.map(ValueId).to_vec() };
         let replica =
             |node| Replica { node: NodeId(node), is_primary: node <= 3, holds: (node <= 3).then(|| copy.clone()) };
-        let end = self.end.get_or_insert_default();
+        let (key, end) = (self.key("key"), self.end.get_or_insert_default());
         end.at = self.now + 1;
-        end.replicas.insert(key("key"), (1..=4).map(replica).collect());
+        end.replicas.insert(key, (1..=4).map(replica).collect());
         self
     }
 

@@ -65,7 +65,7 @@ impl SavedBucket {
         if needs_new_rules || own_rules.is_some() || !registers.is_empty() {
             notes.extend(spread::wait_for_members(control, into, &registers).await?);
         }
-        Ok(notes.into_iter().map(|note| format!("bucket {into}: {note}")).collect())
+        Ok(notes.into_iter().map(|note| format!("bucket {}: {note}", into.label())).collect())
     }
 
     /// The rules that the bucket should have, in a cluster that keeps `most` replicas.

@@ -51,8 +51,9 @@ pub(super) async fn wait_for_members(
             Ok(true) => {}
             Ok(false) => {
                 let message = format!(
-                    "{name} has not learned the rules and settings of bucket {bucket}: see `starling doctor`, and run the restore \
-                     again"
+                    "{name} has not learned the rules and settings of bucket {}: see `starling doctor`, and run the restore \
+                     again",
+                    bucket.label()
                 );
                 return Err(ClientError::Incomplete(message).into());
             }

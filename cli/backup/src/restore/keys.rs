@@ -13,7 +13,7 @@ use starling_core::codec;
 use starling_core::ids::RequestId;
 use starling_core::quorum::Level;
 use starling_core::wall::{Lifetime, WallTime};
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::data_file::{Record, Sibling};
 use crate::now;
@@ -58,6 +58,15 @@ pub(super) struct KeyWriter {
     pub run: u64,
 }
 
+/// What the attempts for one key have to remember.
+#[derive(Clone)]
+struct KeyState {
+    /// This restore may have written some of the key's siblings.
+    is_begun: bool,
+    /// The context of the first read of a typed key; none before that read.
+    first_context: Option<Option<Context>>,
+}
+
 #[derive(Default)]
 struct Writes {
     puts: Vec<Put>,
@@ -71,10 +80,10 @@ impl KeyWriter {
         let expired = records.iter_mut().map(|record| self.drop_expired(record)).sum();
         records.retain(|record| self.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_counts, mut refusals) = (Outage::default(), None, Refusals::default());
-        let mut begun = vec![is_begun; records.len()];
+        let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
         loop {
             let attempt = async {
-                let Writes { puts, deletes, counts } = self.compare(&records, &mut begun).await?;
+                let Writes { puts, deletes, counts } = self.compare(&records, &mut states).await?;
                 let counts = *first_counts.get_or_insert(counts);
                 if !self.is_dry_run {
                     let failures = Many::from(puts).await.into_iter().filter_map(Result::err).map(Error::from);
@@ -105,15 +114,20 @@ impl KeyWriter {
         (before - record.siblings.len()) as u64
     }
 
-    /// `begun` says for each key whether this restore may have written some of its siblings.
-    async fn compare(&self, records: &[Record], begun: &mut [bool]) -> Result<Writes, Error> {
+    async fn compare(&self, records: &[Record], states: &mut [KeyState]) -> Result<Writes, Error> {
         let mut writes = Writes::default();
         let gets =
             self.bucket.get_many(records.iter().map(|record| record.key.clone())).each(|get| get.r(Level::Quorum));
         let mut found = std::pin::pin!(gets.outcomes());
-        for (record, is_begun) in records.iter().zip(begun) {
+        for (record, KeyState { is_begun, first_context }) in records.iter().zip(states) {
             let live = found.next().await.expect("each get has an outcome")?;
-            self.plan(record, siblings_of(&live), live.context(), *is_begun, &mut writes);
+            let mut context = live.context();
+            if self.bucket.name().is_typed() {
+                // A retry keeps its context, and so its request id. Otherwise a counter could add up both puts. If tombstone GC
+                // has removed the key meanwhile, the first context is no longer valid.
+                context = context.and(first_context.get_or_insert_with(|| live.context()).clone());
+            }
+            self.plan(record, siblings_of(&live), context, *is_begun, &mut writes);
             *is_begun |= !live.is_found();
         }
         Ok(writes)
@@ -145,7 +159,9 @@ impl KeyWriter {
     fn put(&self, record: &Record, at: usize, context: Option<Context>) -> Put {
         let Sibling { value, expires, metadata } = record.siblings[at].clone();
         let write: (&Bytes, usize, Option<&Bytes>) = (&record.key, at, context.as_ref().map(Context::as_bytes));
-        let request = RequestId(xxh3_128_with_seed(&codec::encode(&write), self.run));
+        // Concurrent puts of a counter add up. So two runs that find a typed key in the same state make the same request.
+        let seed = if self.bucket.name().is_typed() { xxh3_64(&value) } else { self.run };
+        let request = RequestId(xxh3_128_with_seed(&codec::encode(&write), seed));
         let put = self.bucket.put(record.key.clone(), value).metadata(metadata).context(context).request(request);
         match expires {
             Some(expires) => put.ttl(now().until(expires).clamp(Lifetime::LEAST, Lifetime::MOST)),

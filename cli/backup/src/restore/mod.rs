@@ -42,12 +42,12 @@ const BATCH_KEYS: usize = 4000;
 pub struct RestoreOptions {
     /// None for the latest point.
     pub at: Option<WallTime>,
-    /// None for all buckets of the backup.
+    /// Each name stands for its buckets of all types. None for all buckets of the backup.
     pub buckets: Option<BTreeSet<BucketName>>,
     pub prefix: Bytes,
     /// The part of one worker, by the partitions of the cluster that was backed up.
     pub partitions: Option<RangeInclusive<u16>>,
-    /// Another name for the one bucket that is restored.
+    /// A new name for the restored buckets, which must all have the same name. Each bucket keeps its type.
     pub into: Option<BucketName>,
     /// Also changes and deletes keys that have a value.
     pub replaces: bool,
@@ -123,7 +123,8 @@ impl Restore {
         let sources = plan::choose(&catalog, at, options.buckets.as_ref(), options.partitions.clone()).await?;
         let resumed = saved.filter(|saved| saved.points.iter().eq(sources.iter().map(|source| &source.name)));
         let restore = Restore { client, catalog, sources, options, progress, resumed };
-        if restore.options.into.is_some() && restore.buckets().len() != 1 {
+        let names = BTreeSet::from_iter(restore.buckets().into_iter().map(|(bucket, _)| bucket.to_string()));
+        if restore.options.into.is_some() && names.len() != 1 {
             return Err(BackupError::Invalid(
                 "`--into` takes the keys of one bucket: name it with `--bucket`".to_owned(),
             ));
@@ -132,9 +133,9 @@ impl Restore {
     }
 
     /// Each bucket of the backup that is restored, with its name in the cluster.
-    pub fn buckets(&self) -> BTreeSet<(&BucketName, &BucketName)> {
+    pub fn buckets(&self) -> BTreeSet<(&BucketName, BucketName)> {
         let names = self.sources.iter().flat_map(|source| source.buckets.keys());
-        names.map(|name| (name, self.options.into.as_ref().unwrap_or(name))).collect()
+        names.map(|name| (name, self.options.destination_of(name))).collect()
     }
 
     /// Every write that was acknowledged at the default quorums before this time is restored.
@@ -144,9 +145,8 @@ impl Restore {
                 .keys()
                 .map(|name| point.buckets.get(name).map_or(point.complete_through(), |part| part.complete_through))
         });
-        // A restore of all buckets also lacks a bucket that appeared after a point had listed them.
-        let listed =
-            self.sources.iter().filter(|_| self.options.buckets.is_none()).filter_map(|source| source.point.listed);
+        // A restore also lacks any bucket that appeared after a point had listed the buckets.
+        let listed = self.sources.iter().filter_map(|source| source.point.listed);
         of_buckets.chain(listed).min().unwrap_or(self.closed())
     }
 
@@ -222,7 +222,7 @@ impl Restore {
         let (slices, mut pass) = (self.slices(KEYS_PER_SLICE), Pass { is_dry_run, ..Pass::default() });
         self.progress.begin(step, total_bytes(&slices));
         for slice in &slices {
-            let bucket = self.client.bucket(self.options.into.as_ref().unwrap_or(slice.bucket).as_str())?;
+            let bucket = self.client.bucket_named(self.options.destination_of(slice.bucket));
             let writer = KeyWriter {
                 bucket,
                 replaces: self.options.replaces,
@@ -387,6 +387,10 @@ impl Restore {
 }
 
 impl RestoreOptions {
+    fn destination_of(&self, bucket: &BucketName) -> BucketName {
+        self.into.as_ref().unwrap_or(bucket).clone().with_type(bucket.bucket_type())
+    }
+
     /// A hash of the cluster, the target, and the options that decide what is written.
     fn fingerprint(&self, client: &Client, target: &Target) -> String {
         let RestoreOptions { at, buckets, prefix, partitions, into, replaces, revives_expired, .. } = self;

@@ -10,10 +10,10 @@ use futures::StreamExt as _;
 use starling_core::name::BucketName;
 use starling_core::wall::WallTime;
 
-use crate::BackupError;
 use crate::catalog::{Catalog, Files};
 use crate::data_file::DataFile;
 use crate::manifest::{Manifest, PointName, Scope, partitions_in};
+use crate::{BackupError, with_each_type};
 
 /// A point, and what is restored from it.
 pub(super) struct Source {
@@ -65,10 +65,13 @@ pub(super) async fn choose(
             break;
         }
     }
-    let is_unknown = |bucket: &&BucketName| !sources.iter().any(|source| source.point.buckets.contains_key(*bucket));
-    if let Some(bucket) = buckets.into_iter().flatten().find(is_unknown) {
-        return Err(BackupError::NoBucket(bucket.clone()));
+    let known: BTreeSet<BucketName> = sources.iter().flat_map(|source| source.point.buckets.keys()).cloned().collect();
+    let is_unknown = |name: &&BucketName| !with_each_type(name).any(|bucket| known.contains(&bucket));
+    if let Some(name) = buckets.into_iter().flatten().find(is_unknown) {
+        return Err(BackupError::NoBucket(name.clone()));
     }
+    // A type that the backup does not have stays as it is, like any other bucket that the backup does not have.
+    sources.iter_mut().for_each(|source| source.buckets.retain(|bucket, _| known.contains(bucket)));
     let has_all_buckets = sources.iter().any(|source| source.point.scope.buckets.is_none());
     uncovered.map_or(Ok(()), |uncovered| uncovered.check(has_all_buckets)).map(|()| sources)
 }
@@ -103,12 +106,13 @@ impl Uncovered {
         partitions: Option<RangeInclusive<u16>>,
     ) -> Result<Uncovered, BackupError> {
         let all: BTreeSet<u16> = partitions_in(partitions, newest.partition_count)?.collect();
-        let of_buckets = buckets.into_iter().flatten().map(|bucket| (bucket.clone(), all.clone())).collect();
+        let of_buckets =
+            buckets.into_iter().flatten().flat_map(with_each_type).map(|bucket| (bucket, all.clone())).collect();
         Ok(Uncovered { cluster: newest.cluster.clone(), of_buckets, of_others: buckets.is_none().then_some(all) })
     }
 
     /// Takes what the point covers; none if it covers nothing new. A point of all buckets also covers a bucket that it does not
-    /// name, because that bucket was empty.
+    /// name, because that bucket was empty. For the same reason, a point covers all types of a name.
     fn take(&mut self, point: &Manifest) -> Option<BTreeMap<BucketName, BucketFiles>> {
         let scope = &point.scope;
         if scope.cluster != self.cluster {
@@ -117,8 +121,8 @@ impl Uncovered {
         let take = |open: &mut BTreeSet<u16>| open.extract_if(scope.partitions(), |_| true).collect::<BTreeSet<u16>>();
         let mut covers_others = false;
         if let Some(others) = &mut self.of_others {
-            for bucket in point.buckets.keys() {
-                self.of_buckets.entry(bucket.clone()).or_insert_with(|| others.clone());
+            for bucket in point.buckets.keys().flat_map(with_each_type) {
+                self.of_buckets.entry(bucket).or_insert_with(|| others.clone());
             }
             covers_others = scope.buckets.is_none() && !take(others).is_empty();
         }

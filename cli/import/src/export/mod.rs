@@ -15,10 +15,13 @@ use std::io::{self, BufRead, BufReader, Read};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_core::metadata::Metadata;
+use starling_core::name::{BucketName, BucketType};
 
 pub use self::entry_writer::write_entry;
 
-pub const FORMAT: u32 = 1;
+const PLAIN_FORMAT: u32 = 1;
+/// The header also has the bucket's type. A reader of format 1 would ignore the type, and import plain values.
+const TYPED_FORMAT: u32 = 2;
 /// Enough for a value of 16 MiB in base64 with its key.
 const MAX_LINE_BYTES: usize = 24 << 20;
 /// The totals are in the last bytes of a file.
@@ -37,6 +40,9 @@ pub struct Header {
     pub format: u32,
     pub cluster: String,
     pub bucket: String,
+    /// None for plain values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket_type: Option<BucketType>,
     #[serde(with = "encoded")]
     pub prefix: Bytes,
 }
@@ -57,6 +63,14 @@ pub struct Entry {
 pub struct Totals {
     pub keys: u64,
     pub values: u64,
+}
+
+impl Header {
+    pub fn new(cluster: String, bucket: &BucketName, prefix: Bytes) -> Header {
+        let bucket_type = bucket.is_typed().then(|| bucket.bucket_type());
+        let format = if bucket.is_typed() { TYPED_FORMAT } else { PLAIN_FORMAT };
+        Header { format, cluster, bucket: bucket.to_string(), bucket_type, prefix }
+    }
 }
 
 /// Converts metadata to a JSON object.
@@ -127,8 +141,11 @@ impl<R: Read> Lines<R> {
 
     pub fn header(&mut self) -> Result<Header, ExportError> {
         match self.next_line() {
-            Ok(Some(Line::Export(header))) if header.format == FORMAT => Ok(header),
-            Ok(Some(Line::Export(header))) => Err(ExportError::OtherFormat(header.format)),
+            Ok(Some(Line::Export(header))) => match (header.format, header.bucket_type) {
+                (PLAIN_FORMAT, None) | (TYPED_FORMAT, Some(_)) => Ok(header),
+                (PLAIN_FORMAT | TYPED_FORMAT, _) => Err(ExportError::NotAnExport),
+                (other, _) => Err(ExportError::OtherFormat(other)),
+            },
             Ok(_) | Err(ExportError::Malformed(_)) => Err(ExportError::NotAnExport),
             Err(other) => Err(other),
         }
@@ -179,8 +196,7 @@ mod tests {
     }
 
     fn header() -> Line {
-        let (cluster, bucket) = ("c1".to_owned(), "carts".to_owned());
-        Line::Export(Header { format: FORMAT, cluster, bucket, prefix: Bytes::new() })
+        Line::Export(Header::new("c1".to_owned(), &"carts".parse().unwrap(), Bytes::new()))
     }
 
     fn entry(key: &'static str, value: &'static [u8]) -> Line {
@@ -216,6 +232,16 @@ mod tests {
             assert_eq!(json_line(line), expected);
             assert_eq!(serde_json::from_str::<Line>(expected).unwrap(), *line);
         }
+    }
+
+    #[test]
+    fn the_header_of_a_typed_bucket_is_frozen() {
+        let views = "views".parse::<BucketName>().unwrap().with_type(BucketType::Counters);
+        let header = Header::new("c1".to_owned(), &views, Bytes::new());
+        let expected =
+            r#"{"export":{"format":2,"cluster":"c1","bucket":"views","bucket_type":"counters","prefix":{"utf8":""}}}"#;
+        assert_eq!(Lines::new(format!("{expected}\n").as_bytes()).header().unwrap(), header);
+        assert_eq!(json_line(&Line::Export(header)), expected);
     }
 
     #[test]
@@ -265,8 +291,8 @@ mod tests {
         assert_eq!(refused(&[], ""), "it is not an export");
         assert_eq!(refused(&[], "{\"key\":\"a\"}\n"), "it is not an export");
         assert_eq!(refused(&[header()], "{\"key\":\"a\"}\n"), "line 2 is not a line of an export");
-        let newer = r#"{"export":{"format":2,"cluster":"c1","bucket":"carts","prefix":{"utf8":""}}}"#;
-        assert!(refused(&[], &format!("{newer}\n")).contains("format 2"));
+        let newer = r#"{"export":{"format":3,"cluster":"c1","bucket":"carts","prefix":{"utf8":""}}}"#;
+        assert!(refused(&[], &format!("{newer}\n")).contains("format 3"));
     }
 
     #[test]

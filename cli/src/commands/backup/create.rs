@@ -8,7 +8,10 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use starling_admin::probe::STATUS_LIMIT;
 use starling_admin::units::wall_time;
-use starling_backup::{Backup, BackupError, BackupOptions, Point, Progress, Recipients, Target, record_backup};
+use starling_backup::{
+    Backup, BackupError, BackupOptions, Point, Progress, Recipients, Target, list_buckets, record_backup,
+    with_each_type,
+};
 use starling_client::ControlClient;
 use starling_core::access::{BucketPattern, Permission};
 use starling_core::wall::WallTime;
@@ -126,8 +129,8 @@ impl<'a> Job<'a> {
 
     async fn warn_of_empty_buckets(&self, args: &JobArgs) {
         let Some(wanted) = args.buckets() else { return };
-        let Ok(listed) = self.cluster.client.buckets().await else { return };
-        for bucket in wanted.iter().filter(|bucket| !listed.contains(bucket)) {
+        let Ok(listed) = list_buckets(&self.cluster.client).await else { return };
+        for bucket in wanted.iter().filter(|name| !with_each_type(name).any(|bucket| listed.contains(&bucket))) {
             self.warn(&format!("the bucket {bucket} has no keys: compare its name with `starling buckets`"));
         }
     }

@@ -1,11 +1,12 @@
 //! `starling restore`. It reads all files before it changes anything, so a faulty backup leaves the cluster as it was.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
 use starling_admin::units::{moment, plural, wall_time};
-use starling_backup::{BackupError, Counts, Definitions, Restore, RestoreOptions};
+use starling_backup::{BackupError, Counts, Definitions, Restore, RestoreOptions, list_buckets};
 use starling_core::name::BucketName;
 
 use super::Cluster;
@@ -41,7 +42,7 @@ pub struct RestoreArgs {
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser(), default_value = "", hide_default_value = true)]
     prefix: Bytes,
-    /// Write the keys of one bucket into this bucket instead
+    /// Write the keys of one bucket into this bucket instead; each key keeps its type
     #[arg(long, value_name = "BUCKET")]
     into: Option<BucketName>,
     /// Also change and delete keys that have a value, so that everything is as it was at that time
@@ -152,10 +153,10 @@ async fn restore_definitions(
     let (control, mut notes) = (cluster.control(0).await?, Vec::new());
     let replaces_settings = args.replaces_settings();
     // A bucket that has keys is in use. A restored TTL or sibling mode would change what its next writes do.
-    let in_use = if replaces_settings { Vec::new() } else { cluster.client.buckets().await? };
+    let in_use = if replaces_settings { BTreeSet::new() } else { list_buckets(&cluster.client).await? };
     for (bucket, into) in restore.buckets().into_iter().filter(|(_, into)| !in_use.contains(into)) {
         if let Some(definitions) = definitions.iter().find(|definitions| definitions.has_bucket(bucket)) {
-            notes.extend(definitions.restore_bucket(&control, bucket, into, replaces_settings).await?);
+            notes.extend(definitions.restore_bucket(&control, bucket, &into, replaces_settings).await?);
         }
     }
     if let Some(users) = users {
@@ -178,7 +179,7 @@ fn report(args: &RestoreArgs, restore: &Restore, counts: Counts, notes: Vec<Stri
         resumed: restore.is_resumed(),
         complete_through: moment(restore.complete_through()),
         closed: moment(restore.closed()),
-        buckets: restore.buckets().into_iter().map(|(bucket, _)| bucket.to_string()).collect(),
+        buckets: restore.buckets().into_iter().map(|(bucket, _)| bucket.label()).collect(),
         into: args.into.as_ref().map(ToString::to_string),
         created,
         changed,

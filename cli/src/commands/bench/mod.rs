@@ -173,7 +173,7 @@ async fn run_once(
     global: &Global,
     out: &Out,
 ) -> Result<(Measurement, BenchReport), Failure> {
-    let requests = Arc::new(Requests::new(args, session)?);
+    let requests = Arc::new(Requests::new(args, session));
     let line = live_line(out);
     let preloaded = prepare(args, &requests, &line, out).await?;
     let (load, left_out) = (args.load(preloaded.keys.count()), preloaded.keys.left_out());

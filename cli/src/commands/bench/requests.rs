@@ -29,9 +29,9 @@ pub struct Requests {
 }
 
 impl Requests {
-    pub fn new(args: &BenchArgs, session: &Session) -> Result<Requests, Failure> {
-        Ok(Requests {
-            bucket: session.bucket(&args.bucket)?,
+    pub fn new(args: &BenchArgs, session: &Session) -> Requests {
+        Requests {
+            bucket: session.bucket(&args.bucket),
             names: session.names.clone(),
             r: args.read.r,
             pr: args.read.pr,
@@ -40,7 +40,7 @@ impl Requests {
             timeout: args.timeout,
             values: Values::new(usize::try_from(args.value_size.as_u64()).unwrap_or(usize::MAX)),
             not_found: AtomicU64::new(0),
-        })
+        }
     }
 
     pub fn bucket(&self) -> &BucketName {

@@ -94,7 +94,8 @@ struct RunArgs {
     /// --containers, the faults that change neither disks nor the ring]
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// The workload of the clients: set, register, counter, delete or mixed
+    /// The workload of the clients: set, register, counter, delete or mixed for plain values; counters, sets or maps
+    /// for data types
     #[arg(long, value_name = "WORKLOAD", default_value = "mixed")]
     workload: Workload,
     /// Replicas that have to answer a read

@@ -14,6 +14,7 @@ pub struct Counts {
     pub with_siblings: u64,
     pub repeated: u64,
     pub unchanged: u64,
+    pub kept: u64,
     pub expired: u64,
     pub matching: u64,
     pub different: u64,
@@ -41,6 +42,7 @@ impl Counts {
             }
             Outcome::Repeated => self.repeated += 1,
             Outcome::Unchanged => self.unchanged += 1,
+            Outcome::Kept => self.kept += 1,
             Outcome::Expired => self.expired += 1,
             Outcome::Matching => self.matching += 1,
             Outcome::Failed(failure, _) => self.add_problem(failure.kind),

@@ -47,6 +47,8 @@ pub enum Outcome {
     Repeated,
     /// The key already had this value.
     Unchanged,
+    /// A counter, a set or a map has another value, and keeps it.
+    Kept,
     /// The record is from an export, and has expired.
     Expired,
     /// The verification found the same value.
@@ -123,25 +125,23 @@ enum Attempt {
 
 impl Worker {
     /// After `stop`, no record is started or retried.
-    pub fn new(
-        args: &ImportArgs,
-        session: &Session,
-        clock: ClusterClock,
-        stop: Arc<AtomicBool>,
-    ) -> Result<Worker, Failure> {
+    pub fn new(args: &ImportArgs, session: &Session, clock: ClusterClock, stop: Arc<AtomicBool>) -> Worker {
         let store = Action::Store { replace: args.replace, w: args.write.w, pw: args.write.pw };
-        Ok(Worker {
-            bucket: session.bucket(&args.bucket)?,
+        let bucket = session.bucket(&args.bucket.name());
+        // The bucket's default may be one replica. If that replica lacked a counter, the import would add to the counter.
+        let r = if bucket.name().is_typed() && args.r == Level::Default { Level::Quorum } else { args.r };
+        Worker {
+            bucket,
             names: session.names.clone(),
             action: if args.verify { Action::Compare } else { store },
-            r: args.r,
+            r,
             pr: args.pr,
             timeout: args.timeout,
             clock,
             stop,
             batcher: OnceLock::new(),
             first_pause: FIRST_PAUSE.mul_f64(rand::random_range(0.5..1.5)),
-        })
+        }
     }
 
     /// None if the import was interrupted, and the record was certainly not written.
@@ -149,6 +149,7 @@ impl Worker {
         let mut pause = self.first_pause;
         // Keeps the first failure that may have written the record. A later failure would hide that possibility.
         let mut doubt: Option<Failure> = None;
+        let mut typed_read: Option<Fetched> = None;
         let failed = |kind, message| record_failure(number, line, content, kind, message);
         let given_up = |failure: Failure| {
             Outcome::Failed(failed(Problem::Request(failure.kind), failure.message.clone()), Some(failure))
@@ -157,7 +158,8 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return doubt.map(given_up);
             }
-            match self.attempt(content, attempt == 1).await {
+            typed_read.take_if(|_| doubt.is_none());
+            match self.attempt(content, attempt == 1, &mut typed_read).await {
                 Ok(Attempt::Done(outcome)) => return Some(outcome),
                 Ok(Attempt::Mismatch(problem, message)) => {
                     return Some(Outcome::Failed(failed(problem, message), None));
@@ -173,7 +175,14 @@ impl Worker {
         None
     }
 
-    async fn attempt(&self, content: &Content, is_first: bool) -> Result<Attempt, Failure> {
+    /// `typed_read` is the read before a put of a typed key that may have been applied. The attempt repeats exactly that put.
+    /// Another context would give the put another request id, and a counter would add up both puts.
+    async fn attempt(
+        &self,
+        content: &Content,
+        is_first: bool,
+        typed_read: &mut Option<Fetched>,
+    ) -> Result<Attempt, Failure> {
         if let Expiry::At(until) = content.expiry
             && until <= self.clock.now()
         {
@@ -181,6 +190,21 @@ impl Worker {
         }
         match self.action {
             Action::Compare => Ok(compare(&self.read(content).await?, content)),
+            // A put adds up with whatever its context has not seen, so a typed key is read first.
+            Action::Store { replace, w, pw } if self.bucket.name().is_typed() => {
+                if typed_read.is_none() {
+                    let read = self.read(content).await?;
+                    if holds(&read, content) {
+                        return Ok(Attempt::Done(Outcome::Unchanged));
+                    }
+                    if read.is_found() && !replace {
+                        return Ok(Attempt::Done(Outcome::Kept));
+                    }
+                    *typed_read = Some(read);
+                }
+                let context = typed_read.as_ref().and_then(Fetched::context);
+                Ok(Attempt::Done(outcome(&self.write(content, context.clone(), context, w, pw).await?, content)))
+            }
             Action::Store { replace: false, w, pw } => {
                 // Without this read, every exported value that is still stored would get a sibling.
                 if is_first && content.is_exported() && holds(&self.read(content).await?, content) {

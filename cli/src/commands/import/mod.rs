@@ -26,11 +26,11 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_client::DEFAULT_BULK_CONCURRENCY;
-use starling_core::name::BucketName;
+use starling_core::name::BucketType;
 use starling_core::quorum::Level;
 use starling_import::{Encoding, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
-use crate::args::{Global, WriteQuorum, parse_duration};
+use crate::args::{BucketArg, Global, WriteQuorum, parse_duration};
 use crate::commands::import::clock::ClusterClock;
 use crate::commands::import::pipeline::Import;
 use crate::connect::session::Session;
@@ -44,6 +44,7 @@ Examples:
   starling import packages packages.jsonl --w all --concurrency 64
   starling import packages packages.jsonl --key Package --verify
   starling import carts carts.jsonl        from `starling export`
+  starling import views views.jsonl --type counters
   gunzip -c people.csv.gz | starling import people - --key email
 
 Each line of a jsonl file is a JSON object, and is stored as it is. The elements of a JSON array are stored without the spaces \
@@ -66,6 +67,9 @@ A pipe is first copied to a temporary file in TMPDIR.
 An export is restored with all siblings and expiry times. Values that are still there do not change. Expired values are left \
 out. --key and --replace do not apply.
 
+An export of counters, sets or maps needs its --type. A key that has another value keeps it, so nothing counts twice. \
+--replace gives such a key the exported value.
+
 If the key of a record exists, the record becomes a sibling; --replace overwrites the old values instead. Importing the same \
 record again changes nothing, up to 8 later writes that replace values of its key. But a record that was deleted since is \
 restored, and an exported value is also restored beside its replacement.
@@ -79,8 +83,8 @@ After an interruption, the same command continues. The checkpoint is in ~/.cache
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArgs {
-    /// The bucket's name
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     /// The file with the records, or - for standard input
     file: PathBuf,
     /// The format of the file [default: from its first lines and its name]
@@ -139,18 +143,18 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         columns: args.columns.as_deref(),
     };
     let input = ImportFile::open(&args.file, options)?;
-    let format = input.format();
-    if format == RecordFormat::Export && args.replace {
+    let (format, source, bucket) = (input.format(), input.records()?, args.bucket.name());
+    check_type(&file, source.bucket_type(), bucket.bucket_type())?;
+    if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
             .hint("import the export into an empty bucket, or without --replace"));
     }
     if let Some(key) = input.total_row() {
         out.warn(format!("the last row of {file} seems to be a total: if it is no record, delete the key `{key}`"));
     }
-    let source = input.records()?;
     let session = Session::open(global, args.timeout).await?;
-    session.check_read(&args.bucket, args.r, args.pr)?;
-    session.check_write(&args.bucket, args.write.w, args.write.pw)?;
+    session.check_read(&bucket, args.r, args.pr)?;
+    session.check_write(&bucket, args.write.w, args.write.pw)?;
     let clock = match format {
         RecordFormat::Export => ClusterClock::read(global, out).await?,
         RecordFormat::Jsonl | RecordFormat::Csv => ClusterClock::local(),
@@ -161,10 +165,19 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
 
 fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
     let asked = args.r != Level::Default || args.pr != Level::Default;
-    if asked && !args.replace && !args.verify {
+    if asked && !args.replace && !args.verify && !args.bucket.name().is_typed() {
         return Err(Failure::usage("--r and --pr are for reads, which only --replace and --verify make"));
     }
     Ok(())
+}
+
+fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), Failure> {
+    match found {
+        _ if found == wanted => Ok(()),
+        BucketType::Default => Err(Failure::usage(format!("{file} has plain values, not {wanted}"))
+            .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
+        _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),
+    }
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {

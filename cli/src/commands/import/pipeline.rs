@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::stream::{Stream, StreamExt as _};
+use starling_admin::bucket_names::NamedBucket;
 use starling_admin::units::{millis, plural};
 use starling_client::Many;
 use starling_import::{Fingerprint, RecordFormat, RepeatedHeader, Source};
@@ -72,7 +73,7 @@ impl Import {
             false => {
                 let options = Options {
                     cluster: session.layout().cluster().to_string(),
-                    bucket: args.bucket.to_string(),
+                    bucket: args.bucket.name().as_arguments(),
                     format: format.name().to_owned(),
                     key: args.key.clone(),
                     replace: args.replace,
@@ -149,7 +150,7 @@ impl Import {
         clock: ClusterClock,
     ) -> Result<Option<Failure>, Failure> {
         let stop = Arc::new(AtomicBool::new(false));
-        let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop))?);
+        let worker = Arc::new(Worker::new(args, session, clock, Arc::clone(&stop)));
         let (sender, records) = reader::channel();
         let (checkpoint, reader_stop) = (self.checkpoint.clone(), Arc::clone(&stop));
         let reader = tokio::task::spawn_blocking(move || {
@@ -317,7 +318,7 @@ impl Import {
         self.progress.clear();
         let (elapsed_ms, per_second) = self.pace();
         let report = ImportReport {
-            bucket: args.bucket.to_string(),
+            bucket: NamedBucket::of(&args.bucket.name()),
             file: args.file.display().to_string(),
             complete: self.end == End::Complete,
             records: self.counts.records,
@@ -325,6 +326,7 @@ impl Import {
             stored: self.counts.stored,
             repeated: self.counts.repeated,
             unchanged: self.counts.unchanged,
+            kept: self.counts.kept,
             expired: self.counts.expired,
             with_siblings: self.counts.with_siblings,
             failed: self.failed(),
@@ -347,7 +349,7 @@ impl Import {
         self.progress.clear();
         let (elapsed_ms, per_second) = self.pace();
         VerifyReport {
-            bucket: args.bucket.to_string(),
+            bucket: NamedBucket::of(&args.bucket.name()),
             file: args.file.display().to_string(),
             complete: self.end == End::Complete,
             records: self.counts.records,

@@ -15,10 +15,9 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use starling_client::watch::{Cursor, Page, Watch};
 use starling_client::{Bucket, Error, ErrorKind};
-use starling_core::name::BucketName;
 
 use self::cursor_file::{CursorFile, parse_cursor};
-use crate::args::{Global, bytes_parser, parse_duration, parse_partitions};
+use crate::args::{BucketArg, Global, bytes_parser, parse_duration, parse_partitions};
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Kind, Out};
 use crate::report::watch::FeedLine;
@@ -47,8 +46,8 @@ const SHORT_WAIT: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct WatchArgs {
-    /// The name of a bucket whose feed is on
-    bucket: BucketName,
+    #[command(flatten)]
+    bucket: BucketArg,
     /// Only keys with this prefix
     #[arg(long, value_parser = bytes_parser())]
     prefix: Option<Bytes>,
@@ -81,12 +80,12 @@ pub async fn run(args: WatchArgs, global: &Global, out: &Out) -> Result<ExitCode
     let saved = file.as_ref().map(CursorFile::read).transpose()?.flatten();
     let session = Session::open(global, args.timeout).await?;
     let start = saved.map_or_else(|| args.from.clone(), Start::After);
-    let mut watch = args.watch(&session.bucket(&args.bucket)?, &start);
+    let mut watch = args.watch(&session.bucket(&args.bucket.name()), &start);
     // The first page does not wait for a change, so that the note comes at once.
     let mut page = next_page(watch.clone().wait(Duration::ZERO), &args, &session, out).await?;
     out.note(args.beginning(&start));
     loop {
-        out.print_all(&FeedLine::of_page(&args.bucket, &page))?;
+        out.print_all(&FeedLine::of_page(&args.bucket.name(), &page))?;
         if let Some(file) = &file {
             file.write(&page.cursor)?;
         }
@@ -140,12 +139,12 @@ impl WatchArgs {
             (Start::After(_), Some(path)) if *start != self.from => format!("from the cursor in {}", path.display()),
             (Start::After(_), _) => "from the cursor".to_owned(),
         };
-        format!("watching {} {from}", self.bucket)
+        format!("watching {} {from}", self.bucket.name().label())
     }
 
     fn failure(&self, error: Error, session: &Session) -> Failure {
-        let (kind, has_code, advice) = (error.kind(), error.code().is_some(), error.advice());
-        let failure = session.failure(error.into_details(), Intent::Read);
+        let (kind, has_code) = (error.kind(), error.code().is_some());
+        let failure = Failure::from_error(error, Intent::Read, &session.names);
         let file = self.cursor_file.as_ref().filter(|path| path.exists());
         let delete = file.map(|path| format!("delete {}, and ", path.display())).unwrap_or_default();
         let begin_again = format!("to begin again with a scan, {delete}run the command with `--from start`");
@@ -153,7 +152,6 @@ impl WatchArgs {
             ErrorKind::CursorExpired => Failure { kind: Kind::CursorExpired, ..failure }.hint(begin_again),
             // `--from start` alone would not help, because the file overrides it.
             ErrorKind::Invalid if file.is_some() && !has_code => failure.hint(begin_again),
-            ErrorKind::Unsupported => failure.hint(advice),
             _ => failure,
         }
     }

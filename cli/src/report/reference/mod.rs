@@ -12,7 +12,7 @@ use starling_admin::catalog;
 use starling_admin::ring::{RingReport, RingSummary};
 use starling_admin::state::State;
 use starling_core::report::{Outcome, Repair, ReplicaReport, Role};
-use starling_import::export::{Entry, FORMAT, Header, Line, Totals};
+use starling_import::export::{Entry, Header, Line, Totals};
 
 use self::section::{Section, markdown};
 use crate::examples::layout;
@@ -22,8 +22,9 @@ use crate::output::failure::tests::failure;
 use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
-    access, backup, bench, bucket, certs, chaos, cluster, delete_all, doctor, export, force, get, history, import,
-    listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch, write,
+    access, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get, history,
+    import, listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch,
+    write,
 };
 
 const GENERATED: &str =
@@ -33,7 +34,8 @@ const EXPORT_FILE: &str = "\
 The file has a JSON value on each line, and every later version can read it. First comes `export`, with the number of the \
 `format`, 1. Then comes an `entry` for each value, in ascending order of the keys. Last comes `end`, with the totals. A file \
 without `end` is incomplete. A value is `base64` if it is not text, or has many control characters. An entry has `metadata` as \
-in `get`, if its value has any.";
+in `get`, if its value has any. An export of counters, sets or maps has the `format` 2, and a `bucket_type` in its first \
+line. Each of its values is JSON text, like the `value` of `counters get`, `sets get` or `maps get`.";
 
 #[test]
 fn the_json_reference_is_current() {
@@ -66,9 +68,11 @@ fn sections() -> Vec<Section> {
 
 fn data() -> Vec<Section> {
     let [reset, scanned, cursor] = watch::tests::markers();
+    let [counter, set, map] = datatype::tests::reports();
     vec![
         Section::of("get", &get::tests::report(&["3 apples"])).and(&explained_read()),
         Section::of("put, delete", &write::tests::report(1)),
+        Section::of("counters, sets, maps", &counter).and(&set).and(&map),
         Section::of("delete-all", &delete_all::tests::dry()).and(&delete_all::tests::done()),
         Section::of("Replicas", &a_write()[2]),
         Section::of("Traces", &trace::tests::report()),
@@ -104,6 +108,7 @@ fn administration() -> Vec<Section> {
         Section::of("cluster transfers", &transfers::tests::report()),
         Section::of("bucket list", &bucket::tests::all()),
         Section::of("bucket show", &bucket::tests::one("carts")),
+        Section::of("bucket overwrite", &bucket::tests::overwriting()),
         Section::of("node info", &node::tests::info()),
         Section::of("node hints", &node::tests::hints()),
         Section::of("node verify", &verify::tests::verified()),
@@ -158,9 +163,9 @@ fn export_lines() -> [Line; 4] {
         let expires_at = expires_at.map(str::to_owned);
         Line::Entry(Entry { key: key.into(), value: value.into(), expires_at, metadata: [].into() })
     };
-    let (cluster, bucket) = (layout().cluster().to_string(), "carts".to_owned());
+    let (cluster, bucket) = (layout().cluster().to_string(), "carts".parse().unwrap());
     [
-        Line::Export(Header { format: FORMAT, cluster, bucket, prefix: "".into() }),
+        Line::Export(Header::new(cluster, &bucket, "".into())),
         entry("alice", "3 apples", None),
         entry("bob", "\0\x01", Some("2026-11-02T10:41:12.345Z")),
         Line::End(Totals { keys: 2, values: 2 }),

@@ -67,7 +67,7 @@ impl Link {
         trace: Trace,
         timeout: Duration,
     ) -> Result<Results<(), Failure>, Failure> {
-        let bytes: usize = message.iter().map(|store| store.object.value_bytes()).sum();
+        let bytes: usize = message.iter().map(|store| store.object.weight()).sum();
         let link = self.link_for(bytes);
         let link = match message.as_slice() {
             [only] => link.carrier_of(&only.key, &only.object).ok_or(Failure::Refused(Refusal::TooLarge))?,
@@ -88,7 +88,7 @@ impl Link {
 fn messages_of(requests: Vec<Store>) -> Vec<Vec<Store>> {
     let (mut messages, mut bytes, count) = (Vec::<Vec<Store>>::new(), 0, requests.len());
     for (index, request) in requests.into_iter().enumerate() {
-        let size = request.object.value_bytes();
+        let size = request.object.weight();
         if messages.last().is_none_or(|last| last.len() == MAX_BULK_KEYS || bytes + size > MAX_BULK_BYTES) {
             let expected = (count - index).min(MAX_BULK_KEYS).min(MAX_BULK_BYTES / size.max(1));
             messages.push(Vec::with_capacity(expected));

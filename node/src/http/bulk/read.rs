@@ -22,7 +22,7 @@ use crate::services::coordinator::Request;
 use crate::services::coordinator::get::Found;
 use crate::support::telemetry::labels::Verb;
 
-const PARAMETERS: [&str; 7] = ["bucket", "r", "pr", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
+const PARAMETERS: [&str; 8] = ["bucket", "type", "r", "pr", "node_confirms", "notfound_ok", "basic_quorum", "timeout"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -25,7 +25,7 @@ use crate::services::coordinator::Request;
 use crate::support::telemetry::labels::Verb;
 
 const KNOWN: &str =
-    "bucket, prefix, first_partition, last_partition, cursor, limit, values, clocks, tombstones and timeout";
+    "bucket, type, prefix, first_partition, last_partition, cursor, limit, values, clocks, tombstones and timeout";
 const DEFAULT_LIMIT: usize = 1000;
 /// Less than the native protocol allows, because the page is in memory twice, and its JSON is larger than its data.
 const PAGE_BYTES: usize = 1 << 20;

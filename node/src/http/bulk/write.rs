@@ -15,7 +15,7 @@ use starling_core::ids::RequestId;
 use starling_core::metadata::{InvalidMetadata, Metadata};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
-use starling_core::quorum::{Level, Quorum};
+use starling_core::quorum::Level;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 
 use crate::http::bulk::any_key_of;
@@ -24,14 +24,14 @@ use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
 use crate::http::call::Call;
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
-use crate::http::parameters::{Defaults, Parameters, TTL_SYNTAX, parse_ttl};
+use crate::http::parameters::{Parameters, TTL_SYNTAX, parse_ttl};
 use crate::http::target::Query;
 use crate::http::write::with_retry_advice;
 use crate::http::{Answer, Api, headers};
 use crate::services::coordinator::{Request, without_read_results};
 use crate::support::telemetry::labels::{Outcome, Verb};
 
-const PARAMETERS: [&str; 9] = ["bucket", "w", "pw", "dw", "r", "rw", "node_confirms", "ttl", "timeout"];
+const PARAMETERS: [&str; 10] = ["bucket", "type", "w", "pw", "dw", "r", "rw", "node_confirms", "ttl", "timeout"];
 const EXAMPLE: &str = r#"{"writes":[{"key":"alice","value":"figs"},{"key":"bob","delete":true}]}. A write may also have context, condition, ttl and idempotency_key, which are strings, and metadata"#;
 
 #[derive(Deserialize)]
@@ -120,8 +120,8 @@ fn results_dropped() -> HttpError {
 impl BulkWrite<'_> {
     async fn write(&self, request: Request, writes: Vec<Write>) -> Result<Results<Written>, HttpError> {
         let defaults = self.api.defaults(&request, &any_key_of(&self.bucket));
-        let of_delete = levels_of(&self.parameters.clone().of_delete(defaults), defaults)?;
-        let levels = Levels { of_put: levels_of(&self.parameters, defaults)?, of_delete };
+        let of_delete = self.parameters.clone().of_delete(defaults).levels_of_write(defaults)?;
+        let levels = Levels { of_put: self.parameters.levels_of_write(defaults)?, of_delete };
         let puts: Vec<(Bytes, Result<PutRequest, HttpError>)> =
             writes.into_iter().map(|write| (write.key.0.clone(), self.put_request(write, levels))).collect();
         let valid: Vec<PutRequest> = puts.iter().flat_map(|(_, put)| put).cloned().collect();
@@ -184,13 +184,6 @@ impl BulkWrite<'_> {
         let error = self.api.error(if self.may_read { error } else { without_read_results(error) });
         with_retry_advice(error, put.request_id)
     }
-}
-
-fn levels_of(parameters: &Parameters, bucket: Defaults) -> Result<(Level, Level), HttpError> {
-    let (r, w) = (parameters.read_level(bucket)?, parameters.write_level(bucket)?);
-    let possible =
-        Quorum::of_read(r, parameters.pr, bucket.replicas).and(Quorum::of_write(w, parameters.pw, bucket.replicas));
-    possible.map(|_| (r, w)).map_err(HttpError::invalid)
 }
 
 fn metadata_of(Fields(fields): Fields) -> Result<Metadata, HttpError> {

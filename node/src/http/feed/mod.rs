@@ -29,7 +29,7 @@ use crate::http::target::Query;
 use crate::http::{Answer, Api};
 
 pub const PATH: &str = "/v1/feed";
-const KNOWN: &str = "bucket, prefix, first_partition, last_partition, from, limit and wait";
+const KNOWN: &str = "bucket, type, prefix, first_partition, last_partition, from, limit and wait";
 /// Shorter than the read timeouts of common proxies.
 const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 /// A browser that reconnects sends the last cursor in this header.

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use starling_core::coordinate::ObjectLimits;
+use starling_core::datatype::DataType;
 use starling_core::layout::BucketRules;
-use starling_core::name::BucketName;
+use starling_core::name::{BucketName, BucketType};
 use starling_core::object::SiblingMode;
 use starling_core::quorum::{Level, ReplicaCount};
 use starling_core::settings::{AnySetting, BucketSettings, Changes, Setting};
@@ -18,10 +19,15 @@ use crate::http::parameters::parse_lifetime;
 /// The reason for each rejected property, by property name.
 pub type Reasons = BTreeMap<String, String>;
 
-/// The current properties of a bucket.
+/// What has properties.
+pub enum Owner {
+    Bucket(BucketName),
+    Type(BucketType),
+}
+
+/// The current properties of a bucket or a bucket type.
 pub struct Properties {
-    /// `None` for the properties of the default bucket type.
-    pub bucket: Option<BucketName>,
+    pub owner: Owner,
     pub rules: BucketRules,
     pub settings: BucketSettings,
     pub has_feed: bool,
@@ -38,10 +44,27 @@ pub struct Update {
     pub settings: Changes,
 }
 
+impl Owner {
+    pub fn bucket(&self) -> Option<&BucketName> {
+        match self {
+            Owner::Bucket(bucket) => Some(bucket),
+            Owner::Type(_) => None,
+        }
+    }
+
+    fn data_type(&self) -> Option<DataType> {
+        match self {
+            Owner::Bucket(bucket) => DataType::of(bucket.bucket_type()),
+            Owner::Type(bucket_type) => DataType::of(*bucket_type),
+        }
+    }
+}
+
 impl Properties {
     pub fn shown(&self) -> Map<String, Value> {
         let keeps_siblings = self.rules.mode == SiblingMode::Keep;
-        let name = self.bucket.as_ref().map(|bucket| ("name", json!(bucket)));
+        let name = self.owner.bucket().map(|bucket| ("name", json!(bucket.as_str())));
+        let data_type = self.owner.data_type().map(|data_type| ("datatype", json!(data_type.as_str())));
         let rules = [
             ("n_val", json!(self.replicas(self.rules).get())),
             ("allow_mult", json!(keeps_siblings)),
@@ -49,7 +72,7 @@ impl Properties {
             ("dvv_enabled", json!(true)),
         ];
         let settings = all_settings().map(|setting| (setting.name(), self.shown_setting(setting)));
-        let settings = settings.chain([(AnySetting::FEED, json!(self.has_feed))]);
+        let settings = settings.chain([(AnySetting::FEED, json!(self.has_feed))]).chain(data_type);
         name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -78,6 +101,12 @@ impl Properties {
                     Ok(text) => drop(settings.insert(name.clone(), text)),
                     Err(reason) => note(name, reason),
                 },
+                ("n_val" | "allow_mult" | "last_write_wins" | "datatype", _) if self.owner.data_type().is_some() => {
+                    note(name, "cannot be changed for counters, sets and maps: leave it out".to_owned());
+                }
+                ("datatype", _) if *value != json!(false) => {
+                    note(name, "the default type lacks this feature: use /types/counters, sets or maps".to_owned());
+                }
                 ("n_val" | "allow_mult" | "last_write_wins", _) => {}
                 // Accept `dvv_enabled=false` for last-write-wins buckets. Riak requires it there, and without siblings
                 // it has no effect.
@@ -218,7 +247,8 @@ mod tests {
 
     fn update(rules: BucketRules, props: Value) -> Result<Update, Reasons> {
         let (settings, limits) = (BucketSettings::default(), ObjectLimits { siblings: 9, bytes: 99 });
-        Properties { bucket: None, rules, settings, has_feed: false, most_replicas: ReplicaCount::DEFAULT, limits }
+        let owner = Owner::Type(BucketType::Default);
+        Properties { owner, rules, settings, has_feed: false, most_replicas: ReplicaCount::DEFAULT, limits }
             .update(props.as_object().unwrap())
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
-use hyper::header::HeaderValue;
 use hyper::{StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -20,11 +19,11 @@ use starling_core::ring::{Phase, Ring};
 use starling_core::settings::BucketSettings;
 use starling_proto::control::{ControlError, SettingsChange};
 
-use self::mapping::{Properties, Reasons, Update};
+use self::mapping::{Owner, Properties, Reasons, Update};
 use crate::http::body::Limit;
-use crate::http::error::{ERROR_KIND, HttpError};
+use crate::http::error::{HttpError, json_error};
 use crate::http::guard::Authorized;
-use crate::http::target::{bucket_of, check_bucket_type};
+use crate::http::target::{bucket_of, split_bucket_type};
 use crate::http::{Answer, Api, json, text};
 use crate::support::telemetry::labels::Outcome;
 
@@ -39,29 +38,28 @@ struct Document {
 }
 
 pub async fn of_bucket(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
-    Ok(json(&json!({ "props": properties(&api, Some(bucket_of(&uri)?))?.shown() })))
+    Ok(json(&json!({ "props": properties(&api, Owner::Bucket(bucket_of(&uri)?))?.shown() })))
 }
 
-/// The properties of the default bucket type, which apply to every bucket that sets none.
+/// The properties of a bucket type, which apply to each of its buckets that sets none.
 pub async fn of_type(State(api): State<Arc<Api>>, uri: Uri) -> Answer {
-    check_bucket_type(uri.path())?;
-    Ok(json(&json!({ "props": properties(&api, None)?.shown() })))
+    let (bucket_type, _) = split_bucket_type(uri.path())?;
+    Ok(json(&json!({ "props": properties(&api, Owner::Type(bucket_type))?.shown() })))
 }
 
 pub async fn set(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, request: Request) -> Answer {
     let bucket = bucket_of(request.uri())?;
-    match requested_update(&api, Some(bucket.clone()), request).await? {
+    match requested_update(&api, Owner::Bucket(bucket.clone()), request).await? {
         Ok(update) => apply(&api, &who, bucket, update).await,
         Err(reasons) => Ok(rejection(&reasons)),
     }
 }
 
-/// As in Riak, the default type cannot be changed.
+/// The types are built in, so only their present properties are accepted.
 pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
-    check_bucket_type(request.uri().path())?;
-    let reason =
-        "the default type cannot be changed: set the properties of a bucket, or use `starling cluster replicas`";
-    Ok(match requested_update(&api, None, request).await? {
+    let (bucket_type, _) = split_bucket_type(request.uri().path())?;
+    let reason = "a bucket type cannot be changed: set the properties of a bucket, or use `starling cluster replicas`";
+    Ok(match requested_update(&api, Owner::Type(bucket_type), request).await? {
         Ok(update) if update == Update::default() => StatusCode::NO_CONTENT.into_response(),
         Ok(_) => rejection(&[("props".to_owned(), reason.to_owned())].into()),
         Err(reasons) => rejection(&reasons),
@@ -70,32 +68,28 @@ pub async fn set_type(State(api): State<Arc<Api>>, request: Request) -> Answer {
 
 pub async fn reset(State(api): State<Arc<Api>>, Extension(who): Extension<Authorized>, uri: Uri) -> Answer {
     let bucket = bucket_of(&uri)?;
-    let update = properties(&api, Some(bucket.clone()))?.reset();
+    let update = properties(&api, Owner::Bucket(bucket.clone()))?.reset();
     apply(&api, &who, bucket, update).await
 }
 
 /// During a change of the ring, the rules are those of the newest layout.
-fn properties(api: &Api, bucket: Option<BucketName>) -> Result<Properties, HttpError> {
+fn properties(api: &Api, owner: Owner) -> Result<Properties, HttpError> {
     let ring = api.node.cluster.serving_ring().map_err(|not| api.error(not.into()))?;
     let (layout, settings) = (ring.newest(), api.node.cluster.store.settings());
     Ok(Properties {
-        rules: bucket.as_ref().map_or_else(BucketRules::default, |bucket| layout.rules(bucket)),
-        settings: bucket.as_ref().map_or_else(BucketSettings::default, |bucket| settings.of(bucket)),
-        has_feed: bucket.as_ref().is_some_and(|bucket| settings.has_feed(bucket)),
+        rules: owner.bucket().map_or_else(BucketRules::default, |bucket| layout.rules(bucket)),
+        settings: owner.bucket().map_or_else(BucketSettings::default, |bucket| settings.of(bucket)),
+        has_feed: owner.bucket().is_some_and(|bucket| settings.has_feed(bucket)),
         most_replicas: layout.replicas().at_most(layout.members().len()),
         limits: api.node.cluster.config.store.object,
-        bucket,
+        owner,
     })
 }
 
-async fn requested_update(
-    api: &Api,
-    bucket: Option<BucketName>,
-    request: Request,
-) -> Result<Result<Update, Reasons>, HttpError> {
+async fn requested_update(api: &Api, owner: Owner, request: Request) -> Result<Result<Update, Reasons>, HttpError> {
     let (body, _share) = api.incoming.receive(request.into_body(), LIMIT).await?;
     Ok(match serde_json::from_slice(&body) {
-        Ok(Document { props }) => properties(api, bucket)?.update(&props),
+        Ok(Document { props }) => properties(api, owner)?.update(&props),
         Err(error) => {
             Err([("props".to_owned(), format!(r#"send JSON such as {{"props":{{"r":"one"}}}}: {error}"#))].into())
         }
@@ -103,21 +97,19 @@ async fn requested_update(
 }
 
 fn rejection(reasons: &Reasons) -> Response {
-    let mut response = json(&json!({ "errors": reasons }));
-    *response.status_mut() = StatusCode::BAD_REQUEST;
-    response.headers_mut().insert(ERROR_KIND, HeaderValue::from_static(Outcome::Invalid.as_str()));
-    response
+    json_error(StatusCode::BAD_REQUEST, Outcome::Invalid, &json!({ "errors": reasons }))
 }
 
 /// Applies an update. The rules are changed before the settings, because they need a majority vote, which can fail.
 async fn apply(api: &Api, who: &Authorized, bucket: BucketName, Update { rules, settings }: Update) -> Answer {
+    api.node.coordinator.check_members_have_type(&bucket).map_err(|error| api.error(error))?;
     let version = match rules {
         Some(rules) => Some(commit(api, who, bucket.clone(), rules).await?),
         None => None,
     };
     if !settings.is_empty() {
         let names: Vec<&str> = settings.keys().map(String::as_str).collect();
-        let act = format!("change the settings of `{bucket}`: {}", names.join(", "));
+        let act = format!("change the settings of `{}`: {}", bucket.label(), names.join(", "));
         let (sync, change) = (Arc::clone(&api.node.settings), SettingsChange { bucket, changes: settings });
         audited(api, who, act, async move { sync.set(change).await.map_err(control_error) }).await?;
     }

@@ -58,7 +58,9 @@ pub struct Scope {
 
 impl Scope {
     fn includes(&self, key: &ObjectKey) -> bool {
-        self.bucket.as_ref().is_none_or(|bucket| key.bucket() == bucket)
+        self.bucket.as_ref().is_none_or(|bucket| {
+            if bucket.is_typed() { key.bucket() == bucket } else { key.bucket().as_str() == bucket.as_str() }
+        })
     }
 }
 
@@ -292,7 +294,7 @@ impl AntiEntropy {
         if !link.can_carry(&key, &object) {
             return Ok(false);
         }
-        self.cluster.store.pace.wait_for(object.value_bytes()).await;
+        self.cluster.store.pace.wait_for(object.weight()).await;
         let store = Store { epoch, key, object, role: Role::Primary, gc_fence };
         match link.store(store, Trace::random(), CALL_TIMEOUT).await {
             Ok(()) => {

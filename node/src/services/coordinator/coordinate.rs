@@ -4,26 +4,28 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use starling_core::coordinate::{Coordinated, Mutation};
+use starling_core::datatype::DataType;
+use starling_core::expiry::ExpiryTime;
 use starling_core::fault::{self, Fault};
 use starling_core::hlc::Hlc;
 use starling_core::ids::{Birth, NodeId, RequestId};
 use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
-use starling_core::options::NoOptions;
 use starling_core::put::{Answer, Candidate, PutPlan, Verdict};
 use starling_core::quorum::{Level, Quorum};
 use starling_core::replica::Minted;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use starling_core::wall::WallTime;
-use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError};
+use starling_proto::data::{Expiry, PutReply, PutReplyOptions, PutRequest, RequestError};
 use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
+use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::replicate::Decided;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::outcome_unknown;
+use crate::services::coordinator::typed::typed_write;
 use crate::services::coordinator::{Coordinator, Request, Task, invalid};
 
 /// What the coordinator has settled about a write before it applies the write.
@@ -31,7 +33,9 @@ pub(super) struct WriteTerms {
     key: ObjectKey,
     kind: ValueKind,
     request_id: RequestId,
-    now: WallTime,
+    time: ExpiryTime,
+    /// The type of the value that the reply shows, if the write is an update.
+    updates: Option<DataType>,
     w: Level,
     pw: Level,
     quorum: Quorum,
@@ -55,10 +59,16 @@ impl Coordinator {
         put: PutRequest,
     ) -> Result<PutReply, RequestError> {
         let ring = Arc::clone(&request.ring);
-        let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time().now)?;
+        let (terms, write) = self.prepare_write(&request, put, self.cluster.expiry_time())?;
         let task = Task::begin(self, request, terms.key.clone(), |link| &link.writes)?;
         let plan = task.write_plan(&self.cluster, &terms, |node| task.candidate(&self.cluster, node))?;
-        let (admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
+        let (mut admitted, began) = (self.admission.admit(write.value.size())?, task.begun);
+        if matches!(terms.updates, Some(DataType::Set | DataType::Map)) {
+            // However small an update is, it holds a copy of the whole key until the last replica has answered.
+            let own = Box::pin(self.cluster.store.read_copy(ring.epoch(), terms.key.clone())).await;
+            let held = own.ok().and_then(|(_, object)| object).map_or(0, |object| object.weight());
+            self.admission.enlarge(&mut admitted, held + write.value.size())?;
+        }
         self.counters.writes_coordinated.add(1);
         let (reply, answer) = oneshot::channel();
         let work = task.replicate(Arc::clone(self), admitted, plan, write, reply).boxed();
@@ -73,27 +83,29 @@ impl Coordinator {
         &self,
         request: &Request,
         put: PutRequest,
-        now: WallTime,
+        time: ExpiryTime,
     ) -> Result<(WriteTerms, Mutation), RequestError> {
         let (kind, (w, pw)) = (ValueKind::of(request.ring.read(), &put.key), self.write_levels(request, &put));
         let quorum = Quorum::of_write(w, pw, request.ring.read().replicas_of(put.key.bucket())).map_err(invalid)?;
         self.check_clock(kind)?;
+        let updates = put.options.update.and(DataType::of(put.key.bucket().bucket_type()));
         let write = Mutation {
+            typed: typed_write(&put, time)?,
             seen: seen_by_writer(&request.ring, &put)?,
             value: put.value,
             request: put.request_id,
             condition: put.condition,
             kind,
-            wall: Hlc::from_millis(now.0),
+            wall: Hlc::from_millis(time.now.0),
             fresh_birth: Birth(rand::random()),
         };
-        Ok((WriteTerms { key: put.key, kind, request_id: put.request_id, now, w, pw, quorum }, write))
+        Ok((WriteTerms { key: put.key, kind, request_id: put.request_id, time, updates, w, pw, quorum }, write))
     }
 
     pub(super) fn reply_to_put(
         &self,
         ring: &Ring,
-        WriteTerms { key, kind, request_id, now, .. }: WriteTerms,
+        WriteTerms { key, kind, request_id, time, updates, .. }: WriteTerms,
         (answer, minted): Decided,
     ) -> Result<PutReply, RequestError> {
         if let Some(minted) = &minted {
@@ -112,16 +124,24 @@ impl Coordinator {
                 self.counters.quorums_missed.add(1);
                 Err(RequestError::WriteOutcomeUnknown { quorum, acknowledged, replicas })
             }
-            (Verdict::Acknowledged, Some(Minted { object, how })) => Ok(PutReply {
-                siblings: object.present(kind, now).len(),
-                context: stands_alone(object, request_id).then(|| context_of(ring, &key, object.seen())),
-                repeated: *how == Coordinated::Repeated,
-                expiry: Expiry::Unknown,
-                quorum,
-                acknowledged,
-                replicas,
-                options: NoOptions {},
-            }),
+            (Verdict::Acknowledged, Some(Minted { object, how })) => {
+                let live = object.present(kind, time.now);
+                let (seen, expiry) = match updates {
+                    Some(_) => (Some(kind.context(object, &time)), PresentExpiry::of(&live).into()),
+                    None => (stands_alone(object, request_id).then(|| object.seen()), Expiry::Unknown),
+                };
+                let updated = updates.map(|data_type| data_type.read(object, time.now).to_json().into());
+                Ok(PutReply {
+                    siblings: if key.bucket().is_typed() { live.len().min(1) } else { live.len() },
+                    context: seen.map(|seen| context_of(ring, &key, seen)),
+                    repeated: *how == Coordinated::Repeated,
+                    expiry,
+                    quorum,
+                    acknowledged,
+                    replicas,
+                    options: PutReplyOptions { updated },
+                })
+            }
         }
     }
 

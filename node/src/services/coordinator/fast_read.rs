@@ -118,9 +118,7 @@ impl Coordinator {
         leg.end(read.as_ref().err().copied());
         let (state, object) = read.map_err(|_| NoReply)?;
         // Charge the object to admission control before the peers answer, because it stays in memory until then.
-        self.admission
-            .enlarge(admitted, object.as_ref().map_or(0, Object::value_bytes))
-            .map_err(Abandoned::Overloaded)?;
+        self.admission.enlarge(admitted, object.as_ref().map_or(0, Object::weight)).map_err(Abandoned::Overloaded)?;
         let clock = object.as_ref().map(|object| object.clock().clone());
         Ok((PrimaryReply { node: self.cluster.id(), state, clock, took: began.elapsed() }, object))
     }

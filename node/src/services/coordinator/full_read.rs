@@ -103,7 +103,7 @@ impl Task {
             let event = running.next(wake).await.unwrap_or(Event::Tick);
             if let Event::Reply { object: Some(object), .. } = &event
                 && !std::mem::replace(&mut is_size_known, true)
-                && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.value_bytes())
+                && let Err(overloaded) = coordinator.admission.enlarge(admitted, object.weight())
             {
                 return drop(reply.take().map(|reply| reply.send(Err(overloaded))));
             }

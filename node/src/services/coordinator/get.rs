@@ -50,15 +50,18 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`].
     pub async fn get(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
-        let began = Instant::now();
+        let (began, key) = (Instant::now(), get.key.clone());
         let found = Arc::clone(&self).read(request, get).await;
         self.reads.note(began.elapsed());
-        self.note_siblings(&found);
+        self.note_siblings(&key, &found);
         found
     }
 
-    pub(super) fn note_siblings(&self, found: &Result<Found, RequestError>) {
-        if let Some(found) = found.as_ref().ok().filter(|found| !found.answer.object.is_unwritten()) {
+    /// The siblings of a typed key are its entries, and not conflicts.
+    pub(super) fn note_siblings(&self, key: &ObjectKey, found: &Result<Found, RequestError>) {
+        if let Some(found) =
+            found.as_ref().ok().filter(|found| !found.answer.object.is_unwritten() && !key.bucket().is_typed())
+        {
             self.telemetry.metrics.note_siblings(found.answer.object.siblings().len());
         }
     }
@@ -100,6 +103,7 @@ impl Coordinator {
         request: &Request,
         get: &GetRequest,
     ) -> Result<(Level, Level, Quorum), RequestError> {
+        self.check_members_have_type(get.key.bucket())?;
         let copies = request.ring.read().replicas_of(get.key.bucket());
         // The bucket's defaults are applied again for each ring, because the number of replicas may have changed.
         let settings = self.cluster.store.bucket_settings(&get.key);

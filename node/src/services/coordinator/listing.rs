@@ -52,6 +52,7 @@ impl Coordinator {
         mut request: Request,
         mut keys: KeysRequest,
     ) -> Result<KeysPage, RequestError> {
+        self.check_members_have_type(&keys.bucket)?;
         let limit = keys.limit.clamp(1, MAX_PAGE);
         keys.limit = limit;
         let mut time = PageTime::begin(Instant::now(), request.deadline);
@@ -126,7 +127,7 @@ impl Coordinator {
         Ok(merge_pages(layout, keys, &listed, self.cluster.expiry_time().now))
     }
 
-    /// All buckets. Repeated when a newer ring is in effect.
+    /// The buckets of all types. Repeated when a newer ring is in effect.
     ///
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] if there are too many buckets.
@@ -350,7 +351,7 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
             object.merge(outline);
         }
     }
-    let kind = ValueKind::of_bucket(layout, request.bucket_type, &request.bucket);
+    let kind = ValueKind::of_bucket(layout, &request.bucket);
     let live: Vec<Bytes> =
         merged.into_iter().filter(|(_, object)| !object.present(kind, now).is_empty()).map(|(key, _)| key).collect();
     let next = if live.len() > request.limit { live.get(request.limit - 1).cloned() } else { horizon };
@@ -434,6 +435,7 @@ mod tests {
                 condition: None,
                 kind: ValueKind::Siblings,
                 wall: Hlc::from_millis(1_000),
+                typed: None,
                 fresh_birth: Birth(1),
             };
             let limits = ObjectLimits { siblings: 9, bytes: 99 };

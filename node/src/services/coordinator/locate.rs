@@ -57,7 +57,8 @@ impl Coordinator {
         };
         match object {
             Ok(Some(object)) => {
-                let siblings = object.present(kind, self.cluster.expiry_time().now).len();
+                let live = object.present(kind, self.cluster.expiry_time().now).len();
+                let siblings = if matches!(kind, ValueKind::Typed(_)) { live.min(1) } else { live };
                 ReplicaContent::Copy { clock: object.clock().clone(), siblings }
             }
             Ok(None) => ReplicaContent::Nothing,

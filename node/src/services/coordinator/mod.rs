@@ -25,6 +25,7 @@ pub mod response;
 mod response_times;
 mod route;
 mod scan;
+mod typed;
 mod validate;
 
 use std::fmt::Display;

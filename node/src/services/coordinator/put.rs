@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use starling_core::condition::{Condition, RequestIdentity};
+use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
 use starling_core::object::Sibling;
 use starling_core::report::Refusal;
@@ -20,6 +21,7 @@ use starling_proto::data::{Expiry, GetRequest, PutReply, PutRequest, RequestErro
 use crate::services::coordinator::get::Found;
 use crate::services::coordinator::response::{context_of, seen_by_writer};
 use crate::services::coordinator::route::{Origin, Route};
+use crate::services::coordinator::typed::{removes, with_own_context};
 use crate::services::coordinator::{Coordinator, Request};
 
 /// When the present value of a key expires. [`Ttl::Keep`] gives this time to the new value.
@@ -37,6 +39,15 @@ impl PresentExpiry {
             None => PresentExpiry::NoValue,
             Some(None) => PresentExpiry::Never,
             Some(Some(until)) => PresentExpiry::At(until),
+        }
+    }
+}
+
+impl From<PresentExpiry> for Expiry {
+    fn from(present: PresentExpiry) -> Expiry {
+        match present {
+            PresentExpiry::NoValue | PresentExpiry::Never => Expiry::Never,
+            PresentExpiry::At(until) => Expiry::At(until),
         }
     }
 }
@@ -77,9 +88,11 @@ impl Coordinator {
         put: PutRequest,
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
+        let had_context = put.context.is_some();
         let put = self.read_before_write(&request, put, present).await?;
         let mut route = self.begin_route(Origin::Client, request, put)?;
-        let reply = self.route(&mut route, None).await?;
+        let reply = self.route(&mut route, None).await;
+        let reply = reply.map_err(|error| if had_context { error } else { with_own_context(error) })?;
         Ok(self.reply_to_origin(&route, reply))
     }
 
@@ -88,7 +101,12 @@ impl Coordinator {
         if *origin == Origin::Peer {
             return reply;
         }
-        let expiry = if reply.repeated { Expiry::Unknown } else { put.value.until().map_or(Expiry::Never, Expiry::At) };
+        let expiry = match put.options.update {
+            // An update keeps the expiry time of the key, which only the coordinator knows.
+            Some(_) => reply.expiry,
+            None if reply.repeated => Expiry::Unknown,
+            None => put.value.until().map_or(Expiry::Never, Expiry::At),
+        };
         PutReply { context: reply.context.map(|context| self.signer.sign(&put.key, context)), expiry, ..reply }
     }
 
@@ -136,7 +154,7 @@ impl Coordinator {
                 let seen = object.seen_at(&time);
                 put.context = (!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen));
             }
-        } else if put.is_delete() && put.context.is_none() {
+        } else if put.context.is_none() && removes(&put) {
             put.context = self.context_to_delete(request, &put).await?;
         }
         Ok(put)
@@ -164,11 +182,15 @@ impl Coordinator {
     ) -> Result<Option<Bytes>, RequestError> {
         let found = self.read_key_of(request, put).await?;
         let object = found.answer.object;
-        if object.traces_of(put.request_id).any(|trace| trace.value_hash == put.value.hash()) {
+        // The entries of a typed key have hashes of their own, which the coordinator compares.
+        let is_typed = put.key.bucket().is_typed();
+        if object.traces_of(put.request_id).any(|trace| is_typed || trace.value_hash == put.value.hash()) {
             let get = GetRequest { wait_for_repair: true, ..read_for(put) };
             return Box::pin(Arc::clone(self).read(request.clone(), get)).await.map(|_repaired| None);
         }
-        Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, object.seen())))
+        let time = ExpiryTime::agreed(self.cluster.expiry_time().now);
+        let seen = ValueKind::of(found.ring.read(), &put.key).context(&object, &time);
+        Ok((!object.is_unwritten()).then(|| context_of(&found.ring, &put.key, seen)))
     }
 
     async fn read_key_of(self: &Arc<Self>, request: &Request, put: &PutRequest) -> Result<Found, RequestError> {
@@ -178,9 +200,9 @@ impl Coordinator {
 
 /// Whether the write depends on what the key holds.
 pub(super) fn needs_read(put: &PutRequest) -> bool {
-    put.ttl == Ttl::Keep || put.condition.is_some() || (put.is_delete() && put.context.is_none())
+    put.ttl == Ttl::Keep || put.condition.is_some() || (put.context.is_none() && removes(put))
 }
 
 fn read_for(put: &PutRequest) -> GetRequest {
-    GetRequest { bucket_type: put.bucket_type, r: put.r, ..GetRequest::new(put.key.clone()) }
+    GetRequest { r: put.r, ..GetRequest::new(put.key.clone()) }
 }

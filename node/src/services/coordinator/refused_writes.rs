@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use starling_core::coordinate::WriteRefused;
+use starling_core::datatype::UpdateRefused;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_proto::control::{KeyLimit, RefusedWrites};
 
@@ -36,8 +37,13 @@ struct Refused {
 pub fn exceeded_limit(refused: &WriteRefused) -> Option<KeyLimit> {
     match refused {
         WriteRefused::TooManySiblings { .. } => Some(KeyLimit::Siblings),
-        WriteRefused::TooLarge { .. } => Some(KeyLimit::Bytes),
-        WriteRefused::RequestReused(_) | WriteRefused::ConditionNotMet(_) | WriteRefused::DirectoryCopied(_) => None,
+        WriteRefused::TooLarge { .. } | WriteRefused::Update(UpdateRefused::Full { .. }) => Some(KeyLimit::Bytes),
+        WriteRefused::RequestReused(_)
+        | WriteRefused::ConditionNotMet(_)
+        | WriteRefused::DirectoryCopied(_)
+        | WriteRefused::Update(UpdateRefused::UnseenContext | UpdateRefused::Unconfirmed | UpdateRefused::Overflow) => {
+            None
+        }
     }
 }
 

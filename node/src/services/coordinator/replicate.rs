@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use starling_core::coordinate::{Coordinated, Mutation, WriteRefused};
+use starling_core::datatype::UpdateRefused;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::pacing::LocalWork;
@@ -13,7 +14,7 @@ use starling_core::put::{Action, Answer, Candidate, Event, PutMachine, PutPlan};
 use starling_core::replica::Minted;
 use starling_core::report::{Failure, Refusal, Role};
 use starling_proto::control::KeyLimit;
-use starling_proto::data::RequestError;
+use starling_proto::data::{Effect, RequestError, UNSEEN_CONTEXT};
 use starling_proto::hello::Class;
 use starling_proto::peer::Store;
 use starling_storage::StoreError;
@@ -206,7 +207,7 @@ impl Coordinator {
             KeyLimit::Bytes => self.counters.refused_object_size.add(1),
         }
         self.refused_writes.note(key, limit, Instant::now());
-        let bucket = key.bucket().as_str();
+        let bucket = key.bucket().label();
         tracing::warn!(bucket, %refused, "refused a write; `starling doctor` names the key");
     }
 }
@@ -222,7 +223,7 @@ async fn wait_for_unsynced(unsynced: oneshot::Receiver<Minted>) -> StepResult {
 /// The event for the state machine.
 ///
 /// # Errors
-/// The write is invalid, and any other coordinator would refuse it too.
+/// The store works, but the write cannot be applied to this copy.
 fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestError> {
     match error {
         StoreError::Refused(refusal) => Ok(Event::NotCoordinated(refusal)),
@@ -233,6 +234,9 @@ fn own_copy_failed(node: NodeId, error: StoreError) -> Result<Event, RequestErro
         }
         StoreError::Write(WriteRefused::DirectoryCopied(_)) => Ok(Event::NotCoordinated(Refusal::NotAMember)),
         StoreError::Write(WriteRefused::ConditionNotMet(not_met)) => Err(RequestError::ConditionNotMet(not_met)),
+        StoreError::Write(WriteRefused::Update(behind @ UpdateRefused::UnseenContext)) => {
+            Err(RequestError::other(UNSEEN_CONTEXT, Effect::TryElsewhere, behind.to_string()))
+        }
         StoreError::Write(refused) => Err(RequestError::Invalid(refused.to_string())),
     }
 }

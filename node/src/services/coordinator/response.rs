@@ -10,6 +10,7 @@ use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
 use starling_core::token::Token;
+use starling_core::wall::WallTime;
 use starling_proto::data::{GetReply, PutRequest, RequestError, SiblingView};
 
 use crate::cluster::capacity::Capacity;
@@ -31,24 +32,29 @@ pub fn reply_to_get(
         return Err(RequestError::Refused(Refusal::TooLarge));
     }
     let kind = ValueKind::of(ring.read(), key);
-    let live = object.present(kind, time.now);
-    let view = |sibling: &&Sibling| {
-        Some(SiblingView {
-            value: sibling.value.bytes()?.clone(),
-            dot: sibling.dot,
-            stamp: sibling.stamp,
-            expires: sibling.value.until(),
-            metadata: sibling.value.metadata().cloned().unwrap_or_default(),
-            options: NoOptions {},
-        })
-    };
     Ok(GetReply {
-        siblings: live.iter().filter_map(view).collect(),
-        context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, object.seen_at(time)))),
+        siblings: views(kind, object, &object.present(kind, time.now), time.now),
+        context: (!object.is_unwritten()).then(|| signer.sign(key, context_of(ring, key, kind.context(object, time)))),
         deleted: object.is_deleted(kind, time.now),
         clock: object.clock().clone(),
         ..GetReply::default()
     })
+}
+
+/// The siblings that a client gets for the `live` siblings of an object.
+pub fn views(kind: ValueKind, object: &Object, live: &[&Sibling], now: WallTime) -> Vec<SiblingView> {
+    let view = |sibling: &Sibling| SiblingView {
+        value: sibling.value.bytes().cloned().unwrap_or_default(),
+        dot: sibling.dot,
+        stamp: sibling.stamp,
+        expires: sibling.value.until(),
+        metadata: sibling.value.metadata().cloned().unwrap_or_default(),
+        options: NoOptions {},
+    };
+    match kind.combined(object, now) {
+        Some(combined) => vec![view(&combined)],
+        None => live.iter().copied().map(view).collect(),
+    }
 }
 
 /// The context for a client that has read a key: `seen` is what the read showed. The context is not signed yet.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use starling_core::datatype::UpdateAttempt;
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::quorum::{Quorum, Tally};
@@ -62,13 +63,20 @@ impl Coordinator {
         mut first: Option<Attempt>,
     ) -> Result<PutReply, RequestError> {
         loop {
-            let (event, result) = match (first.take(), *target) {
+            if routing.may_be_done() {
+                put.options.update = put.options.update.and(Some(UpdateAttempt::Confirm));
+            }
+            let mut attempt = match (first.take(), *target) {
                 (Some(attempt), _) => attempt,
                 (None, Target::ThisNode) => attempt_of(self.coordinate(request.clone(), put.clone()).await),
                 (None, Target::Primary { node, patience }) => {
                     Box::pin(self.forward(node, patience, request, put)).await
                 }
             };
+            if *target == Target::ThisNode && attempt.1.is_err() {
+                attempt = Box::pin(self.retry_if_behind(request, put, attempt)).await;
+            }
+            let (event, result) = attempt;
             let answer = match routing.step(event, request.time_left()) {
                 Action::Try(next) => {
                     *target = next;
@@ -102,7 +110,7 @@ impl Coordinator {
         let plan = RoutingPlan {
             primaries: Vec::new(),
             own_place: self.own_place(request, &put.key, &primaries),
-            is_conditional: put.condition.is_some(),
+            is_conditional: put.condition.is_some() || put.options.update.is_some(),
             replica_timeout: self.cluster.config.replica_timeout,
         };
         if plan.may_forward() { RoutingPlan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
@@ -178,6 +186,9 @@ pub(super) fn attempt_of_primary(node: NodeId, answer: Result<Result<PutReply, R
             (Event::Overloaded, Err(RequestError::Refused(Refusal::Overloaded)))
         }
         Ok(Err(refused @ (RequestError::Refused(_) | RequestError::NotServing(_)))) => (Event::Refused, Err(refused)),
+        Ok(Err(RequestError::Other(other))) if other.effect == Effect::TryElsewhere => {
+            (Event::Refused, Err(RequestError::Other(other)))
+        }
         Ok(answer) => attempt_of(answer),
         Err(failure) if failure.is_definite() => (Event::Refused, no_answer(failure)),
         Err(failure) => (Event::Silent, no_answer(failure)),
@@ -193,8 +204,7 @@ fn event_of(written: &Result<PutReply, RequestError>) -> Event {
         Ok(_) => Event::Acknowledged,
         Err(RequestError::WriteOutcomeUnknown { .. }) => Event::Unknown,
         Err(RequestError::Other(other)) => match other.effect {
-            Effect::NothingDone => Event::NothingDone,
-            Effect::TryElsewhere => Event::Refused,
+            Effect::NothingDone | Effect::TryElsewhere => Event::NothingDone,
             Effect::OutcomeUnknown => Event::Unknown,
         },
         Err(_) => Event::NothingDone,

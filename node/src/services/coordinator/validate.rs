@@ -1,7 +1,7 @@
 //! The first step of a put: checks what a client has sent, and turns its TTL into an expiry time.
 
 use bytes::Bytes;
-use starling_core::name::{BucketType, MAX_WRITTEN_BUCKET_BYTES};
+use starling_core::name::MAX_WRITTEN_BUCKET_BYTES;
 use starling_core::report::Refusal;
 use starling_core::wall::Lifetime;
 use starling_proto::data::{PutRequest, RequestError, Ttl};
@@ -10,18 +10,13 @@ use crate::config::IntakeLimits;
 use crate::services::coordinator::put::PresentExpiry;
 use crate::services::coordinator::{Coordinator, invalid};
 
-const _: () = assert!(
-    BucketType::ALL.len() == 1,
-    "get, put, keys, buckets, locate, the permissions and `ValueKind::of` ignore the bucket type of a request, so they would \
-     take a new type for `default`: add the type to `ObjectKey` and to the storage keys, and then delete this check"
-);
-
 impl Coordinator {
     /// Gives the value its expiry time, and checks the limits for clients (R14) and the signature of the context.
     ///
     /// # Errors
     /// [`RequestError::Invalid`], or [`Refusal::ClockDrift`] if this node's clock cannot set an expiry time.
     pub fn validate(&self, put: PutRequest) -> Result<PutRequest, RequestError> {
+        self.check_members_have_type(put.key.bucket())?;
         check_ttl(&put)?;
         let mut put = match put.ttl {
             Ttl::BucketDefault => self.expire_by_default(put)?,

@@ -100,7 +100,7 @@ impl Feed {
         while bytes < MAX_BULK_BYTES
             && let Some((key, found)) = reads.next().await
         {
-            bytes += found.as_ref().map_or(0, |found| found.answer.object.value_bytes());
+            bytes += found.as_ref().map_or(0, |found| found.answer.object.weight());
             self.note_state(key, found, round, states);
         }
     }

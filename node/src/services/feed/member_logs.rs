@@ -17,7 +17,7 @@ use starling_proto::hello::{Class, Features};
 use starling_proto::peer::PeerClient;
 use tokio::time::{Instant, timeout};
 
-use super::{Feed, refusal};
+use super::Feed;
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, peer_failure};
 use crate::local_store::store_failure;
@@ -51,7 +51,7 @@ impl<T> Answers<T> {
         let reasons = reasons.collect::<Vec<_>>().join("; ");
         let message =
             format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
-        Err(refusal("no_majority", Effect::TryElsewhere, message))
+        Err(RequestError::other("no_majority", Effect::TryElsewhere, message))
     }
 
     fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {

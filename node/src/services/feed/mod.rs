@@ -23,7 +23,7 @@ use starling_core::name::MAX_KEY_BYTES;
 use starling_core::options::NoOptions;
 use starling_core::report::Refusal;
 use starling_core::ring::Ring;
-use starling_proto::data::{Effect, OtherError, RequestError};
+use starling_proto::data::{Effect, RequestError};
 use starling_proto::feed::{
     CURSOR_EXPIRED, FEED_OFF, FeedEvent, FeedPage, FeedRequest, FeedStart, MAX_FEED_KEYS, MAX_FEED_WAIT,
 };
@@ -93,6 +93,7 @@ impl Feed {
     pub async fn page(&self, trace: Trace, deadline: Instant, feed: FeedRequest) -> Result<FeedPage, RequestError> {
         let _consumer = self.consumers.try_acquire().map_err(|_| self.admission.overloaded())?;
         let request = self.coordinator.request(trace, deadline)?;
+        self.coordinator.check_members_have_type(&feed.bucket)?;
         let query = Query::of(&feed, &request.ring, trace, deadline)?;
         let page = match &feed.from {
             FeedStart::Now => page_of(Vec::new(), &self.begin(&request, &query.selection).await?, true),
@@ -119,10 +120,11 @@ impl Feed {
     /// A cursor at the ends of all logs.
     async fn begin(&self, request: &Request, selection: &Selection) -> Result<Cursor, RequestError> {
         if !self.has_feed(request, selection).await? {
-            let bucket = &selection.bucket;
-            let message =
-                format!("the feed of bucket {bucket} is off: turn it on with `starling bucket set {bucket} --feed on`");
-            return Err(refusal(FEED_OFF, Effect::NothingDone, message));
+            let (bucket, arguments) = (selection.bucket.label(), selection.bucket.as_arguments());
+            let message = format!(
+                "the feed of bucket {bucket} is off: turn it on with `starling bucket set {arguments} --feed on`"
+            );
+            return Err(RequestError::other(FEED_OFF, Effect::NothingDone, message));
         }
         let ends = self.log_ends(request, selection).await;
         ends.check_coverage(&self.cluster, request, selection)?;
@@ -244,7 +246,7 @@ impl Feed {
     fn expired(&self, gap: LogGap) -> RequestError {
         self.metrics.expired.inc();
         let message = format!("the cursor is too old, because {gap}: scan again by watching from `start`");
-        refusal(CURSOR_EXPIRED, Effect::NothingDone, message)
+        RequestError::other(CURSOR_EXPIRED, Effect::NothingDone, message)
     }
 }
 
@@ -280,8 +282,4 @@ fn decode(text: &str, ring: &Ring, selection: &Selection) -> Result<Cursor, Requ
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidCursor::Damaged);
     let cursor = bytes.and_then(|bytes| Cursor::decode(&bytes, ring, selection));
     cursor.map_err(|error| RequestError::Invalid(error.to_string()))
-}
-
-fn refusal(kind: &str, effect: Effect, message: String) -> RequestError {
-    RequestError::Other(Box::new(OtherError { kind: kind.to_owned(), message, effect, options: NoOptions {} }))
 }

@@ -154,7 +154,7 @@ impl Health {
         (by > self.cluster.config.max_clock_drift).then(|| {
             Kind::ClockSkew.because(format!(
                 "its clock is {:.1} s {way}, which exceeds `max_clock_drift`: it may refuse writes that expire, and those of \
-                 last-write-wins buckets",
+                 last-write-wins buckets and maps",
                 by.as_secs_f64()
             ))
         })

@@ -214,7 +214,7 @@ impl HintedHandoff {
 
     async fn send(&self, link: &Link, epoch: Epoch, requests: Vec<Store>) -> Result<(), Failure> {
         let describe = |Store { key, object, .. }: &Store| {
-            (Hint { key: key.clone(), clock: object.clock().clone() }, object.value_bytes())
+            (Hint { key: key.clone(), clock: object.clock().clone() }, object.weight())
         };
         let sent: Vec<(Hint, usize)> = requests.iter().map(describe).collect();
         let results = link.store_many(requests, Trace::random(), CALL_TIMEOUT).await;

@@ -281,6 +281,7 @@ fn check_request(request: &Init, names: &BTreeSet<NodeName>) -> Result<(), Contr
     }
     let replicas = request.replicas;
     for (bucket, rules) in &request.buckets {
+        super::check_may_have_rules(bucket)?;
         if let Some(asked) = rules.replicas.filter(|asked| *asked > replicas) {
             return invalid(LayoutError::TooManyReplicas { bucket: bucket.clone(), asked, replicas }.to_string());
         }

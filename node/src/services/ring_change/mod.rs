@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use starling_core::change::Change;
 use starling_core::layout::{LayoutChecksum, LayoutVersion, Member};
-use starling_core::name::NodeName;
+use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::{LogDecree, Ring};
 use starling_core::transition::Waiting;
 use starling_gossip::Peer;
@@ -130,6 +130,7 @@ impl RingChanges {
     /// entry of the log came first.
     pub async fn commit_alone(&self, change: Change) -> Result<Option<LayoutVersion>, ControlError> {
         let ring = current_ring(&self.cluster)?;
+        check_change(&change)?;
         let decree = ring.decree_of(&[change], &BTreeMap::new()).map_err(invalid)?;
         let chosen = self.proposer.propose(&ring, decree, Instant::now() + PROPOSAL_TIMEOUT).await?;
         Ok(chosen.is_ours.then(|| LayoutVersion(ring.newest().version().0 + 1)))
@@ -167,6 +168,7 @@ impl RingChanges {
         let ring = current_ring(&self.cluster)?;
         let mut joining = BTreeMap::new();
         for change in &changes {
+            check_change(change)?;
             if let Change::Join { name, .. } = change
                 && ring.newest().member_named(name).is_none()
             {
@@ -219,6 +221,25 @@ impl RingChanges {
         let candidate = candidate.map_err(|error| ControlError::Invalid(format!("{name} did not answer: {error}")))?;
         candidate.map(Some).map_err(|error| ControlError::Invalid(format!("{name}: {error}")))
     }
+}
+
+/// Keeps typed names out of the layout. Every client decodes the layout, and clients of protocol 1 cannot decode these names.
+///
+/// # Errors
+/// [`ControlError::Invalid`] if the bucket is typed.
+pub(super) fn check_may_have_rules(bucket: &BucketName) -> Result<(), ControlError> {
+    if !bucket.is_typed() {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "bucket {} has no sibling mode and no replica count of its own: its values merge by themselves, and it has as many \
+         replicas as the cluster keeps",
+        bucket.label()
+    )))
+}
+
+fn check_change(change: &Change) -> Result<(), ControlError> {
+    if let Change::Bucket { bucket, .. } = change { check_may_have_rules(bucket) } else { Ok(()) }
 }
 
 /// The address of the new node with this name, if there is one.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use starling_core::hlc::Hlc;
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
+use starling_core::object::{Object, SIBLING_OVERHEAD};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{ExpiryCutoff, is_gone};
 use starling_core::wall::WallTime;
@@ -18,6 +18,9 @@ use super::first_seen::FirstSeen;
 const MAX_KEYS: usize = 256;
 /// A round takes no further tombstone once its tombstones have this encoded size.
 const MAX_BYTES: usize = 64 << 10;
+/// A member could not read its stored promise again if the round had more than 4 MiB. So a key with more siblings stays until a
+/// write shrinks it. Only merges of many full sets or maps lead to such a key.
+const MAX_SIBLINGS: usize = (4 << 20) / SIBLING_OVERHEAD;
 /// Marking an expired object rewrites its values. So on a full disk, a round takes no further object once its values
 /// have this size. The round then ends and frees space before more space is needed.
 const FULL_DISK_VALUE_BYTES: usize = 1 << 20;
@@ -149,8 +152,10 @@ pub fn collect_due(
             // client may still repeat the delete, which only the tombstone recognizes (R7).
             let since = object.as_ref().and_then(Object::greatest_stamp);
             let is_old = since.is_some_and(|since| due.is_old(&key, since, first_seen));
-            let Some(object) = object.filter(|_| is_old) else { continue };
-            value_budget = value_budget.saturating_sub(object.value_bytes());
+            let Some(object) = object.filter(|object| is_old && object.siblings().len() <= MAX_SIBLINGS) else {
+                continue;
+            };
+            value_budget = value_budget.saturating_sub(object.weight());
             let object = object.outline();
             bytes += starling_core::codec::encode(&(&key, &object)).len();
             tombstones.insert(key, object);

@@ -5,7 +5,7 @@
 //! Contexts that travel between nodes have no signature.
 //!
 //! A signed context is the byte `S`, the generation of the key (32 bits, big-endian), the first 16 bytes of an HMAC-SHA256 over the
-//! bucket, the key and the context, and then the context.
+//! bucket's type (unless it is the default), the bucket, the key and the context, and then the context.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,6 +134,10 @@ impl ContextKeys {
 /// to find.
 fn tag_of(secret: &hmac::Key, key: &ObjectKey, context: &[u8]) -> hmac::Tag {
     let mut hmac = hmac::Context::with_key(secret);
+    // The type cannot be mistaken for the length of a plain name, which begins with a zero byte.
+    if key.bucket().is_typed() {
+        hmac.update(key.bucket().bucket_type().as_str().as_bytes());
+    }
     for name in [key.bucket().as_str().as_bytes(), &key.key()[..]] {
         hmac.update(&(name.len() as u64).to_be_bytes());
         hmac.update(name);
@@ -145,6 +149,7 @@ fn tag_of(secret: &hmac::Key, key: &ObjectKey, context: &[u8]) -> hmac::Tag {
 #[cfg(test)]
 mod tests {
     use starling_core::keyring::SecretKey;
+    use starling_core::name::BucketType;
     use starling_core::wall::WallTime;
 
     use super::*;
@@ -174,6 +179,9 @@ mod tests {
         let signed = keys.sign(&key("carts", "k"), CONTEXT);
         assert_eq!(keys.verify(&key("carts", "k"), &signed), Ok(()));
         assert_eq!(keys.verify(&key("cart", "sk"), &signed), Err(UntrustedContext::Forged));
+        let maps = key("carts", "k").bucket().clone().with_type(BucketType::Maps);
+        let typed = ObjectKey::new(maps, Bytes::from("k")).unwrap();
+        assert_eq!(keys.verify(&typed, &signed), Err(UntrustedContext::Forged));
         for bit in 0..signed.len() * 8 {
             let mut altered = signed.to_vec();
             altered[bit / 8] ^= 1 << (bit % 8);

@@ -29,6 +29,7 @@ label! {
         Get => "get",
         Put => "put",
         Delete => "delete",
+        Update => "update",
         GetMany => "get_many",
         PutMany => "put_many",
         Scan => "scan",

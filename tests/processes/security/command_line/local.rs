@@ -48,9 +48,9 @@ fn the_commands_of_the_tutorial_work_on_a_secure_cluster() {
     let commands: Vec<(&str, i32)> = tutorial.lines().filter_map(command_of).collect();
     assert!(commands.len() > 50, "{commands:?}");
     let printed = run_script(&starling, &local, &commands);
-    assert!(printed.contains("\nerror: permission denied: alice may not write `carts`\n"), "{printed}");
+    assert!(printed.contains("\nerror: permission denied: alice may not write `lists`\n"), "{printed}");
     assert!(printed.contains("\nok: security: the nodes require TLS and a login"), "{printed}");
-    assert_eq!(mode(starling.home().join("carts.jsonl")), 0o600);
+    assert_eq!(mode(starling.home().join("lists.jsonl")), 0o600);
 }
 
 #[test]

@@ -202,3 +202,18 @@ async fn a_probe_tells_its_reasons_only_to_a_user_with_metrics() {
     assert_eq!(unknown.get("/readyz?verbose").await.expect(503).text(), "not ready\n");
     assert_eq!(anonymous.get("/livez").await.expect(200).text(), "ok\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_shows_nothing_to_a_user_who_may_only_write() {
+    let cluster = Cluster::start_secure(1).await;
+    let (mut root, path) = (Session::of(&cluster, "root").await, "/types/counters/buckets/views/datatypes/home");
+    root.send("POST", &format!("{path}?ttl=1h"), &[], "5").await.expect(204);
+    let mut writer = Session::with_grants(&cluster, "bob", &["write:views"]).await;
+    let of_new_key = content(writer.send("POST", &format!("{path}2"), &[], "1").await.expect(204));
+    for url in [format!("{path}?returnbody=true").as_str(), "/buckets/views/counters/home?returnvalue=true"] {
+        assert_eq!(content(writer.send("POST", url, &[], "1").await), of_new_key);
+    }
+    assert_eq!(root.get(path).await.expect(200).json()["value"], 7);
+    let deleted = writer.send("DELETE", path, &[], "").await.expect(204);
+    assert_eq!(content(deleted), content(writer.send("DELETE", path, &[], "").await));
+}

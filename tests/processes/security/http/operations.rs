@@ -12,8 +12,8 @@ const PUBLIC: [&str; 4] = ["GET /", "GET /livez", "GET /ping", "GET /readyz"];
 /// Operations that any user may call. They show nothing, or only what the user's permissions cover.
 const FOR_ANY_USER: [&str; 6] = [
     "GET /buckets",
-    "GET /types/default/buckets",
-    "GET /types/default/props",
+    "GET /types/{type}/buckets",
+    "GET /types/{type}/props",
     "GET /v1/buckets",
     "GET /v1/openapi.json",
     "GET /v1/whoami",
@@ -56,10 +56,19 @@ fn operations() -> Vec<Operation> {
 }
 
 fn url_of(path: &str) -> String {
-    let names =
-        [("{bucket}", "carts"), ("{key}", "k"), ("{user}", "nobody"), ("{role}", "none"), ("{id}", "0000000000000001")];
+    let names = [
+        ("{type}", "sets"),
+        ("{bucket}", "carts"),
+        ("{key}", "k"),
+        ("{user}", "nobody"),
+        ("{role}", "none"),
+        ("{id}", "0000000000000001"),
+    ];
     let query = match path {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
+        "/v1/datatype" => "?type=sets&bucket=carts&key=k",
+        // A valid request would change the bucket, and so need more than the permission of the route.
+        "/v1/buckets/{bucket}/overwriting" => "?timeout=0",
         "/v1/keys" | "/v1/scan" | "/v1/feed" | "/v1/get-many" | "/v1/put-many" => "?bucket=carts",
         _ => "",
     };
@@ -128,8 +137,21 @@ async fn the_right_is_checked_for_the_bucket_that_is_used() {
         ("/v1/object?bucket=carts&bucket=pay&key=k", 400),
         ("/v1/object?bucket=carts&b%75cket=pay&key=k", 400),
         ("/v1/keys?bucket=pay&bucket=carts", 400),
+        ("/v1/datatype?type=sets&bucket=pay&key=k", 403),
+        ("/buckets/pay/counters/k", 403),
         ("/types/carts/buckets/pay/keys/k", 404),
     ] {
         assert_eq!(alice.get(url).await.status, status, "{url}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwriting_bucket_needs_further_permissions_only_for_a_change() {
+    let cluster = Cluster::start_secure(1).await;
+    let (path, ttl) = ("/v1/buckets/carts/overwriting", r#"{"ttl":"30m"}"#);
+    let mut alice = Session::with_grants(&cluster, "alice", &["write:carts"]).await;
+    alice.put(path, ttl).await.expect(403);
+    Session::of(&cluster, "root").await.put(path, ttl).await.expect(204);
+    alice.put(path, ttl).await.expect(204);
+    alice.put(path, r#"{"ttl":"1h"}"#).await.expect(403);
 }

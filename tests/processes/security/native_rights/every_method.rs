@@ -129,6 +129,8 @@ impl Right {
     fn of_control(request: &ControlRequest) -> Right {
         match request.name().strip_prefix("ControlService.").unwrap() {
             "whoami" | "oidc_login" | "layout" | "settings" => Right::Login,
+            // The reply has the refusals that depend on what changes. `overwriting.rs` tests them.
+            "ensure_overwriting" => Right::Login,
             "change_settings" => Right::Settings,
             "status" | "cluster" | "log" | "plan" | "transition" | "transfers" | "repair_progress"
             | "rebuild_progress" | "tombstones" | "metrics" | "probe_peers" | "peer_health" | "refused_writes"

@@ -228,7 +228,7 @@ async fn read_all(network: NetworkHandle, scenario: &Scenario, complete: &BTreeS
     };
     let mut succeeded = true;
     for key in &scenario.keys {
-        let bucket = client.bucket(key.bucket().as_str()).expect("a valid name");
+        let bucket = client.bucket_named(key.bucket().clone());
         let r = if complete.contains(key) { Level::All } else { Level::One };
         succeeded &= bucket.get(key.key().clone()).r(r).await.is_ok();
     }

@@ -109,7 +109,7 @@ async fn check(
     let client = client.map_err(|error| error.to_string())?;
     check_listings(&client, expected).await?;
     for name in expected.keys.keys() {
-        let bucket = client.bucket(name).expect("a valid name");
+        let bucket = client.bucket_named(workload::bucket_name(name));
         for with_values in [false, true] {
             check_scan(&bucket, with_values, values, expected.no_node_away).await?;
         }
@@ -123,7 +123,7 @@ async fn check(
 
 async fn check_listings(client: &Client, expected: &ExpectedListings) -> Result<(), String> {
     for (name, keys) in &expected.keys {
-        let bucket = client.bucket(name).expect("a valid name");
+        let bucket = client.bucket_named(workload::bucket_name(name));
         match bucket.keys().await {
             Ok(page) if page.keys == *keys => {}
             Ok(page) => return Err(format!("the listing of {name} is {:?} instead of {keys:?}", page.keys)),

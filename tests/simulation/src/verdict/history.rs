@@ -10,8 +10,7 @@ use starling_checker::{
 };
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, SiblingMode};
-use starling_core::wall::WallTime;
+use starling_core::object::Object;
 
 use super::RunOutcome;
 use crate::kernel::network::HostId;
@@ -60,8 +59,9 @@ impl CheckerInput<'_> {
                 history.expires(ValueId::of(value), self.expiry(done, ttl));
             }
         }
-        for done in done {
-            history.record(self.operation(done)).expect("operations end after they begin");
+        let plain = done.iter().map(|done| self.operation(done));
+        for operation in plain.chain(self.outcome.typed_operations.iter().cloned()) {
+            history.record(operation).expect("operations end after they begin");
         }
         history
     }
@@ -127,13 +127,12 @@ impl CheckerInput<'_> {
     fn final_state(&self) -> FinalState {
         let replicas = self.scenario.keys.iter().map(|key| {
             let primaries = self.witness.primaries(key);
-            let mode = crate::run::buckets().get(key.bucket()).map(|rules| rules.mode).unwrap_or_default();
             let replica = |index: usize| {
                 let record = self.witness.disk(HostId(index)).record(key);
                 Replica {
                     node: self.node(index),
                     is_primary: primaries.contains(&index),
-                    holds: record.map(|record| stored_copy(&record.object, mode, self.outcome.ended.wall())),
+                    holds: record.map(|record| self.stored_copy(key, &record.object)),
                 }
             };
             let checked = (0..self.scenario.nodes).filter(|index| !self.is_excused(*index, key, &primaries));
@@ -146,6 +145,12 @@ impl CheckerInput<'_> {
             recoveries: Vec::new(),
             at: self.outcome.ended.0,
         }
+    }
+
+    fn stored_copy(&self, key: &ObjectKey, object: &Object) -> StoredCopy {
+        let shown = self.witness.shown_values(key, object, self.outcome.ended.wall());
+        let values = shown.iter().flat_map(|value| ValueId::shown_in(key, value)).collect();
+        StoredCopy { clock: object.clock().clone(), values }
     }
 
     fn node(&self, index: usize) -> NodeId {
@@ -200,9 +205,4 @@ fn write_outcome(outcome: &WriteResult) -> WriteOutcome {
         WriteResult::Unknown => WriteOutcome::Unknown,
         WriteResult::NotApplied | WriteResult::ConditionNotMet => WriteOutcome::Failed,
     }
-}
-
-fn stored_copy(object: &Object, mode: SiblingMode, now: WallTime) -> StoredCopy {
-    let live = object.present(mode, now).into_iter().filter_map(|sibling| sibling.value.bytes());
-    StoredCopy { clock: object.clock().clone(), values: live.map(|bytes| ValueId::of(bytes)).collect() }
 }

@@ -1,8 +1,8 @@
 //! Checks that each acknowledged write is on enough disks.
 
 use starling_core::ids::RequestId;
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::SiblingMode;
 
 use super::{Invariant, Witness};
 use crate::names;
@@ -30,7 +30,7 @@ impl Witness {
     pub(super) fn holders(&self, key: &ObjectKey, request: RequestId) -> Option<Vec<usize>> {
         // In these cases a write can be superseded within the batch that adds it, so its dot may never appear on a
         // disk.
-        let may_leave_no_dot = self.mode(key) == SiblingMode::LastWriteWins || self.ledger.had_blind_delete(key);
+        let may_leave_no_dot = self.kind(key) != ValueKind::Siblings || self.ledger.had_blind_delete(key);
         let dots = match self.ledger.dots_of(key, request) {
             Some(dots) if !(may_leave_no_dot && self.ledger.was_repeated(request)) => dots,
             None if !may_leave_no_dot => return Some(Vec::new()),

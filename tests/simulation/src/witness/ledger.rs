@@ -23,8 +23,8 @@ use crate::names::{self, Names};
 pub enum Supersedes {
     /// The siblings that the write's context covers.
     Context(Clock),
-    /// All siblings that the coordinator holds. This applies to a delete without a context, and to any last-write-wins
-    /// write.
+    /// All siblings that the coordinator holds. This applies to a delete without a context, and to any write of a
+    /// last-write-wins or typed key.
     CoordinatorState,
     /// Tombstones and expired siblings. This applies to a write on the condition that the key has no value.
     WhatIsGone { clock_error: Duration },
@@ -275,6 +275,8 @@ impl Ledger {
         if let Some(what) = self.counts_too_far(object.clock()) {
             found.push((Invariant::ClocksWithinHistory, what));
         }
+        // The entries of a typed key have the hash of their request. The checker judges which of them may be gone.
+        let is_plain = !key.bucket().is_typed();
         let Some(key) = self.keys.get(key) else { return found };
         for sibling in object.siblings() {
             let changed = key.dots.get(&sibling.dot).filter(|written| !written.is_same(sibling));
@@ -283,7 +285,7 @@ impl Ledger {
                 let what = format!("{dot} is {now} here, but was written as {}", self.label(written.request));
                 found.push((Invariant::OneValuePerDot, what));
             }
-            if sibling.value.hash() != sibling.value_hash {
+            if is_plain && sibling.value.hash() != sibling.value_hash {
                 let what = format!("the value of {} does not match its hash", self.names.dot(&sibling.dot));
                 found.push((Invariant::OneValuePerDot, what));
             }
@@ -291,8 +293,9 @@ impl Ledger {
         let has = |dot: &Dot| object.siblings().iter().any(|sibling| sibling.dot == *dot);
         let is_superseded =
             |dot: &Dot| key.unstored.iter().any(|(by, dots)| object.clock().covers(by) && dots.contains(dot));
-        if let Some(lost) =
-            key.current.iter().find(|dot| object.clock().covers(dot) && !has(dot) && !is_superseded(dot))
+        if is_plain
+            && let Some(lost) =
+                key.current.iter().find(|dot| object.clock().covers(dot) && !has(dot) && !is_superseded(dot))
         {
             let what = format!(
                 "its clock covers {}, which is not there, and which no write has superseded",

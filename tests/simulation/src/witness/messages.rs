@@ -6,8 +6,9 @@ use starling_core::clock::Clock;
 use starling_core::condition::Condition;
 use starling_core::context::Context;
 use starling_core::ids::{NodeId, RequestId};
+use starling_core::kind::ValueKind;
 use starling_core::name::{BucketName, ObjectKey};
-use starling_core::object::{SiblingMode, Value};
+use starling_core::object::Value;
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_core::ring::Epoch;
 use starling_core::token::Token;
@@ -173,12 +174,12 @@ impl Witness {
     fn write_requested(&mut self, call: CallId, put: &PutRequest, condition: Option<Condition>) {
         let context = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context));
         let is_blind_delete = put.context.is_none() && put.value == Value::Tombstone;
-        let supersedes = match self.mode(&put.key) {
-            SiblingMode::Keep if condition == Some(Condition::Absent) => {
+        let supersedes = match self.kind(&put.key) {
+            ValueKind::Siblings if condition == Some(Condition::Absent) => {
                 Supersedes::WhatIsGone { clock_error: self.clock_errors.common_time_ahead }
             }
-            SiblingMode::Keep if !is_blind_delete => Supersedes::Context(context.unwrap_or_default()),
-            SiblingMode::Keep | SiblingMode::LastWriteWins => Supersedes::CoordinatorState,
+            ValueKind::Siblings if !is_blind_delete => Supersedes::Context(context.unwrap_or_default()),
+            ValueKind::Siblings | ValueKind::LastWriteWins | ValueKind::Typed(_) => Supersedes::CoordinatorState,
         };
         if is_blind_delete {
             self.ledger.note_blind_delete(&put.key);
@@ -226,7 +227,7 @@ impl Witness {
     fn check_write_context(&mut self, key: &ObjectKey, request: RequestId, reply: &PutReply, at: &str) {
         let Some(clock) = reply.context.as_ref().and_then(|context| self.decode_context(key, context)) else { return };
         self.check_clock(key, &clock, at);
-        if self.mode(key) == SiblingMode::Keep
+        if self.kind(key) == ValueKind::Siblings
             && let Some(what) = self.ledger.unseen_sibling(key, request, &clock)
         {
             self.report_violation(Invariant::NoSiblingLost, format!("{} on {at}: {what}", names::key(key)));
@@ -263,7 +264,7 @@ impl Witness {
     fn check_shown(&mut self, key: &ObjectKey, shown: &[SiblingView], context: Option<&[u8]>) {
         let expired_by = time::wall().after(self.clock_errors.common_time_ahead);
         let seen = context.and_then(|context| self.decode_context(key, context)).unwrap_or_default();
-        if self.mode(key) == SiblingMode::Keep
+        if self.kind(key) == ValueKind::Siblings
             && let Some(what) = self.ledger.hidden_sibling(key, shown, &seen, expired_by)
         {
             let what = format!("{}, answer to a client: {what}", names::key(key));

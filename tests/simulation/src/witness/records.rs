@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use starling_core::kind::ValueKind;
 use starling_core::name::ObjectKey;
-use starling_core::object::{Object, Sibling, SiblingMode};
+use starling_core::object::{Object, Sibling};
 use starling_core::token::{Partition, Token};
 use starling_storage::inspect::HeldRecord;
 
@@ -32,7 +33,7 @@ impl Witness {
         }
         if let Some(before) = before {
             self.check_progress(host, key, &before.object, &after.object);
-            if self.mode(key) == SiblingMode::LastWriteWins {
+            if self.kind(key) == ValueKind::LastWriteWins {
                 self.check_last_write_wins(host, key, &before.object, &after.object, &new_siblings);
             }
         }

@@ -118,7 +118,7 @@ impl Consumer {
         let options = ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() };
         loop {
             match Client::connect_over(Arc::new(self.network.clone()), self.scenario.seed_addresses(), options).await {
-                Ok(client) => return client.bucket(self.bucket).expect("a valid name"),
+                Ok(client) => return client.bucket_named(super::bucket_name(self.bucket)),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }

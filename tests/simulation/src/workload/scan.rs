@@ -87,7 +87,7 @@ impl WorkloadClient {
     /// Returns a scan, and the keys in its range. There is at least one such key. Most scans read only a few partitions,
     /// because empty partitions test little.
     fn draw_scan(&self, rng: &mut SimRng) -> (Scan, Vec<ObjectKey>) {
-        let included = self.scenario.keys.choose(rng).expect("not empty");
+        let included = self.scenario.plain_keys().choose(rng).expect("not empty");
         let (Partition(middle), highest) = (partition_of(included), partitions().all().last().expect("not empty").0);
         let reach = *[0, 0, 0, 1, 1, 2, highest].choose(rng).expect("not empty");
         let range = middle.saturating_sub(reach)..=highest.min(middle + reach);
@@ -95,7 +95,7 @@ impl WorkloadClient {
         let is_in_range = |key: &&ObjectKey| {
             key.bucket() == included.bucket() && key.key().starts_with(&prefix) && range.contains(&partition_of(key).0)
         };
-        let keys = self.scenario.keys.iter().filter(is_in_range).cloned().collect();
+        let keys = self.scenario.plain_keys().iter().filter(is_in_range).cloned().collect();
         let scan = self.bucket_of(included).scan().prefix(prefix).partitions(range).values().clocks();
         let scan = scan.limit(*[1, 2, 100].choose(rng).expect("not empty"));
         (if rng.random_bool(0.5) { scan.tombstones() } else { scan }, keys)

@@ -98,7 +98,7 @@ impl Coordinator {
         let result_of = |KeyRead { get, result, .. }| {
             let result = result.expect("a key without an answer was read by itself");
             self.telemetry.keys.note(&get.key, false, now);
-            self.note_siblings(&result);
+            self.note_siblings(&get.key, &result);
             result
         };
         Ok(bulk.keys.into_iter().map(result_of).collect())
@@ -183,7 +183,7 @@ impl BulkRead<'_> {
                     key.object = content.and_then(Content::into_object);
                     let clock = key.object.as_ref().map(|object| object.clock().clone());
                     key.replies.push(PrimaryReply { node, state, clock, took });
-                    let bytes = key.object.as_ref().map_or(0, Object::value_bytes);
+                    let bytes = key.object.as_ref().map_or(0, Object::weight);
                     self.set_size(index, bytes);
                 }
             }
@@ -232,7 +232,7 @@ impl BulkRead<'_> {
                 next = index + 1;
             }
             let Some((index, found)) = running.next().await else { return Ok(()) };
-            let bytes = found.as_ref().map_or(0, |found| found.answer.object.value_bytes());
+            let bytes = found.as_ref().map_or(0, |found| found.answer.object.weight());
             largest = bytes.max(largest);
             at_once = (at_once + 1).min(MAX_BULK_BYTES / largest).clamp(1, SINGLES_AT_ONCE);
             if let Some(key) = self.keys.get_mut(index) {

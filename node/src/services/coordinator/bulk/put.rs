@@ -8,7 +8,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::{join, join_all};
 use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::datatype::MAX_ENTRIES;
 use starling_core::ids::NodeId;
+use starling_core::object::SIBLING_OVERHEAD;
 use starling_core::report::Failure;
 use starling_core::write_routing::Coordinator as Target;
 use starling_proto::bulk::{MAX_BULK_BYTES, Results};
@@ -187,6 +189,10 @@ impl Coordinator {
 /// Two writes of one key would have no defined order, so a request may name each key only once.
 fn check_puts(puts: &[PutRequest]) -> Result<(), RequestError> {
     check_count(puts.len())?;
+    // The reply to an update has the key's whole value, so the size of a bulk reply would have no useful limit.
+    if puts.iter().any(|put| put.options.update.is_some()) {
+        return Err(invalid("a bulk request cannot update counters, sets or maps: send each update by itself"));
+    }
     let bytes: usize = puts.iter().filter_map(|put| put.value.bytes()).map(Bytes::len).sum();
     if bytes > MAX_BULK_BYTES && puts.len() > 1 {
         return Err(invalid(format!(
@@ -203,5 +209,9 @@ fn check_puts(puts: &[PutRequest]) -> Result<(), RequestError> {
 }
 
 fn memory_of(put: &PutRequest) -> usize {
-    KEY_OVERHEAD + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len)
+    // Each element and each field in the JSON of a typed value becomes a sibling.
+    let json = put.value.bytes().filter(|_| put.key.bucket().is_typed());
+    let siblings = json.map_or(0, |json| json.split(|byte| *byte == b',').take(2 * MAX_ENTRIES).count());
+    let overhead = KEY_OVERHEAD + siblings * SIBLING_OVERHEAD;
+    overhead + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len)
 }

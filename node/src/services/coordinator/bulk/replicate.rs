@@ -73,10 +73,10 @@ impl Coordinator {
         if bulk.begun >= request.deadline {
             return vec![Err(RequestError::Refused(Refusal::DeadlinePassed)); puts.len()];
         }
-        let (now, mut changes) = (self.cluster.expiry_time().now, Vec::with_capacity(puts.len()));
+        let (time, mut changes) = (self.cluster.expiry_time(), Vec::with_capacity(puts.len()));
         let add = |put: PutRequest| {
             let key = put.key.clone();
-            let (terms, change) = self.prepare_write(request, put, now)?;
+            let (terms, change) = self.prepare_write(request, put, time)?;
             bulk.add(&self.cluster, key.clone(), &terms)?;
             changes.push((key, change));
             Ok(terms)

@@ -53,7 +53,7 @@ impl Merge {
             let found = self.held.records.binary_search_by(|(held, _)| held.cmp(key));
             let held = found.map(|index| self.held.records[index].1.clone()).unwrap_or_default();
             for dot in missing_values(&held, &with_outlines(&held, outlines)) {
-                let Some((node, _)) = outlines.iter().find(|(_, outline)| has(outline, dot)) else { continue };
+                let Some((node, _)) = outlines.iter().find(|(_, outline)| outline.has(&dot)) else { continue };
                 let keys = lacking.entry(*node).or_default();
                 if keys.len() < most && keys.last() != Some(key) {
                     keys.push(key.clone());
@@ -108,11 +108,7 @@ fn with_outlines(held: &Object, outlines: &[(NodeId, Object)]) -> Object {
 /// the time.
 fn missing_values(held: &Object, merged: &Object) -> impl Iterator<Item = Dot> {
     let values = merged.siblings().iter().filter(|sibling| !sibling.is_tombstone());
-    values.map(|sibling| sibling.dot).filter(|dot| !has(held, *dot))
-}
-
-fn has(object: &Object, dot: Dot) -> bool {
-    object.siblings().iter().any(|sibling| sibling.dot == dot)
+    values.map(|sibling| sibling.dot).filter(|dot| !held.has(dot))
 }
 
 #[cfg(test)]
@@ -143,6 +139,7 @@ pub(super) mod tests {
             condition: None,
             kind: ValueKind::Siblings,
             wall: Hlc::from_millis(1_000),
+            typed: None,
             fresh_birth: Birth(number),
         };
         let mut object = before.clone();

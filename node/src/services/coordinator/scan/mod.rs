@@ -37,7 +37,7 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError::Incomplete`] if too few nodes answer, [`RequestError::Invalid`] for a partition that the ring lacks.
     pub async fn scan(self: Arc<Self>, mut request: Request, scan: ScanRequest) -> Result<ScanPage, RequestError> {
-        let bucket_type = scan.bucket_type;
+        self.check_members_have_type(&scan.bucket)?;
         let mut page = PageBuilder::new(scan, request.ring.read().partitions())?;
         let mut admitted = self.admission.admit_bulk(page.memory())?;
         let until = request.deadline.min(Instant::now() + PAGE_TIME);
@@ -51,17 +51,11 @@ impl Coordinator {
                 let Ok(Ok(scanned)) = tokio::time::timeout_at(until.into(), read).await else { break };
                 scanned
             };
-            let time = self.cluster.expiry_time();
+            let (kind, time) = (ValueKind::of_bucket(request.ring.read(), &step.bucket), self.cluster.expiry_time());
             let context = |key: &ObjectKey, object: &Object| {
-                self.signer.sign(key, context_of(&request.ring, key, object.seen_at(&time)))
+                self.signer.sign(key, context_of(&request.ring, key, kind.context(object, &time)))
             };
-            page.add(
-                &step,
-                scanned,
-                ValueKind::of_bucket(request.ring.read(), bucket_type, &step.bucket),
-                time.now,
-                context,
-            );
+            page.add(&step, scanned, kind, time.now, context);
         }
         Ok(page.finish())
     }
@@ -88,7 +82,7 @@ impl Coordinator {
             };
             if let Some(Ok(Scanned { records, .. })) = &own {
                 // Only the first record can exceed the bytes that the page has reserved.
-                let first = records.first().map_or(0, |(_, object)| object.value_bytes());
+                let first = records.first().map_or(0, |(_, object)| object.weight());
                 self.admission.enlarge_bulk(admitted, first)?;
             }
             let failed = match own {

@@ -3,15 +3,16 @@
 use bytes::Bytes;
 use starling_core::kind::ValueKind;
 use starling_core::name::{MAX_KEY_BYTES, ObjectKey};
-use starling_core::object::{Object, Sibling};
+use starling_core::object::Object;
 use starling_core::options::NoOptions;
 use starling_core::token::{Partition, PartitionCount};
 use starling_core::wall::WallTime;
-use starling_proto::data::{RequestError, SiblingView};
+use starling_proto::data::RequestError;
 use starling_proto::scan::{MAX_SCAN_BYTES, MAX_SCAN_KEYS, ScanEntry, ScanPage, ScanPosition, ScanRequest};
 use starling_storage::store::scans::{ScanStep, Scanned};
 
 use crate::services::coordinator::invalid;
+use crate::services::coordinator::response::views;
 
 /// About the memory of an entry without its key and values.
 const ENTRY_OVERHEAD: usize = 256;
@@ -59,8 +60,9 @@ impl PageBuilder {
 
     /// The bytes to reserve for the page.
     pub fn memory(&self) -> usize {
-        let ScanRequest { limit, bytes, contents, .. } = self.scan;
-        limit * ENTRY_OVERHEAD + if contents.values { bytes } else { bytes.min(limit * MAX_KEY_BYTES) }
+        let ScanRequest { limit, bytes, .. } = self.scan;
+        let has_only_keys = !self.scan.contents.values && !self.scan.bucket.is_typed();
+        limit * ENTRY_OVERHEAD + if has_only_keys { bytes.min(limit * MAX_KEY_BYTES) } else { bytes }
     }
 
     /// What to read next. None if the page is full, or the scan has ended.
@@ -73,7 +75,7 @@ impl PageBuilder {
             bucket: self.scan.bucket.clone(),
             prefix: self.scan.prefix.clone(),
             from: from.key.clone(),
-            values: self.scan.contents.values,
+            values: self.reads_values(),
             // Any number of dead keys can lie between two live keys, so the steps grow with the number of dead keys.
             records: room.max(self.skipped).min(MAX_SCAN_KEYS),
             bytes: self.scan.bytes.saturating_sub(self.bytes),
@@ -100,21 +102,16 @@ impl PageBuilder {
                 continue;
             }
             // Hidden siblings count too, because they share their memory with the visible ones.
-            self.bytes += key.len() + object.value_bytes();
+            self.bytes += key.len() + object.weight();
             let fits = self.bytes <= self.scan.bytes || (entries.is_empty() && step.allows_oversized(&key));
             if !fits || entries.len() == self.scan.limit {
                 (next, self.is_full) = (Some(key), true);
                 break;
             }
             let name = contents.clocks.then(|| ObjectKey::new(step.bucket.clone(), key.clone()).ok()).flatten();
-            let mut siblings = Vec::new();
-            if contents.values {
-                siblings.reserve_exact(live.len());
-                siblings.extend(live.iter().copied().filter_map(view));
-            }
             entries.push(ScanEntry {
                 key,
-                siblings,
+                siblings: if contents.values { views(kind, &object, &live, now) } else { Vec::new() },
                 context: name.map(|name| context(&name, &object)),
                 clock: contents.clocks.then(|| object.clock().clone()),
                 deleted: live.is_empty(),
@@ -130,17 +127,11 @@ impl PageBuilder {
     pub fn finish(self) -> ScanPage {
         self.page
     }
-}
 
-fn view(sibling: &Sibling) -> Option<SiblingView> {
-    Some(SiblingView {
-        value: sibling.value.bytes()?.clone(),
-        dot: sibling.dot,
-        stamp: sibling.stamp,
-        expires: sibling.value.until(),
-        metadata: sibling.value.metadata().cloned().unwrap_or_default(),
-        options: NoOptions {},
-    })
+    /// The context of a typed key contains the totals of its counters.
+    fn reads_values(&self) -> bool {
+        self.scan.contents.values || (self.scan.contents.clocks && self.scan.bucket.is_typed())
+    }
 }
 
 #[cfg(test)]

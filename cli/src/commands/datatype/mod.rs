@@ -1,0 +1,149 @@
+//! `starling counters`, `starling sets` and `starling maps`. This file has the options and the steps that they share.
+
+pub mod counters;
+pub mod maps;
+pub mod sets;
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use clap::Args;
+use starling_client::datatype::{Map, Mergeable, TypedBucket, TypedUpdate};
+use starling_client::{Client, ClientError, Context};
+use starling_core::datatype::TypedValue;
+use starling_core::name::{BucketType, ObjectKey};
+use starling_core::quorum::Level;
+
+use crate::args::{Global, KeyArgs, ReadQuorum, Timeout, Ttl, WriteQuorum, parse_ttl};
+use crate::commands::other_types;
+use crate::commands::trace::traced;
+use crate::connect::session::Session;
+use crate::output::{Failure, Intent, NOT_FOUND, Out};
+use crate::report::datatype::TypedReport;
+use crate::report::trace::Traced;
+
+const COUNTERS: Type<i64> = Type { name: BucketType::Counters, open: Client::counters, value: TypedValue::Counter };
+const SETS: Type<BTreeSet<String>> = Type { name: BucketType::Sets, open: Client::sets, value: TypedValue::Set };
+const MAPS: Type<Map> = Type { name: BucketType::Maps, open: Client::maps, value: TypedValue::Map };
+
+/// A bucket type whose keys hold a `T`.
+struct Type<T> {
+    name: BucketType,
+    open: fn(&Client, &str) -> Result<TypedBucket<T>, ClientError>,
+    value: fn(T) -> TypedValue,
+}
+
+#[derive(Debug, Args)]
+struct ReadArgs {
+    #[command(flatten)]
+    request: RequestArgs,
+    #[command(flatten)]
+    quorum: ReadQuorum,
+    /// Wait until read repair has stored the result on a quorum, so that no later read returns anything older
+    #[arg(long)]
+    wait_repair: bool,
+}
+
+#[derive(Debug, Args)]
+struct UpdateArgs {
+    #[command(flatten)]
+    request: RequestArgs,
+    #[command(flatten)]
+    quorum: WriteQuorum,
+}
+
+#[derive(Debug, Args)]
+struct RequestArgs {
+    #[command(flatten)]
+    place: KeyArgs,
+    #[command(flatten)]
+    timeout: Timeout,
+    /// Print the result of each replica, and the context
+    #[arg(long)]
+    explain: bool,
+    /// Print the steps of the request on all nodes, with their times
+    #[arg(long)]
+    trace: bool,
+}
+
+#[derive(Debug, Args)]
+struct TtlArg {
+    /// The TTL of a key that has no value yet, such as 30m, or `never`; a key with a value keeps its expiry time
+    #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
+    ttl: Option<Ttl>,
+}
+
+#[derive(Debug, Default, Args)]
+struct RemovalArgs {
+    /// Remove only what the read with this context has seen
+    #[arg(long)]
+    context: Option<Context>,
+    /// Without --context: replicas that have to answer the read before a removal
+    #[arg(long, value_name = "LEVEL", default_value_t, hide_default_value = true, conflicts_with = "context")]
+    r: Level,
+}
+
+impl<T: Mergeable> Type<T> {
+    async fn get(&self, args: ReadArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
+        let ReadArgs { request, quorum: ReadQuorum { r, pr }, wait_repair } = args;
+        let (key, session) = (request.place.object(self.name)?, Session::open(global, request.timeout.timeout).await?);
+        session.check_read(key.bucket(), r, pr)?;
+        let send = async |session: &Session| {
+            let get = self.bucket(&key, session)?.get(key.key().clone()).r(r).pr(pr).wait_for_repair(wait_repair);
+            get.await.map_err(|error| Failure::from_error(error, Intent::Read, &session.names))
+        };
+        let (read, trace) = traced(request.trace, &session, out, send).await?;
+        let (value, names) = ((self.value)(read.value), request.explain.then_some(&session.names));
+        print(&Traced { report: TypedReport::of_get(&key, value, &read.fetched, names), trace }, out)?;
+        if read.fetched.is_found() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        other_types::note_key(&key, &session, out).await;
+        Ok(NOT_FOUND.into())
+    }
+
+    /// `changes` begins the update of a key.
+    async fn update(
+        &self,
+        UpdateArgs { request, quorum: WriteQuorum { w, pw } }: UpdateArgs,
+        RemovalArgs { context, r }: RemovalArgs,
+        changes: impl FnOnce(TypedBucket<T>, Bytes) -> TypedUpdate<T>,
+        global: &Global,
+        out: &Out,
+    ) -> Result<ExitCode, Failure> {
+        let (key, session) = (request.place.object(self.name)?, Session::open(global, request.timeout.timeout).await?);
+        session.check_write(key.bucket(), w, pw)?;
+        session.check_read(key.bucket(), r, Level::Default)?;
+        let send = async |session: &Session| {
+            let update = changes(self.bucket(&key, session)?, key.key().clone()).context(context).r(r).w(w).pw(pw);
+            update.await.map_err(|error| Failure::from_error(error, Intent::Write(None), &session.names))
+        };
+        let (updated, trace) = traced(request.trace, &session, out, send).await?;
+        let (value, names) = (updated.value.map(self.value), request.explain.then_some(&session.names));
+        print(&Traced { report: TypedReport::of_update(&key, value, &updated.stored, names), trace }, out)?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn bucket(&self, key: &ObjectKey, session: &Session) -> Result<TypedBucket<T>, Failure> {
+        (self.open)(&session.client(), key.bucket().as_str()).map_err(|error| session.failure(error, Intent::Read))
+    }
+}
+
+impl TtlArg {
+    fn applied_to<T>(&self, update: TypedUpdate<T>) -> TypedUpdate<T> {
+        match self.ttl {
+            None => update,
+            Some(Ttl::Never) => update.for_good(),
+            Some(Ttl::After(ttl)) => update.ttl(ttl),
+        }
+    }
+}
+
+fn print(traced: &Traced<TypedReport>, out: &Out) -> Result<(), Failure> {
+    out.print(traced)?;
+    if let Some(remark) = traced.report.remark() {
+        out.note(remark);
+    }
+    Ok(())
+}

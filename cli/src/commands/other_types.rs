@@ -1,0 +1,58 @@
+//! After a miss, tells the user which other bucket types have what was asked for.
+//!
+//! These notes are only hints. So their requests may fail, and are not sent if the output is JSON.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use starling_admin::bucket_names::key_command;
+use starling_admin::units::plural;
+use starling_backup::with_each_type;
+use starling_client::Client;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
+
+use crate::connect::session::Session;
+use crate::output::Out;
+
+/// The longest delay for a hint.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Names the other types that have this key.
+pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
+    let Some(client) = client_for_hints(session, out) else { return };
+    let look = async |bucket: BucketName| {
+        let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
+        let is_found = client.bucket_named(bucket).get(key.key().clone()).await.ok()?.is_found();
+        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
+    };
+    join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+}
+
+/// Names the other types in which a bucket of this name has keys.
+pub async fn note_bucket(bucket: &BucketName, session: &Session, out: &Out) {
+    let Some(client) = client_for_hints(session, out) else { return };
+    let look = async |other: BucketName| {
+        let has_keys = !client.bucket_named(other.clone()).keys().limit(1).await.ok()?.keys.is_empty();
+        has_keys.then(|| format!("bucket {} has keys: use `--type {}`", other.label(), other.bucket_type()))
+    };
+    join_all(namesakes(bucket).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+}
+
+/// Names the other types that have buckets.
+pub async fn note_buckets(listed: BucketType, session: &Session, out: &Out) {
+    let Some(client) = client_for_hints(session, out) else { return };
+    let look = async |other: BucketType| {
+        let count = client.buckets_of(other).await.ok()?.len();
+        (count > 0).then(|| format!("`starling buckets --type {other}` lists {}", plural(count, "more bucket")))
+    };
+    let others = BucketType::ALL.iter().copied().filter(|other| *other != listed);
+    join_all(others.map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+}
+
+fn client_for_hints(session: &Session, out: &Out) -> Option<Client> {
+    (!out.is_json()).then(|| session.client().with_timeout(TIMEOUT))
+}
+
+fn namesakes(bucket: &BucketName) -> impl Iterator<Item = BucketName> {
+    with_each_type(bucket).filter(move |other| other != bucket)
+}

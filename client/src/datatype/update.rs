@@ -1,0 +1,179 @@
+//! Updates of counters, sets and maps.
+
+use std::future::IntoFuture;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use starling_core::datatype::{FieldType, Map, Update, UpdateAttempt};
+use starling_core::ids::RequestId;
+use starling_core::quorum::Level;
+
+use super::Mergeable;
+use crate::connection::Connection;
+use crate::retry::Access;
+use crate::router::Target;
+use crate::{Bucket, Context, Error, Put, Stored};
+
+/// An update of a typed key. Set its options, and send it with `.await`.
+///
+/// An acknowledged increment has counted exactly once. After
+/// [`ErrorKind::IncrementUnknown`](crate::ErrorKind::IncrementUnknown), it has counted at most once. Updates without an increment
+/// are retried like puts.
+#[must_use = "a request is sent when it is awaited"]
+pub struct TypedUpdate<T> {
+    /// Has the key and the options.
+    put: Put,
+    update: Update,
+    returns: PhantomData<T>,
+}
+
+/// The result of a [`TypedUpdate`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Updated<T> {
+    /// The coordinator's copy after the update. None if the user may not read the bucket.
+    pub value: Option<T>,
+    /// Says when the key expires, and has the context of `value`.
+    pub stored: Stored,
+}
+
+impl<T> TypedUpdate<T> {
+    pub(super) fn new(bucket: &Bucket, key: Bytes) -> TypedUpdate<T> {
+        TypedUpdate { put: bucket.put(key, Bytes::new()), update: Update::default(), returns: PhantomData }
+    }
+
+    /// Limits the removals to what the read with this context has returned. Without a context, the node reads first.
+    pub fn context(self, context: impl Into<Option<Context>>) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.context(context), ..self }
+    }
+
+    /// The TTL of the key, if it has no value yet. A key that has a value keeps its expiry time.
+    pub fn ttl(self, ttl: Duration) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.ttl(ttl), ..self }
+    }
+
+    /// Ignores the bucket's default TTL, if the key has no value yet.
+    pub fn for_good(self) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.for_good(), ..self }
+    }
+
+    /// See [`Put::w`].
+    pub fn w(self, w: Level) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.w(w), ..self }
+    }
+
+    /// See [`Put::pw`].
+    pub fn pw(self, pw: Level) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.pw(pw), ..self }
+    }
+
+    /// How many replicas have to answer the read before a removal.
+    pub fn r(self, r: Level) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.r(r), ..self }
+    }
+
+    /// See [`Put::timeout`].
+    pub fn timeout(self, timeout: Duration) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.timeout(timeout), ..self }
+    }
+
+    /// See [`Put::request_id`].
+    pub fn request_id(&self) -> RequestId {
+        self.put.request_id()
+    }
+
+    /// Repeats an update whose outcome is unknown. This is safe only without increments, which may count twice.
+    pub fn request(self, id: RequestId) -> TypedUpdate<T> {
+        TypedUpdate { put: self.put.request(id), ..self }
+    }
+
+    pub(super) fn with(mut self, change: impl FnOnce(&mut Update)) -> TypedUpdate<T> {
+        change(&mut self.update);
+        self
+    }
+
+    pub(super) fn adding(self, field: &str, elements: impl IntoIterator<Item: Into<String>>) -> TypedUpdate<T> {
+        self.with(|update| elements.into_iter().for_each(|element| update.add_element(field, element)))
+    }
+
+    pub(super) fn removing(self, field: &str, elements: impl IntoIterator<Item: Into<String>>) -> TypedUpdate<T> {
+        self.with(|update| elements.into_iter().for_each(|element| update.remove_element(field, element)))
+    }
+}
+
+impl TypedUpdate<Map> {
+    /// Adds a positive or negative number to a counter.
+    pub fn add(self, field: &str, by: i64) -> TypedUpdate<Map> {
+        self.with(|update| update.increment(field, by))
+    }
+
+    /// Sets a register. Of two concurrent values, the later one wins.
+    pub fn set(self, field: &str, text: impl Into<String>) -> TypedUpdate<Map> {
+        self.with(|update| update.assign(field, text))
+    }
+
+    pub fn enable(self, flag: &str) -> TypedUpdate<Map> {
+        self.with(|update| update.enable(flag))
+    }
+
+    pub fn disable(self, flag: &str) -> TypedUpdate<Map> {
+        self.remove_field(flag, FieldType::Flag)
+    }
+
+    /// Adds elements to a set.
+    pub fn add_to(self, field: &str, elements: impl IntoIterator<Item: Into<String>>) -> TypedUpdate<Map> {
+        self.adding(field, elements)
+    }
+
+    /// Removes elements from a set.
+    pub fn remove_from(self, field: &str, elements: impl IntoIterator<Item: Into<String>>) -> TypedUpdate<Map> {
+        self.removing(field, elements)
+    }
+
+    /// Removes the fields of all types with this name.
+    pub fn remove(self, field: &str) -> TypedUpdate<Map> {
+        FieldType::ALL.iter().fold(self, |update, field_type| update.remove_field(field, *field_type))
+    }
+
+    pub fn remove_field(self, field: &str, field_type: FieldType) -> TypedUpdate<Map> {
+        self.with(|update| update.remove_field(field, field_type))
+    }
+}
+
+impl<T: Mergeable> IntoFuture for TypedUpdate<T> {
+    type Output = Result<Updated<T>, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        async move {
+            let mut stored = send(self.put, self.update).await?;
+            let value = stored.reply.options.updated.take().map(|json| T::from_json(&json)).transpose()?;
+            Ok(Updated { value, stored })
+        }
+        .boxed()
+    }
+}
+
+async fn send(put: Put, update: Update) -> Result<Stored, Error> {
+    let (client, put, timeout) = put.into_request(update.encode())?;
+    let (id, has_increments) = (put.request_id, update.has_increments());
+    let mut request = client.request(Target::Key(put.key.clone()), Access::Write, timeout);
+    if has_increments {
+        // Another node can only confirm the increment, so a slow node is worth waiting for.
+        request.patience = request.patience.max(timeout / 2);
+    }
+    let call = move |node: Connection, context, uncertain: u32| {
+        let mut put = put.clone();
+        let may_have_counted = has_increments && uncertain > 0;
+        put.options.update = Some(if may_have_counted { UpdateAttempt::Confirm } else { UpdateAttempt::Apply });
+        async move { node.put(context, put).await }
+    };
+    match client.router.call_with_uncertain(&request, call).await {
+        Ok(reply) => Ok(Stored::new(reply, id)),
+        Err(error) if has_increments => Err(error.of_increment()),
+        Err(error) => Err(error),
+    }
+}

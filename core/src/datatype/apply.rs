@@ -1,0 +1,193 @@
+//! Applies a write to the coordinator's copy of a typed key: first the removals, then the additions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::entry::{Content, Entry, EntryHash, SeenTotal};
+use super::read::{Visible, entries, resets, sums, visible};
+use super::{FieldType, TypedWrite, UpdateAttempt, UpdateRefused};
+use crate::clock::{Dot, History};
+use crate::coordinate::{Coordinated, Mutation, ObjectLimits, WriteRefused, check_write, next_stamp};
+use crate::dot_generator::{DotGenerator, OwnCounter};
+use crate::fault::{self, Fault};
+use crate::object::{CausalContext, Object, Sibling, Value};
+use crate::request::ValueHash;
+use crate::wall::WallTime;
+
+/// The siblings of a key while a write changes them.
+struct Draft<'a> {
+    typed: &'a TypedWrite,
+    /// The history that the write continues or begins.
+    own: History,
+    /// The hash of the request's value.
+    hash: ValueHash,
+    /// The expiry time of new entries.
+    until: Option<WallTime>,
+    /// The entries and the resets that stay.
+    entries: Vec<Visible<'a>>,
+    resets: BTreeMap<Dot, (SeenTotal, Dot)>,
+    added: Vec<(Value, EntryHash)>,
+}
+
+/// An addition replaces the entries in its place: a field, and for a set also the element.
+type Place<'a> = (&'a str, FieldType, Option<&'a str>);
+
+/// [`coordinate`](crate::coordinate::coordinate) for a typed key.
+pub(crate) fn apply(
+    object: &mut Object,
+    own_counter: &mut Option<OwnCounter>,
+    (write, typed): (&Mutation, &TypedWrite),
+    minter: &DotGenerator,
+    limits: &ObjectLimits,
+) -> Result<Coordinated, WriteRefused> {
+    let hash = write.value.hash();
+    if object.traces_of(write.request).next().is_some() {
+        let is_same = object.traces_of(write.request).any(|trace| EntryHash(trace.value_hash).is_of(hash));
+        return if is_same { Ok(Coordinated::Repeated) } else { Err(WriteRefused::RequestReused(write.request)) };
+    }
+    if typed.attempt == Some(UpdateAttempt::Confirm) && !fault::is_on(Fault::RepeatIncrement) {
+        return Err(UpdateRefused::Unconfirmed.into());
+    }
+    check_write(object, own_counter.as_ref(), write, minter)?;
+    if typed.has_removals() && !object.clock().covers_all(&write.seen.clock) && !fault::is_on(Fault::RemoveOnlyHeld) {
+        return Err(UpdateRefused::UnseenContext.into());
+    }
+
+    let (entries, own) = (entries(object, typed.time.now), minter.mint(*own_counter, write.fresh_birth).0.history);
+    let until = expiry_of(&entries).filter(|_| typed.is_update()).unwrap_or(write.value.until());
+    let mut draft = Draft { typed, own, hash, until, entries, resets: resets(object), added: Vec::new() };
+    draft.remove(&write.seen);
+    draft.drop_needless_resets();
+    draft.add();
+    let (after, counter) = draft.finish(object, *own_counter, write, minter);
+    check_limits(object, &after, typed, limits)?;
+
+    (*object, *own_counter) = (after, counter);
+    Ok(Coordinated::Minted)
+}
+
+impl<'a> Draft<'a> {
+    fn remove(&mut self, seen: &CausalContext) {
+        let seen_totals: BTreeMap<Dot, SeenTotal> = seen.totals.iter().map(|total| (total.first, *total)).collect();
+        for entry in std::mem::take(&mut self.entries) {
+            if !self.typed.removes(entry.field, entry.content) {
+                self.entries.push(entry);
+            } else if seen.clock.covers(&entry.sibling.dot) || fault::is_on(Fault::RemoveUnseen) {
+                // Only this replica can increment a total of its own history, so that total cannot come back.
+                self.reset(entry.total().filter(|total| total.first.history != self.own));
+            } else {
+                self.reset(entry.total().and_then(|total| seen_totals.get(&total.first).copied()));
+                self.entries.push(entry);
+            }
+        }
+    }
+
+    fn reset(&mut self, removed: Option<SeenTotal>) {
+        let Some(removed) = removed.filter(|_| !fault::is_on(Fault::ForgetReset)) else { return };
+        if self.resets.get(&removed.first).is_none_or(|(earlier, _)| earlier.last < removed.last) {
+            self.resets.remove(&removed.first);
+            self.added.push((Entry::Reset(removed).into_value(None), EntryHash::new(self.hash, 0, false)));
+        }
+    }
+
+    /// Only the replica that owns a history knows that a removed total has no later increment. While its wall clock is
+    /// unconfirmed, it keeps all resets, because a total may only seem to have expired.
+    fn drop_needless_resets(&mut self) {
+        if self.typed.time.is_confirmed() {
+            let totals: BTreeSet<Dot> =
+                self.entries.iter().filter_map(Visible::total).map(|total| total.first).collect();
+            self.resets.retain(|first, _| first.history != self.own || totals.contains(first));
+        }
+    }
+
+    fn add(&mut self) {
+        let (typed, replaced) = (self.typed, self.take_replaced());
+        for (index, (field, content)) in typed.update.additions().enumerate() {
+            let replaced = replaced.get(&place_of(field, content));
+            let content = match content {
+                Content::Amount(by) if typed.is_update() => incremented(replaced.and_then(Visible::total), by),
+                other => other,
+            };
+            let holds_other_writes = replaced.is_some() || matches!(content, Content::Total { .. });
+            let hash = EntryHash::new(self.hash, index + 1, holds_other_writes);
+            self.added.push((Entry::Field(field, content).into_value(self.until), hash));
+        }
+        if self.added.is_empty() {
+            // Replicas compare clocks, so even a pure removal needs a new dot.
+            self.added.push((Value::Tombstone, EntryHash::new(self.hash, 0, false)));
+        }
+    }
+
+    /// Takes out the entries that the additions of an update replace. A put replaces only what its context covers, so it
+    /// takes out nothing here.
+    fn take_replaced(&mut self) -> BTreeMap<Place<'a>, Visible<'a>> {
+        let additions = self.typed.update.additions().filter(|_| self.typed.is_update());
+        let places: BTreeSet<Place> = additions.map(|(field, content)| place_of(field, content)).collect();
+        let (own, until) = (self.own, self.until);
+        let is_replaceable = |Visible { sibling, content, .. }: &Visible| match content {
+            // A total never changes its expiry time. So once it has expired, no concurrent increment can bring it back.
+            Content::Total { .. } => sibling.dot.history == own && sibling.value.until() == until,
+            Content::Amount(_) => false,
+            Content::Flag | Content::Register(_) | Content::Element(_) => true,
+        };
+        let place = |entry: &Visible<'a>| place_of(entry.field, entry.content);
+        let replaced = self.entries.extract_if(.., |entry| is_replaceable(entry) && places.contains(&place(entry)));
+        replaced.map(|entry| (place(&entry), entry)).collect()
+    }
+
+    /// Gives each new sibling a dot. Earlier tombstones, repetitions and expired entries are dropped.
+    fn finish(
+        self,
+        object: &Object,
+        mut counter: Option<OwnCounter>,
+        write: &Mutation,
+        minter: &DotGenerator,
+    ) -> (Object, Option<OwnCounter>) {
+        let entries = self.entries.iter().map(|entry| entry.sibling.dot);
+        let kept: BTreeSet<Dot> = entries.chain(self.resets.values().map(|(_, dot)| *dot)).collect();
+        let (stamp, mut after) = (next_stamp(object, write), object.clone());
+        let added = self.added.into_iter().map(|(value, EntryHash(value_hash))| {
+            let (dot, next) = minter.mint(counter, write.fresh_birth);
+            counter = Some(next);
+            Sibling { dot, stamp, request: write.request, value_hash, value }
+        });
+        after.replace(|old| !kept.contains(&old.dot) && !self.typed.time.doubts(old), added);
+        (after, counter)
+    }
+}
+
+/// When the last of the entries expires. `None` if there are no entries, and `Some(None)` if an entry never expires.
+fn expiry_of(entries: &[Visible]) -> Option<Option<WallTime>> {
+    entries.iter().map(|entry| entry.sibling.value.until()).max_by_key(|until| (until.is_none(), *until))
+}
+
+fn place_of<'a>(field: &'a str, content: Content<'a>) -> Place<'a> {
+    (field, content.field_type(), if let Content::Element(element) = content { Some(element) } else { None })
+}
+
+fn incremented(total: Option<SeenTotal>, by: i128) -> Content<'static> {
+    Content::Total { first: total.map(|total| total.first.counter), sum: total.map_or(0, |total| total.sum) + by }
+}
+
+/// Merges can take a key beyond a limit (R14). So a write is refused only if it takes the key further beyond that limit.
+fn check_limits(
+    before: &Object,
+    after: &Object,
+    typed: &TypedWrite,
+    limits: &ObjectLimits,
+) -> Result<(), UpdateRefused> {
+    let now = typed.time.now;
+    let check = |size: fn(&Sibling) -> usize, unit, limit| {
+        let total = |object| visible(object, now).map(size).sum::<usize>();
+        let count = total(after);
+        if count > limit && count > total(before) { Err(UpdateRefused::Full { count, unit, limit }) } else { Ok(()) }
+    };
+    check(|_| 1, "elements and fields", typed.max_entries())?;
+    check(|sibling| sibling.value.size(), "bytes", typed.max_bytes().min(limits.bytes))?;
+    if !typed.update.has_increments() {
+        return Ok(());
+    }
+    let overflows = |(field, sum): (&str, i128)| {
+        i64::try_from(sum).is_err() && typed.update.increments.get(field).is_some_and(|by| by.signum() == sum.signum())
+    };
+    if sums(after, &entries(after, now)).into_iter().any(overflows) { Err(UpdateRefused::Overflow) } else { Ok(()) }
+}

@@ -1,0 +1,94 @@
+//! What is refused, and what keeps its size.
+
+use starling_core::codec;
+use starling_core::coordinate::WriteRefused;
+use starling_core::datatype::{
+    DataType, FieldType, InvalidUpdate, MAX_ENTRIES, MAX_ENTRY_BYTES, MAX_FIELD_BYTES, ONLY_FIELD, TypedWrite,
+    UpdateAttempt, UpdateRefused,
+};
+use starling_core::expiry::ExpiryTime;
+use starling_core::object::Value;
+
+use super::{encoded, nodes};
+use crate::support::NOW;
+
+#[test]
+fn the_size_of_a_counter_does_not_grow_with_its_increments() {
+    let mut nodes = nodes::<3>(DataType::Counter);
+    // Numbers have a variable length, which is the same after both runs.
+    let mut size_after = |increments| {
+        for turn in 0..increments {
+            let last = nodes[(turn + 2) % 3].clone();
+            nodes[turn % 3].learn(&last);
+            nodes[turn % 3].increment(1);
+        }
+        codec::encode(&nodes[2].object).len()
+    };
+    assert_eq!(size_after(900), size_after(9000));
+    assert_eq!((nodes[2].shown(), nodes[2].object.siblings().len()), ("9900".into(), 3));
+}
+
+#[test]
+fn the_resets_of_removed_fields_do_not_pile_up() {
+    let [mut a, mut b] = nodes(DataType::Map);
+    for item in 0..100 {
+        a.update(|update| update.increment(item.to_string(), 1)).unwrap();
+        b.learn(&a);
+        b.update(|update| update.remove_field(item.to_string(), FieldType::Counter)).unwrap();
+        a.learn(&b);
+    }
+    assert_eq!(a.object.siblings().len(), 1);
+}
+
+#[test]
+fn an_overflow_is_refused_and_a_merge_beyond_64_bits_loses_nothing() {
+    let [mut a, mut b] = nodes(DataType::Counter);
+    a.increment(i64::MAX);
+    assert_eq!(a.update(|update| update.increment(ONLY_FIELD, 1)), Err(UpdateRefused::Overflow.into()));
+    b.increment(5);
+    a.learn(&b);
+    a.increment(-1);
+    assert_eq!(a.shown(), i64::MAX.to_string());
+    a.increment(-i64::MAX);
+    assert_eq!(a.shown(), "4");
+}
+
+#[test]
+fn a_set_that_a_merge_has_overfilled_cannot_grow_but_can_shrink_and_be_restored() {
+    let [mut a, mut b, mut restored] = nodes(DataType::Set);
+    a.update(|update| (0..MAX_ENTRIES).for_each(|n| update.add_element(ONLY_FIELD, n.to_string()))).unwrap();
+    b.update(|update| ["x", "y"].into_iter().for_each(|element| update.add_element(ONLY_FIELD, element))).unwrap();
+    a.learn(&b);
+    assert_eq!(
+        a.update(|update| update.add_element(ONLY_FIELD, "z")).unwrap_err().to_string(),
+        "the key would hold 5003 elements and fields, over the limit of 5000: remove some, or use several keys"
+    );
+    a.update(|update| update.add_element(ONLY_FIELD, "x")).unwrap();
+    a.update(|update| update.remove_element(ONLY_FIELD, "y")).unwrap();
+    let put = restored.request(Value::live(a.shown().into()), None);
+    restored.apply(put).unwrap();
+    assert_eq!(restored.shown(), a.shown());
+
+    let long = b.update(|update| update.add_element(ONLY_FIELD, "x".repeat(MAX_ENTRY_BYTES)));
+    assert!(matches!(long, Err(WriteRefused::Update(UpdateRefused::Full { unit: "bytes", .. }))));
+}
+
+#[test]
+fn a_request_that_does_not_fit_its_type_is_invalid() {
+    let error = |of, value, attempt| TypedWrite::new(of, &value, attempt, ExpiryTime::agreed(NOW)).unwrap_err();
+    let (counter, set, map) = (DataType::Counter, DataType::Set, DataType::Map);
+    for (of, value, expected) in [
+        (counter, encoded(|_| {}), InvalidUpdate::Empty),
+        (counter, Value::Tombstone, InvalidUpdate::Empty),
+        (counter, Value::live("5".into()), InvalidUpdate::Malformed),
+        (counter, encoded(|update| (0..2).for_each(|_| update.increment("", i64::MAX))), InvalidUpdate::Increment),
+        (set, encoded(|update| update.increment("", 1)), InvalidUpdate::OtherType(set)),
+        (map, encoded(|update| update.enable("")), InvalidUpdate::FieldName(0)),
+        (map, encoded(|update| update.enable("x".repeat(MAX_FIELD_BYTES + 1))), InvalidUpdate::FieldName(256)),
+    ] {
+        assert_eq!(error(of, value, Some(UpdateAttempt::Apply)), expected);
+    }
+    for (of, json) in [(counter, "1.5"), (set, "[1]"), (map, r#"{"a":1}"#), (map, r#"{"a_flag":1}"#)] {
+        assert_eq!(error(of, Value::live(json.into()), None), InvalidUpdate::Json(of));
+    }
+}

@@ -1,0 +1,36 @@
+// A bucket is identified by its name and its type. Buckets of different types may have the same name.
+
+/** @typedef {{bucket: string, type?: string | null}} Bucket A plain bucket has no type, or the type `default`. */
+
+export const DATA_TYPES = ["counters", "sets", "maps"];
+
+/**
+ * Undefined for a plain bucket, so that URLs leave the type out.
+ * @param {{type?: string | null}} bucket
+ */
+export const typeOf = ({ type }) => (type && type !== "default" ? type : undefined);
+
+/** @param {Bucket} bucket */
+export const bucketLabel = (bucket) => (typeOf(bucket) ? `${bucket.bucket} (${bucket.type})` : bucket.bucket);
+
+/**
+ * The bucket that an entry of a report names.
+ * @param {{bucket: string, bucket_type?: string}} entry
+ * @returns {Bucket}
+ */
+export const bucketOf = ({ bucket, bucket_type: type }) => ({ bucket, type });
+
+/**
+ * One string for the name and the type. No name contains a tab.
+ * @param {Bucket} bucket
+ */
+export const bucketId = (bucket) => [bucket.bucket, typeOf(bucket)].filter(Boolean).join("\t");
+
+/**
+ * @param {string} id
+ * @returns {Bucket}
+ */
+export function bucketOfId(id) {
+  const [bucket, type] = id.split("\t");
+  return { bucket, type };
+}

@@ -1,0 +1,194 @@
+//! POST and DELETE of a counter, a set or a map. A caller who may not read the key gets no value, context or expiry time.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{self, State};
+use axum::response::{IntoResponse as _, Response};
+use hyper::header::LOCATION;
+use hyper::{HeaderMap, StatusCode};
+use starling_core::datatype::{MAX_REQUEST_BYTES, UpdateAttempt};
+use starling_core::ids::RequestId;
+use starling_core::metadata::Metadata;
+use starling_core::name::ObjectKey;
+use starling_core::object::Value;
+use starling_core::quorum::Level;
+use starling_proto::data::{PutReply, PutRequest, RequestError, Ttl};
+
+use crate::http::body::Limit;
+use crate::http::call::{Call, Done};
+use crate::http::datatypes::input::Input;
+use crate::http::datatypes::output::{Format, with_expiry};
+use crate::http::datatypes::{counter_of, data_type_of};
+use crate::http::error::HttpError;
+use crate::http::guard::Authorized;
+use crate::http::headers::{self, IDEMPOTENCY_KEY, VCLOCK, value_of};
+use crate::http::parameters::Parameters;
+use crate::http::target::{Query, bucket_of, key_of, path_of};
+use crate::http::write::{check_unconditional, delete_with, new_key, with_retry_advice};
+use crate::http::{Answer, Api};
+use crate::services::coordinator::{Request, without_read_results};
+use crate::support::telemetry::labels::{Outcome, Verb};
+
+const LIMIT: Limit = Limit { bytes: MAX_REQUEST_BYTES, name: "the limit of an update" };
+
+/// An update as its URL and headers state it.
+struct HttpUpdate<'a> {
+    key: ObjectKey,
+    id: RequestId,
+    attempt: UpdateAttempt,
+    parameters: Parameters,
+    format: Format,
+    headers: &'a HeaderMap,
+}
+
+pub async fn update(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let key = key_of(&head.uri, &mut query)?;
+    let update = HttpUpdate::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    update.send(&api, &who, body).await
+}
+
+/// A POST without a key.
+pub async fn create(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, body) = request.into_parts();
+    let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
+    let name = new_key(id);
+    let location = value_of(format!("{}/datatypes/{name}", path_of(&bucket)));
+    let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
+    let update = HttpUpdate::new(key, id, Query::of(&head.uri), &head.headers)?;
+    let mut response = update.send(&api, &who, body).await?;
+    *response.status_mut() = StatusCode::CREATED;
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
+}
+
+pub async fn update_counter(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, body) = request.into_parts();
+    let mut query = Query::of(&head.uri);
+    let (key, returns_value) = (counter_of(&head.uri, &mut query)?, query.switch("returnvalue")?);
+    let mut update = HttpUpdate::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    update.format = Format::Number;
+    update.parameters.returns_body |= returns_value == Some(true);
+    update.send(&api, &who, body).await
+}
+
+pub async fn delete(
+    State(api): State<Arc<Api>>,
+    Extension(who): Extension<Authorized>,
+    request: extract::Request,
+) -> Answer {
+    let (head, body) = request.into_parts();
+    data_type_of(&key_of(&head.uri, &mut Query::of(&head.uri))?)?;
+    let (body, _share) = api.incoming.receive(body, LIMIT).await?;
+    delete_with(&api, &who, &head, Input::of_delete(&body)?.context).await
+}
+
+impl<'a> HttpUpdate<'a> {
+    fn new(
+        key: ObjectKey,
+        id: RequestId,
+        mut query: Query<'_>,
+        headers: &'a HeaderMap,
+    ) -> Result<HttpUpdate<'a>, HttpError> {
+        let format = Format::document(data_type_of(&key)?, &mut query)?;
+        check_unconditional(headers)?;
+        let attempt = match query.switch("confirm")? {
+            Some(true) if headers.contains_key(IDEMPOTENCY_KEY) => UpdateAttempt::Confirm,
+            Some(true) => return Err(HttpError::invalid("confirm=true needs the Idempotency-Key of the update")),
+            Some(false) | None => UpdateAttempt::Apply,
+        };
+        // Riak's Python client sends this spelling beside `returnbody`.
+        let returns_body = query.switch("return_body")?;
+        let mut parameters = Parameters::of(query)?;
+        parameters.returns_body |= returns_body == Some(true);
+        // Every update keeps the expiry time, so `keep` needs no read.
+        if parameters.ttl == Ttl::Keep {
+            parameters.ttl = Ttl::BucketDefault;
+        }
+        Ok(HttpUpdate { key, id, attempt, parameters, format, headers })
+    }
+
+    async fn send(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
+        let (body, _share) = api.incoming.receive(body, LIMIT).await?;
+        let mut input = Input::of_update(data_type_of(&self.key)?, &body)?;
+        drop(body);
+        input.context = input.context.or(headers::context(self.headers, &VCLOCK)?);
+        let may_read = api.node.security.may_read(&who.caller, self.key.bucket());
+        let (level, timeout) = (self.parameters.w, self.parameters.timeout);
+        let call = Call { verb: Verb::Update, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
+        let written = api.call(call, |request| self.call_coordinator(api, request, &input, may_read)).await;
+        let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, input.context.as_ref());
+        let advise = if input.update.has_increments() { with_confirm_advice } else { with_retry_advice };
+        written.inspect_err(audit).map_err(|error| advise(error, self.id))
+    }
+
+    async fn call_coordinator(
+        &self,
+        api: &Api,
+        request: Request,
+        input: &Input,
+        may_read: bool,
+    ) -> Result<Done<Response>, HttpError> {
+        let failed = |error| self.error(api, if may_read { error } else { without_read_results(error) });
+        let (r, w) = self.parameters.levels_of_write(api.defaults(&request, &self.key))?;
+        let Parameters { pr, pw, ttl, .. } = self.parameters;
+        let mut context = input.context.clone();
+        // The coordinator's own read before a removal has no `pr`.
+        if pr != Level::Default && context.is_none() && input.update.has_removals() {
+            let snapshot = api.read(&request, &self.key, r, pr).await.map_err(failed)?;
+            // A repeated removal gets no new context, which would cover later additions (R7).
+            let is_repeated = snapshot.object().traces_of(self.id).next().is_some();
+            context = (!is_repeated).then(|| snapshot.whole_context());
+        }
+        let value = Value::new(input.update.encode(), None, Metadata::default());
+        let mut put = PutRequest { context, w, pw, r, ttl, ..PutRequest::new(self.key.clone(), value, self.id) };
+        put.options.update = Some(self.attempt);
+        let written = Arc::clone(&api.node.coordinator).put(request, put, None).await.map_err(failed)?;
+        let response = if may_read { self.respond(api, &written) } else { StatusCode::NO_CONTENT.into_response() };
+        Ok((response, written.replicas))
+    }
+
+    /// Whatever the reason for refusing a confirmation, a 400 would suggest that the earlier attempt had no effect.
+    fn error(&self, api: &Api, error: RequestError) -> HttpError {
+        let error = api.error(error);
+        if self.attempt == UpdateAttempt::Apply || error.status() != StatusCode::BAD_REQUEST {
+            return error;
+        }
+        let advice = "The outcome of the earlier attempt stays unknown.";
+        error.with_status(StatusCode::CONFLICT).with_kind("unconfirmed").with_advice(advice)
+    }
+
+    /// Answers 204 if there is no room for the value: an error would suggest that the update has failed.
+    fn respond(&self, api: &Api, written: &PutReply) -> Response {
+        let value = written.options.updated.clone().filter(|_| self.parameters.returns_body);
+        let response = value.and_then(|value| self.format.respond(api, value, written.context.clone()).ok());
+        with_expiry(response.unwrap_or_else(|| StatusCode::NO_CONTENT.into_response()), written.expiry)
+    }
+}
+
+/// An increment with an unknown outcome has a kind of its own, because a repetition could count twice (R20).
+fn with_confirm_advice(error: HttpError, id: RequestId) -> HttpError {
+    if error.outcome() != Outcome::Unknown {
+        return error;
+    }
+    let advice = format!(
+        "The increment may have counted, so sending it again could count twice. \
+         To ask whether it has counted, add confirm=true and Idempotency-Key: {id}"
+    );
+    error.with_kind("increment_unknown").with_advice(&advice).with_header(IDEMPOTENCY_KEY, value_of(id.to_string()))
+}

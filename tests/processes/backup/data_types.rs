@@ -1,0 +1,62 @@
+//! Backups and restores of counters, sets and maps.
+
+use serde_json::json;
+
+use super::{Target, contents, counts, run, single_node};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_covers_the_types_that_exist_and_those_that_appear_later() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, cli) = (Target::new(&starling, "backups"), |line: &str| run(&starling, line));
+    cli("counters add shop k 5");
+    cli("counters add other k 1");
+    assert_eq!(target.create(&["--bucket", "shop"])["buckets"], json!(["shop (counters)"]));
+    let with_settings = cli("bucket list")["buckets"].take();
+    assert!(with_settings[0]["feed"] == true && with_settings[1].is_null(), "{with_settings}");
+
+    cli("put shop k plain");
+    cli("sets add shop k a");
+    cli("counters add shop k 2");
+    cli("bucket set shop --type sets --w all");
+    let point = target.create(&["--bucket", "shop"]);
+    assert_eq!(
+        (&point["full"], &point["buckets"]),
+        (&json!(false), &json!(["shop (counters)", "shop", "shop (sets)"]))
+    );
+    let doctor = starling.run(&["doctor"]).text();
+    assert!(doctor.contains("the last backup of 3 buckets is at most"), "{doctor}");
+
+    let restored = target.restore(&["--bucket", "shop", "--into", "copy"]);
+    assert_eq!((counts(&restored).as_str(), &restored["buckets"]), ("3 created", &point["buckets"]));
+    assert_eq!(cli("counters get copy k")["value"], 7);
+    assert_eq!(cli("sets get copy k")["value"], json!(["a"]));
+    assert_eq!(contents(&client, "copy").await, ["k=plain"]);
+    assert_eq!(cli("bucket show copy --type sets")["settings"][0]["value"], "all");
+    assert_eq!(cli("bucket show copy")["settings"], json!([]));
+    assert!(target.refusal(&["--bucket", "other"]).contains("has no bucket other"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_never_adds_to_a_counter_and_leaves_the_types_that_the_backup_lacks() {
+    let (_cluster, starling, client) = single_node().await;
+    let (target, views) = (Target::new(&starling, "backups"), client.counters("views").unwrap());
+    views.add("home", 5).await.unwrap();
+    target.create(&[]);
+    assert_eq!(counts(&target.restore(&[])), "1 unchanged");
+
+    views.add("home", 2).await.unwrap();
+    views.add("new", 1).await.unwrap();
+    run(&starling, "put views k plain");
+    assert_eq!(counts(&target.restore(&[])), "1 kept");
+    assert_eq!(views.get("home").await.unwrap().value, 7);
+    assert_eq!(counts(&target.restore(&["--bucket", "views", "--replace"])), "1 changed, 1 deleted");
+    assert_eq!(views.add("home", 1).await.unwrap().value, Some(6));
+    assert_eq!(contents(&client, "views").await, ["k=plain"]);
+
+    // The second restore must not be taken for a repetition of the first one.
+    for _ in 0..2 {
+        views.delete("home").await.unwrap();
+        assert_eq!(counts(&target.restore(&[])), "1 created");
+        assert_eq!(views.get("home").await.unwrap().value, 5);
+    }
+}

@@ -1,0 +1,192 @@
+//! Counters, sets, maps and overwriting buckets in the CLI.
+
+use serde_json::{Value, json};
+use starling_tests::{Cluster, PATIENT_NODES, Starling, eventually, text};
+
+/// The CLI, for commands whose words have no spaces.
+struct Cli(Starling);
+
+impl Cli {
+    async fn with_nodes(nodes: usize) -> (Cluster, Cli) {
+        let cluster = Cluster::start_with_flags(nodes, &PATIENT_NODES).await;
+        let cli = Cli(Starling::of(&cluster));
+        (cluster, cli)
+    }
+
+    fn json(&self, code: i32, line: &str) -> Value {
+        self.0.json(code, &words(line))
+    }
+
+    fn value(&self, line: &str) -> Value {
+        self.json(0, line)["value"].take()
+    }
+
+    fn text(&self, code: i32, line: &str) -> String {
+        let output = self.0.run(&words(line));
+        assert_eq!(output.code, Some(code), "{line}: {}", output.stderr);
+        output.text()
+    }
+
+    fn refuses(&self, code: i32, line: &str, expected: &str) {
+        let error = self.0.error(code, &words(line)).to_string();
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+
+    /// A hint is left out if the cluster is slow.
+    async fn hints(&self, line: &str, expected: &str) {
+        eventually(line, || async {
+            let notes = self.0.run(&words(line)).stderr;
+            if notes.contains(expected) { Ok(()) } else { Err(notes) }
+        })
+        .await;
+    }
+
+    /// Returns the path of the export.
+    fn export(&self, bucket: &str, bucket_type: &str) -> String {
+        self.0.file(&format!("{bucket_type}.jsonl"), &self.text(0, &format!("export {bucket} --type {bucket_type}")))
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counters_sets_and_maps_are_changed_read_and_deleted() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    assert_eq!(cli.text(0, "counters add views home --ttl 1h"), "1\n");
+    let read = cli.json(0, "counters get views home --r all");
+    let added = cli.json(0, "counters add views home -5 --ttl 2h --w all");
+    assert_eq!((&added["value"], text(&added["expires_at"])), (&json!(-4), text(&read["expires_at"])));
+    cli.json(0, &format!("counters delete views home --context={}", text(&read["context"])));
+    assert_eq!(cli.text(0, "counters get views home"), "-5\n", "an unseen increment survives");
+    cli.refuses(1, &format!("counters add views home {}", i64::MIN), "64 bits");
+    cli.refuses(2, "counters add views home 1.5", "NUMBER");
+    cli.json(0, "counters delete views home");
+    assert_eq!(cli.text(3, "counters get views home"), "");
+
+    let seen = cli.json(0, "sets add tags post rust databases");
+    assert_eq!(cli.text(0, "sets add tags post -1"), "-1\ndatabases\nrust\n");
+    let remove = format!("sets remove tags post rust -1 --context={}", text(&seen["context"]));
+    assert_eq!(cli.value(&remove), json!(["-1", "databases"]));
+    assert_eq!(cli.value("sets remove tags post -1 databases absent"), json!([]));
+    assert_eq!(cli.json(3, "sets get tags post")["found"], false);
+
+    cli.json(0, "maps update carts alice --add milk=1 --add figs=3 --enable gift --add-to tags=a --add-to tags=b");
+    let changes = "--add figs=-1 --set coupon=X=1 --remove milk --disable gift --enable paid --remove-from tags=a";
+    let cart = json!({ "figs_counter": 2, "coupon_register": "X=1", "paid_flag": true, "tags_set": ["b"] });
+    assert_eq!(cli.value(&format!("maps update carts alice {changes}")), cart);
+    cli.refuses(2, "maps update carts alice", "--add");
+    cli.refuses(2, "maps update carts alice --add figs", "such as figs=2");
+    assert_eq!(cli.value("maps get carts alice"), cart);
+    cli.json(0, "maps delete carts alice");
+    cli.json(3, "maps get carts alice");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_increment_with_an_unknown_outcome_gets_no_advice_to_repeat_it() {
+    let (mut cluster, cli) = Cli::with_nodes(3).await;
+    cluster.kill(3);
+    cluster.wait_noticed_dead(3).await;
+    let unknown = cli.0.error(4, &words("counters add views home 1 --w all"));
+    assert!(unknown["kind"] == "increment_unknown" && unknown["request"].is_null(), "{unknown}");
+    assert!(
+        text(&unknown["hint"]).ends_with("may count it twice") && !unknown.to_string().contains("safe"),
+        "{unknown}"
+    );
+    cli.refuses(4, "sets add tags post rust --w all", "safe to run the same command again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_others() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "counters add views home 5");
+    cli.hints("get views home", "`starling counters get views home`").await;
+    cli.hints("keys views", "use `--type counters`").await;
+    cli.hints("buckets", "`starling buckets --type counters` lists 1 more bucket").await;
+    assert_eq!(cli.text(0, "buckets --type counters"), "views\n");
+    cli.json(0, "put views plain text");
+    cli.hints("sets get views plain", "`starling get views plain`").await;
+    assert_eq!(cli.text(0, "keys views --type counters"), "home\n");
+
+    let located = cli.json(0, "locate views home --type counters");
+    assert!(located["bucket_type"] == "counters" && located["replicas"][0]["holds"] == "copy", "{located}");
+    cli.refuses(2, "bucket set views --type counters --replicas 1", "do not apply to counters");
+    cli.refuses(2, "bucket set views --type maps --siblings keep", "do not apply to maps");
+    assert_eq!(cli.json(0, "bucket set views --type counters --feed on")["feed"], true);
+    assert_eq!(cli.json(0, "bucket show views")["feed"], false);
+    assert!(cli.text(0, "bucket list").contains("\nviews (counters) "));
+    assert!(cli.text(0, "watch views --type counters --from start --until-caught-up").contains("changed\thome\t5\n"));
+
+    assert_eq!(cli.json(0, "delete-all views --type counters -y")["deleted"], 1);
+    assert_eq!([cli.text(0, "keys views --type counters"), cli.text(0, "keys views")], ["", "plain\n"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_is_imported_only_as_its_own_type() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    for (of, update) in
+        [("counters", "add b k -5"), ("sets", "add b k x y"), ("maps", "update b k --add n=2 --set r=x --enable f")]
+    {
+        let (value, file) = (cli.value(&format!("{of} {update} --ttl 1h")), cli.export("b", of));
+        for wrong in ["", if of == "sets" { " --type maps" } else { " --type sets" }] {
+            cli.refuses(2, &format!("import copy {file}{wrong}"), &format!("use `--type {of}`"));
+        }
+        assert_eq!(cli.json(0, &format!("import copy {file} --type {of}"))["stored"], 1);
+        assert_eq!(cli.json(0, &format!("import copy {file} --type {of} --verify"))["matching"], 1);
+        let copy = cli.json(0, &format!("{of} get copy k"));
+        assert!(copy["value"] == value && copy["expires_at"].is_string(), "{copy}");
+    }
+    cli.json(0, "put b k 5");
+    cli.refuses(2, &format!("import copy {} --type counters", cli.export("b", "default")), "has plain values");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_never_adds_to_a_counter() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "counters add views home 5");
+    let import = format!("import views {} --type counters", cli.export("views", "counters"));
+    let check = |code: i32, flags: &str, counted_as: &str, total: i64| {
+        let report = cli.json(code, &format!("{import}{flags}"));
+        assert_eq!((&report[counted_as], cli.value("counters get views home")), (&json!(1), json!(total)), "{report}");
+    };
+    // The second round must not be taken for a repetition of the first one.
+    for _ in 0..2 {
+        check(0, "", "unchanged", 5);
+        cli.json(0, "counters add views home 2");
+        check(0, "", "kept", 7);
+        check(1, " --verify", "different", 7);
+        check(0, " --replace", "stored", 5);
+        cli.json(0, "counters delete views home");
+        check(0, "", "stored", 5);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn siblings_name_both_ways_out_and_one_command_makes_the_bucket_overwrite() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "put sessions bob one");
+    let second = cli.text(0, "put sessions bob two");
+    for way in ["--resolve", "`starling bucket overwrite sessions`"] {
+        assert!(second.contains(way), "{second}");
+        cli.hints("get sessions bob --raw", way).await;
+    }
+    let overwrite = "bucket overwrite sessions --ttl 30m";
+    assert_eq!(cli.text(0, overwrite), "bucket sessions is now last-write-wins, with a TTL of 30m\n");
+    assert_eq!(cli.json(0, overwrite)["changed"], false);
+    assert_eq!(cli.json(0, "bucket overwrite sessions")["changed"], false);
+    assert!(cli.json(0, "put sessions bob three")["expires_at"].is_string());
+    assert_eq!(cli.text(0, "get sessions bob --raw"), "three");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_names_a_full_set_and_does_not_advise_to_resolve_it() {
+    let (_cluster, cli) = Cli::with_nodes(1).await;
+    cli.json(0, "bucket set tags --type sets --max-object-size 4KiB");
+    cli.json(0, &format!("sets add tags post {}", "a".repeat(3000)));
+    cli.refuses(1, &format!("sets add tags post {}", "b".repeat(3000)), "over the limit");
+    let doctor = cli.0.run(&["doctor"]).text();
+    for expected in ["bucket tags (sets) has refused 1 write", "a key is full", "`starling sets get tags post`"] {
+        assert!(doctor.contains(expected) && !doctor.contains("--resolve"), "{doctor}");
+    }
+}
