@@ -39,6 +39,12 @@ async def use_async(bucket: starling.AsyncBucket) -> bool:
         page.events[0].key  # type: ignore[union-attr]
         await bucket.get_many(event.key for event in page.events if event.type == "change")
     return await bucket.delete("k")
+
+async def use_data_types(client: starling.Client, other: starling.AsyncClient) -> int:
+    client.counters("views").add("k", "1")  # type: ignore[arg-type]
+    client.sets("tags").add("k", (await other.maps("carts").get("k")).value.flags)
+    await other.maps("carts").update("k", set={"coupon": 1})  # type: ignore[dict-item]
+    return sum(entry.value for entry in client.counters("views").scan())
 """
 
 
@@ -118,4 +124,4 @@ def test_the_manifest_at_the_root_describes_the_javascript_client():
 def test_the_types_of_the_python_client_are_strict_and_reach_an_application(tmp_path):
     (tmp_path / "application.py").write_text(TYPED_USE)
     mypy = [sys.executable, "-m", "mypy", "--strict", "--python-version", "3.10", "application.py"]
-    run(tmp_path, *mypy, MYPYPATH=str(ROOT / "clients" / "python" / "src"))
+    run(tmp_path, *mypy, *ROOT.glob("examples/*.py"), MYPYPATH=str(ROOT / "clients" / "python" / "src"))

@@ -50,6 +50,12 @@ def test_the_client_watches_scans_and_sends_bulk_requests():
         run("node", "--test", "--test-reporter=spec", "test/bulk.test.js", env=env)
 
 
+def test_the_client_has_counters_sets_maps_and_overwriting_buckets():
+    with Cluster(3) as cluster:
+        env = cluster.env | {"TEST_CLUSTER_URLS": ",".join(cluster.urls)}
+        run("node", "--test", "--test-reporter=spec", "test/data-types.test.js", env=env)
+
+
 @pytest.mark.skipif(not shutil.which("tsc"), reason="tsc is not installed (Debian: node-typescript)")
 def test_the_declarations_compile_with_an_application():
     strict = ["--strict", "--exactOptionalPropertyTypes"]

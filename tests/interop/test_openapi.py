@@ -40,6 +40,8 @@ BEYOND_SCHEMAS = [
     r"over the limit of 128",
     # These depend on earlier writes.
     r"was used before|siblings",
+    # What a write may contain depends on the type of its bucket, and a confirmation needs a header.
+    r"the update is (wrong|empty)|counters, sets and maps (are changed|have no)|64 bits|confirm=true needs",
     # Properties depend on the cluster, and on each other.
     r'^\{"errors":',
 ]
@@ -73,7 +75,9 @@ CONFIG = {
 }
 SCHEMA = schemathesis.openapi.from_dict(closed(DOCUMENT), config=schemathesis.Config.from_dict(CONFIG))
 # Alias routes have the same handlers and parameters as other routes, so a few examples suffice for them.
-WITHOUT_ALIASES = SCHEMA.exclude(name_regex=r"/types/default/buckets|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object")
+ALIASES = r"/types/\{type\}/buckets|/counters/|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object"
+# Each generated request for an overwriting bucket would cost a ring change.
+GENERATED = SCHEMA.exclude(name_regex=f"{ALIASES}|/overwriting$")
 
 
 @pytest.fixture(scope="module")
@@ -93,7 +97,7 @@ def test_a_node_serves_the_document(cluster: Cluster) -> None:
     assert httpx.get(f"{cluster.urls[0]}/v1/openapi.json").json() == DOCUMENT
 
 
-@WITHOUT_ALIASES.parametrize()
+@GENERATED.parametrize()
 def test_generated_requests_get_documented_answers(case: schemathesis.Case, cluster: Cluster) -> None:
     for name, _ in FILLERS.intersection((name, str(value)) for name, value in case.headers.items()):
         del case.headers[name]
@@ -103,7 +107,7 @@ def test_generated_requests_get_documented_answers(case: schemathesis.Case, clus
 
 def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
     node, key = cluster.urls[0], "/buckets/{bucket}/keys/{key}"
-    for prefix in ["", "/types/default"]:
+    for prefix in ["", "/types/{type}"]:
         value = ask(node, f"GET {prefix}{key}", 200, key="one")
         ask(node, f"GET {prefix}{key}", 304, key="one", headers={"If-None-Match": value.headers["etag"][0]})
         ask(node, f"HEAD {prefix}{key}", 300, key="siblings")
@@ -153,6 +157,28 @@ def test_answers_about_stored_data_fit_the_document(cluster: Cluster) -> None:
     assert ask(node, "GET /v1/buckets/{bucket}", 200).json()["settings"]
     assert ask(node, "GET /v1/busiest-keys", 200).json()["keys"]
     ask(node, "GET /v1/locate", 200, query={"bucket": "filled", "key": "siblings"})
+
+
+def test_answers_about_data_types_fit_the_document(cluster: Cluster) -> None:
+    node, bucket = cluster.urls[0], "/types/{type}/buckets/{bucket}"
+    key, counter = f"{bucket}/datatypes/{{key}}", "/buckets/{bucket}/counters/{key}"
+    fields = {"a_counter": 1, "b_flag": "enable", "c_register": "x", "d_set": {"add": "x"}}
+    for name, body in [("counters", 5), ("sets", {"add_all": ["a"]}), ("maps", {"update": fields})]:
+        update = {"body": body, "media_type": "application/json"}
+        ask(node, f"GET {key}", 404, "k", name)
+        ask(node, f"POST {key}", 204, "k", name, query={"ttl": "1h"}, **update)
+        ask(node, f"POST {key}", 200, "k", name, query={"returnbody": "true"}, **update)
+        ask(node, f"POST {key}", 409, "k", name, query={"confirm": "true"}, headers={"Idempotency-Key": "x"}, **update)
+        ask(node, f"POST {bucket}/datatypes", 201, "", name, query={"returnbody": "true"}, **update)
+        ask(node, f"GET {key}", 200, "k", name)
+        ask(node, f"GET {bucket}/props", 200, "", name)
+        ask(node, "GET /v1/locate", 200, query={"type": name, "bucket": "filled", "key": "k"})
+        ask(node, f"DELETE {key}", 204, "k", name)
+    ask(node, f"POST {counter}", 200, "k", query={"returnvalue": "true"}, body=1, media_type="application/json")
+    ask(node, f"GET {counter}", 200, "k")
+    overwriting = SCHEMA["/v1/buckets/{bucket}/overwriting"]["PUT"]
+    case = overwriting.Case(path_parameters={"bucket": "cache"}, body={"ttl": "30m"}, media_type="application/json")
+    check(case, case.call(base_url=node, timeout=60))
 
 
 def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
@@ -205,10 +231,13 @@ def fill(cluster: Cluster) -> None:
         client.delete("/keys/deleted").raise_for_status()
 
 
-def ask(node: str, request: str, status: int, key: str = "", **parts: Any) -> schemathesis.Response:
+def ask(
+    node: str, request: str, status: int, key: str = "", bucket_type: str = "default", **parts: Any
+) -> schemathesis.Response:
     """Sends a request for the bucket of `fill`, and checks its answer."""
     method, path = request.split()
-    names = {name: value for name, value in [("bucket", "filled"), ("key", key)] if f"{{{name}}}" in path}
+    known = {"type": bucket_type, "bucket": "filled", "key": key}
+    names = {name: value for name, value in known.items() if f"{{{name}}}" in path}
     case = SCHEMA[path][method].Case(path_parameters=names, **parts)
     response = case.call(base_url=node, timeout=60)
     assert response.status_code == status, response.text
@@ -224,8 +253,8 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # Conditions and limits depend on earlier requests, and the answer to HEAD does not say what is wrong.
     if response.status_code in (412, 413) or case.method == "HEAD":
         excluded.append(checks.positive_data_acceptance)
-    # Whether a bucket has a feed depends on earlier requests.
-    if response.headers.get("x-starling-error") == ["feed_off"]:
+    # Whether a bucket has a feed, or a key remembers an update, depends on earlier requests.
+    if response.headers.get("x-starling-error") in (["feed_off"], ["unconfirmed"]):
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
     # The body is optional, which OpenAPI cannot say.
     if response.status_code == 201 and not response.content:

@@ -44,8 +44,9 @@ def page(browser: Browser) -> Iterator[Page]:
 class Key:
     """A key, reached through the first node."""
 
-    def __init__(self, cluster: Cluster, bucket: str, key: str | bytes) -> None:
+    def __init__(self, cluster: Cluster, bucket: str, key: str | bytes, bucket_type: str | None = None) -> None:
         query = f"bucket={quote(bucket, safe='')}&key={quote(key, safe='')}"
+        query += f"&type={bucket_type}" if bucket_type else ""
         self.url = f"{cluster.urls[0]}/v1/object?{query}"
         self.page = f"{cluster.urls[0]}/#/data?{query}"
 
@@ -54,6 +55,10 @@ class Key:
         fields = {name: value.encode() for name, value in (headers or {}).items()}
         for value in values:
             httpx.put(f"{self.url}&w=all&ttl={ttl}", content=value, headers=fields).raise_for_status()
+        return self
+
+    def update(self, operation: object) -> "Key":
+        httpx.post(f"{self.url.replace('/v1/object', '/v1/datatype')}&w=all", json=operation).raise_for_status()
         return self
 
     def read(self) -> httpx.Response:
@@ -67,6 +72,24 @@ def sibling(page: Page, text: str) -> Locator:
 def resolve(page: Page) -> None:
     page.get_by_role("button", name="Resolve").click()
     expect(page.locator("#outcome")).to_contain_text("Resolved")
+
+
+def press(page: Page, button: str, outcome: str | None = None) -> None:
+    page.get_by_role("button", name=button, exact=True).click()
+    if outcome:
+        expect(page.locator("#outcome")).to_contain_text(outcome)
+
+
+def field(page: Page, name: str) -> Locator:
+    return page.get_by_role("textbox", name=name, exact=True)
+
+
+def open_new_key(page: Page, kind: str, bucket: str, key: str) -> None:
+    page.get_by_text("Add a key").click()
+    page.get_by_role("combobox", name="Type", exact=True).select_option(label=kind)
+    field(page, "In bucket").fill(bucket)
+    field(page, "New key").fill(key)
+    press(page, "Continue")
 
 
 def tab_to(page: Page, control: Locator) -> None:
@@ -89,6 +112,11 @@ def visit_every_view(page: Page, cluster: Cluster, key: Key) -> Iterator[None]:
     expect(page.get_by_role("table", name="Replicas")).to_be_visible()
     expect(page.get_by_role("list", name="Keys")).to_be_visible()
     yield
+    fields = {f"{'f' * 200}_register": {"assign": "r" * 500}, "tags_set": {"add_all": ["e" * 500]}}
+    page.goto(Key(cluster, "views", "wide", "maps").update({"update": fields}).page)
+    page.get_by_text("Add a key").click()
+    expect(page.get_by_role("table", name="Fields")).to_be_visible()
+    yield
 
 
 def test_a_user_clicks_through_resolving_siblings(page: Page, cluster: Cluster) -> None:
@@ -96,7 +124,7 @@ def test_a_user_clicks_through_resolving_siblings(page: Page, cluster: Cluster) 
     key.add("2 pears", headers={"content-type": "text/x-cart", "x-riak-meta-shop": "Zürich €"}, ttl="3600")
     page.goto(cluster.urls[0])
     page.get_by_role("link", name="Data").click()
-    page.get_by_label("Bucket").select_option("carts")
+    page.get_by_label("Bucket", exact=True).select_option("carts")
     page.get_by_label("Key prefix").fill("al")
     expect(page).to_have_url(re.compile("prefix=al"))
     page.get_by_role("link", name="alice").click()
@@ -195,6 +223,178 @@ def test_keeping_a_concurrent_delete_deletes_the_key(page: Page, cluster: Cluste
     assert key.read().status_code == 404
 
 
+def test_an_edit_of_json_keeps_its_numbers_its_metadata_and_its_expiry(page: Page, cluster: Cluster) -> None:
+    value = r'{"id":18446744073709551615,"2":[1.10,{}],"note":"old, \"{\u00e9"}'
+    formatted = '{\n  "id": 18446744073709551615,\n  "2": [\n    1.10,\n    {}\n  ],\n  "note": "old, \\"{\\u00e9"\n}'
+    headers = {"content-type": "application/json", "x-riak-meta-shop": "Zürich", "x-riak-index-age_int": "7"}
+    key = Key(cluster, "edits", "json").add(value, headers=headers, ttl="3600")
+    kept = [*headers, "link", "x-starling-expires-at"]
+    before = key.read()
+    page.goto(key.page)
+    assert page.locator(".sibling pre").text_content() == formatted
+    press(page, "Edit")
+    expect(field(page, "Value")).to_have_value(formatted)
+    field(page, "Value").fill(formatted[:-1])
+    expect(page.get_by_role("button", name="Save")).to_be_disabled()
+    field(page, "Value").fill(formatted.replace("old", "new"))
+    press(page, "Save", "Saved")
+
+    after = key.read()
+    assert after.text == value.replace("old", "new")
+    assert [after.headers[name] for name in kept] == [before.headers[name] for name in kept]
+
+
+def test_the_editor_takes_only_values_that_it_cannot_damage(page: Page, cluster: Cluster) -> None:
+    for reason, value, headers in [
+        ("is binary", b"\xff\x00", {}),
+        ("is larger", "x" * 65_537, {}),
+        ("has mixed line ends", "a\r\nb\n", {}),
+        ("has a Content-Encoding", gzip.compress(b"text"), {"content-encoding": "gzip"}),
+        ("has another charset", "text", {"content-type": "text/plain; charset=iso-8859-1"}),
+    ]:
+        page.goto(Key(cluster, "edits", reason).add(value, headers=headers).page)
+        expect(page.get_by_text(f"This value {reason}")).to_be_visible()
+        expect(page.get_by_role("button", name="Edit")).to_have_count(0)
+    key = Key(cluster, "edits", "windows").add("\ufeffa\r\nb\r\n")
+    page.goto(key.page)
+    press(page, "Edit")
+    page.keyboard.type("c\n")
+    press(page, "Save", "Saved")
+    assert key.read().content == "\ufeffa\r\nb\r\nc\r\n".encode()
+
+
+def test_an_edit_survives_a_concurrent_write_and_replaces_it_only_once_shown(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "edits", "raced").add("first")
+    page.goto(key.page)
+    press(page, "Edit")
+    field(page, "Value").fill("mine")
+    key.add("theirs", headers={"x-riak-vclock": key.read().headers["x-riak-vclock"], "x-riak-meta-by": "them"})
+    press(page, "Save", "nothing was written")
+    expect(page.locator(".sibling pre")).to_have_text(["theirs"])
+    assert key.read().text == "theirs"
+
+    press(page, "Save", "Saved")
+    assert (key.read().text, key.read().headers["x-riak-meta-by"]) == ("mine", "them")
+
+
+def test_a_user_adds_and_deletes_a_key_without_replacing_unseen_values(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "new/bucket", "..")
+    page.goto(f"{cluster.urls[0]}/#/data?bucket=edits")
+    open_new_key(page, "plain value", "new/bucket", "..")
+    press(page, "Add a value")
+    field(page, "Value").fill('{"a": 1}')
+    field(page, "TTL").fill("soon")
+    press(page, "Save", "refused")
+    field(page, "TTL").fill("1h")
+    press(page, "Save", "Saved")
+    expect(page.get_by_role("list", name="Keys")).to_have_text("..")
+    read = key.read()
+    assert (read.text, read.headers["content-type"]) == ('{"a": 1}', "application/json")
+    assert "x-starling-expires-at" in read.headers
+
+    press(page, "Delete…")
+    key.add("unseen")
+    press(page, "Delete the key", "nothing was written")
+    press(page, "Delete…")
+    press(page, "Delete the key", "Deleted")
+    assert key.read().status_code == 404
+
+    press(page, "Add a value")
+    key.add("sooner")
+    press(page, "Save", "nothing was written")
+    assert key.read().text == "sooner"
+
+
+def test_the_lines_and_words_in_which_siblings_differ_are_marked(page: Page, cluster: Cluster) -> None:
+    page.goto(Key(cluster, "marks", "json").add('{"figs":1,"tea":2}', '{"figs":3,"tea":2,"rye":4}').page)
+    expect(sibling(page, '"figs": 1').locator("mark")).to_have_text(['"figs": 1,'])
+    expect(sibling(page, "rye").locator("mark")).to_have_text(['"figs": 3,', '"rye": 4'])
+    key = Key(cluster, "marks", "words").add("figs,milk,rye").add("figs,tea,rye", headers={"x-riak-meta-shop": "north"})
+    page.goto(key.page)
+    expect(sibling(page, "milk").locator("mark")).to_have_text(["milk"])
+    expect(sibling(page, "tea").locator("mark")).to_have_text(["tea", "north"])
+
+
+def test_a_counter_is_listed_beside_its_plain_namesake_and_keeps_all_digits(page: Page, cluster: Cluster) -> None:
+    plain = Key(cluster, "hits", "plain").add("text")
+    key = Key(cluster, "hits", "home", "counters").update(2**62 + 1)
+    page.goto(plain.page)
+    page.get_by_label("Bucket", exact=True).select_option(label="hits (counters)")
+    page.get_by_role("link", name="home").click()
+    expect(page.locator(".counter")).to_have_text(str(2**62 + 1))
+    field(page, "Amount").fill("1.5")
+    press(page, "Increment")
+    field(page, "Amount").fill(str(-(2**62) + 3))
+    press(page, "Increment", "Updated")
+    expect(page.locator(".counter")).to_have_text("4")
+
+    page.get_by_role("link", name="Cluster").click()
+    busy = page.get_by_role("table", name="Busiest keys").get_by_role("link", name="hits (counters)/")
+    eventually("the counter is among the busiest keys", lambda: key.read() and busy.count())
+    busy.click()
+    press(page, "Delete…")
+    key.update(7)
+    press(page, "Delete the key", "Deleted")
+    assert key.read().json() == 7
+
+
+def test_an_increment_without_an_answer_is_not_repeated(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "hits", "lost", "counters")
+    page.goto(key.page)
+    field(page, "Amount").fill("1")
+    page.route(re.compile("/v1/datatype"), lambda route: (route.fetch(), route.abort()))
+    press(page, "Increment", "may count twice")
+    assert key.read().json() == 1
+
+
+def test_a_set_follows_its_feed_while_the_user_types(page: Page, cluster: Cluster) -> None:
+    long = "z" * 70_000
+    key = Key(cluster, "tags", "post", "sets").update({"add_all": ["old", long]})
+    page.goto(key.page)
+    expect(page.locator("#feed")).to_contain_text("starling bucket set tags --type sets --feed on")
+    with page.expect_response(re.compile("/v1/feed")):
+        httpx.put(f"{cluster.urls[0]}/types/sets/buckets/tags/props", json={"props": {"feed": True}}).raise_for_status()
+    # Make each regular refresh fail at its first request, so that only the feed can update the set.
+    page.route(re.compile("/v1/(whoami|buckets)"), lambda route: route.abort())
+    expect(page.get_by_role("alert")).to_contain_text("stale")
+    field(page, "Element").fill("typed")
+    key.update({"add": MARKUP})
+    expect(page.locator(".elements .key")).to_have_text([MARKUP, "old", long])
+    expect(field(page, "Element")).to_be_focused()
+    press(page, "Add", "Updated")
+    press(page, "Remove old", "Updated")
+    assert key.read().json() == [MARKUP, "typed", long]
+
+
+def test_a_user_builds_a_map_and_removes_only_what_was_shown(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "baskets", "..", "maps")
+    page.goto(f"{cluster.urls[0]}/#/data?bucket=baskets")
+    open_new_key(page, "map", "baskets", "..")
+    for name, kind, operand, action in [
+        ("dried_figs", "counter", "2", "Increment"),
+        ("coupon", "register", "XMAS", "Assign"),
+        ("gift", "flag", None, "Enable"),
+        ("tags", "set", "fresh", "Add"),
+    ]:
+        field(page, "Field name").fill(name)
+        page.get_by_label("Field type").select_option(kind)
+        if operand:
+            page.locator("#operand").fill(operand)
+        press(page, action, "Updated")
+    expected = {"dried_figs_counter": 2, "coupon_register": "XMAS", "gift_flag": True, "tags_set": ["fresh"]}
+    assert key.read().json() == expected
+    expect(page.get_by_role("table", name="Replicas").get_by_text("the value")).to_have_count(3)
+
+    press(page, "Edit register coupon")
+    page.keyboard.type("25")
+    for button in ["Assign", "Remove flag gift", "Remove fresh"]:
+        press(page, button, "Updated")
+    press(page, "Pause")
+    key.update({"update": {"dried_figs_counter": 5}})
+    press(page, "Remove counter dried_figs", "Updated")
+    assert key.read().json() == {"dried_figs_counter": 5, "coupon_register": "XMAS25"}
+
+
 def test_markup_from_users_stays_text(page: Page, cluster: Cluster) -> None:
     headers = {"content-type": "text/html", "x-riak-meta-note": MARKUP}
     key = Key(cluster, MARKUP, MARKUP).add(MARKUP, f"{MARKUP}!", headers=headers)
@@ -203,7 +403,7 @@ def test_markup_from_users_stays_text(page: Page, cluster: Cluster) -> None:
     expect(page.locator(".sibling dd").get_by_text(MARKUP)).to_have_count(2)
     expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_contain_text(f"{MARKUP}/{MARKUP}")
     expect(page.get_by_role("list", name="Keys")).to_have_text(MARKUP)
-    expect(page.get_by_label("Bucket")).to_have_value(MARKUP)
+    expect(page.get_by_label("Bucket", exact=True)).to_have_value(MARKUP)
     page.get_by_role("link", name="Cluster").click()
     busy = page.get_by_role("table", name="Busiest keys").get_by_role("link", name=MARKUP)
     eventually("the key is among the busiest", lambda: key.read() and busy.count())
@@ -267,6 +467,16 @@ def test_nothing_overflows_a_phone(page: Page, cluster: Cluster) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") <= 360
 
 
+def test_the_header_is_one_row_on_a_phone(page: Page, cluster: Cluster) -> None:
+    page.set_viewport_size({"width": 360, "height": 740})
+    page.goto(cluster.urls[0])
+    expect(page.locator("#connection")).to_contain_text("Live")
+    press(page, "Pause")
+    assert page.get_by_role("banner").bounding_box()["height"] < 60
+    for part in (".masthead", "#identity"):
+        assert page.locator(part).evaluate("part => part.scrollWidth <= part.clientWidth")
+
+
 def test_every_control_has_an_accessible_name(page: Page, cluster: Cluster) -> None:
     devtools = page.context.new_cdp_session(page)
     for _ in visit_every_view(page, cluster, Key(cluster, "carts", "grace").add("first", "second")):
@@ -303,6 +513,9 @@ def test_the_dashboard_shows_the_findings_of_the_doctor(page: Page, cluster: Clu
     try:
         finding = doctor.get_by_role("listitem").filter(has_text="n3 does not answer")
         expect(finding).to_contain_text("failed")
+        page.get_by_role("table", name="Nodes").get_by_role("link", name="n3").click()
+        expect(page.locator("#node-details")).to_contain_text("nothing listens on its port")
+        assert "os error" not in page.content()
         expect(finding.locator("code")).to_contain_text(["starling cluster remove n3"])
         expect(finding.locator("code").first).to_have_css("white-space", "pre-wrap")
     finally:

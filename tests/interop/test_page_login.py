@@ -19,6 +19,8 @@ def cluster(tmp_path_factory) -> Iterator[Cluster]:
     with Cluster(1, secure=True) as cluster:
         cluster.run("put", "carts", "bob", "three apples")
         cluster.run("put", "salaries", "bob", "a million")
+        for bucket in ("carts", "salaries"):
+            cluster.run("sets", "add", bucket, "wishes", "figs")
         cluster.run("role", "set", "cart-reader", "read:carts", "list:carts")
         for user, role in [("alice", "cart-reader"), ("olga", "operator"), ("leaver", "operator")]:
             cluster.run("user", "add", user, "--role", role, "--new-password-file", str(password))
@@ -45,7 +47,13 @@ def test_a_reader_sees_only_her_bucket_and_the_page_asks_for_nothing_else(cluste
         page.on("response", lambda response: statuses.append(response.status))
         page.get_by_role("link", name="bob").click()
         expect(page.locator(".sibling")).to_contain_text("three apples")
-        expect(page.locator("#bucket option")).to_have_text(["carts"])
+        expect(page.locator("#bucket option")).to_have_text(["carts", "carts (sets)"])
+        expect(page.get_by_role("button")).to_have_text(["Pause"])
+        page.locator("#bucket").select_option(label="carts (sets)")
+        page.get_by_role("link", name="wishes").click()
+        expect(page.locator(".elements")).to_have_text("figs")
+        expect(page.get_by_role("button")).to_have_text(["Pause"])
+        expect(page.get_by_text("Add a key")).to_be_hidden()
         page.get_by_role("link", name="Cluster").click()
         expect(page.get_by_role("heading", name="You may not see the cluster")).to_be_visible()
         assert 200 in statuses and 403 not in statuses

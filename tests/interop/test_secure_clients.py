@@ -24,11 +24,11 @@ def cluster():
 
 @pytest.fixture(scope="module")
 def logins(cluster, tmp_path_factory):
-    """The options of clients, by name. Alice may read and write `carts`."""
+    """The options of clients, by name. Alice may read and write `carts`, and only write `clicks`."""
     folder = tmp_path_factory.mktemp("secrets")
     (folder / "password").touch(mode=0o600)
     (folder / "password").write_text(PASSWORD, encoding="utf-8")
-    cluster.run("role", "set", "shopper", "read:carts", "write:carts", "list:carts")
+    cluster.run("role", "set", "shopper", "read:carts", "write:carts", "list:carts", "write:clicks")
     cluster.run("user", "add", "alice", "--role", "shopper", "--new-password-file", str(folder / "password"))
     token = cluster.json("token", "create", "alice", "--lifetime", "1h")["token"]["token"]
     cluster.run("--certs-dir", str(cluster.certs), "certs", "client", "alice")
@@ -107,6 +107,19 @@ def test_python_is_denied_with_a_bad_login_and_shows_no_secret(cluster, logins, 
     with pytest.raises(Denied) as raised:
         put(cluster.urls, logins[login], "carts")
     assert PASSWORD not in repr(raised.value) and logins["token"]["token"] not in repr(raised.value)
+
+
+def test_an_increment_shows_its_value_only_to_a_user_who_may_read(cluster, logins):
+    with Client(cluster.urls, **logins["token"], **PATIENT) as client:
+        assert [client.counters(bucket).add("k").value for bucket in ["carts", "clicks"]] == [1, None]
+
+
+def test_ensuring_that_a_bucket_overwrites_needs_no_extra_permission_once_it_does(cluster, logins):
+    with Client(cluster.urls, **logins["token"], **PATIENT) as client:
+        with pytest.raises(Denied):
+            client.bucket("clicks").ensure_overwriting(1800)
+        cluster.run("bucket", "overwrite", "clicks", "--ttl", "30m")
+        client.bucket("clicks").ensure_overwriting(1800)
 
 
 def test_python_refuses_certificates_that_it_would_not_use(cluster, logins):

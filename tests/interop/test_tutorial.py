@@ -34,15 +34,15 @@ def check(cluster, key, command, folder):
         assert (done.returncode, done.stdout) == (0, BLOCKS["text"]), done.stderr
         # Check the siblings too: with a resolver, the output would be the same even if the last write had replaced
         # nothing.
-        assert len(cluster.json("get", "carts", key)["siblings"]) == 1
+        assert len(cluster.json("get", "lists", key)["siblings"]) == 1
 
 
 @pytest.mark.parametrize(
     ("block", "key", "interpreter", "file"),
     [
-        ("sh", "curl", "sh", "cart.sh"),
-        ("python", "python", sys.executable, "cart.py"),
-        ("js", "javascript", "node", "cart.mjs"),
+        ("sh", "curl", "sh", "shopping.sh"),
+        ("python", "python", sys.executable, "shopping.py"),
+        ("js", "javascript", "node", "shopping.mjs"),
     ],
     ids=["curl", "python", "javascript"],
 )

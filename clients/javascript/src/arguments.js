@@ -1,7 +1,10 @@
 // Checks and converts the arguments of operations.
 
+import { randomUUID } from "node:crypto";
+
 import { InvalidRequest } from "./errors.js";
-import { METADATA_PREFIX, bytesOf } from "./objects.js";
+import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
+import { IDEMPOTENCY_KEY } from "./retry.js";
 
 /**
  * A misspelt option must not be ignored: a write would lose its condition or its context.
@@ -48,4 +51,13 @@ export function nameBytes(name) {
     throw new InvalidRequest("a key or a bucket name has a lone surrogate: pass binary keys as a Uint8Array");
   }
   return bytesOf(name);
+}
+
+/** @param {import("./index.js").WriteOptions} options */
+export function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
+  return {
+    [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
+    "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
+    [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
+  };
 }

@@ -23,11 +23,15 @@ const KINDS_OF_STATUSES = new Map([
  * @property {string} reason
  * @property {number} [status]
  * @property {number} [retryAfter] Milliseconds.
+ * @property {boolean} [isUnsent] The attempt ended before it had a connection.
  * @typedef {object} Verified An answer as the node has sent it.
  * @property {number} status
  * @property {Record<string, string>} headers
  * @property {Buffer} body
  * @property {string | undefined} encoding The stored encoding, if the body still has it.
+ * @typedef {object} Traits
+ * @property {boolean} [hasIncrement]
+ * @property {string} [feature] What a node lacks if it does not know the path.
  */
 
 /** `interpret` throws this if a successful answer reports a failure, as for some keys of a bulk request. */
@@ -43,24 +47,33 @@ export class FailedAttempt extends Error {
  * @template T
  * @param {import("./transport.js").Transport} transport
  * @param {string} url
- * @param {import("./transport.js").Request & { interpret: (response: Verified) => T | Promise<T> }} request
+ * @param {import("./transport.js").Request & Traits & { interpret: (response: Verified) => T | Promise<T> }} request
  * @param {import("./watchdog.js").Watchdog} watchdog
  * @returns {Promise<{ result: T } | { failure: Failure }>}
  */
-export async function attempt(transport, url, { interpret, ...request }, watchdog) {
+export async function attempt(transport, url, { interpret, hasIncrement, feature, ...request }, watchdog) {
   const { method, headers } = request;
   const check = checkOf(url, headers);
+  let isUnsent = true;
+  const noteConnected = () => {
+    isUnsent = false;
+    if (hasIncrement) watchdog.allowSlowAnswer();
+    request.noteConnected();
+  };
   let answer;
   try {
-    answer = await transport(url, { ...request, headers: [...headers, [CHECK, check]] }, watchdog);
+    answer = await transport(url, { ...request, headers: [...headers, [CHECK, check]], noteConnected }, watchdog);
   } catch (error) {
-    return { failure: watchdog.failure ?? failureOfError(error, method) };
+    return { failure: { ...(watchdog.failure ?? failureOfError(error, method)), isUnsent } };
   }
   try {
     const kind = answer.headers.get(ERROR_KIND);
     const isResult = kind ? kind === "not_found" && answer.status === 404 : isSuccess(answer.status);
     if (isResult) return { result: await interpret(await verified(check, answer)) };
     if (kind === "condition_not_met") verifyHeaders(check, answer.headers);
+    if (kind === "invalid" && answer.status === 404 && feature) {
+      return { failure: { kind, reason: `the node does not offer ${feature}: check the URL, or upgrade all nodes` } };
+    }
     return { failure: await failureOfAnswer(answer) };
   } catch (error) {
     if (error instanceof FailedAttempt) return { failure: error.failure };

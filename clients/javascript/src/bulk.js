@@ -15,7 +15,12 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @typedef {import("./batches.js").Item} Item
  * @typedef {import("./attempt.js").Verified} Verified
  * @typedef {Record<string, any>} Options index.d.ts lists them.
- * @typedef {{ router: import("./retry.js").Router, name: Uint8Array, resolve: unknown, bucket: any }} Target
+ * @typedef {object} Target
+ * @property {import("./retry.js").Router} router
+ * @property {Uint8Array} name
+ * @property {string} [type] Undefined for plain buckets, because older nodes refuse the parameter.
+ * @property {unknown} [resolve]
+ * @property {any} bucket
  */
 
 /**
@@ -23,10 +28,11 @@ const DELETED = Object.freeze({ context: undefined, siblingCount: 0, expiresAt: 
  * @param {Target} target
  * @param {Options} options
  */
-export async function* scan({ router, name, resolve }, options) {
+export async function* scan({ router, type, name, resolve }, options) {
   const { prefix = "", values = true, clocks, tombstones, partitions, cursor, pageSize, ...unknown } = options;
   refuse(unknown);
   const query = {
+    type,
     bucket: name,
     prefix: nameBytes(prefix),
     ...Object.fromEntries(Object.entries({ values, clocks, tombstones }).map(([flag, on]) => [flag, `${Boolean(on)}`])),

@@ -44,3 +44,7 @@ export class OutcomeUnknown extends StarlingError {
     this.idempotencyKey = idempotencyKey;
   }
 }
+
+export class IncrementUnknown extends StarlingError {
+  name = "IncrementUnknown";
+}

@@ -7,6 +7,9 @@ export type Quorum = number | "one" | "quorum" | "all";
 export type Ttl = number | "never" | "keep" | "default";
 /** Merges two or more siblings. The result should not depend on their order. */
 export type Resolve = (siblings: readonly Sibling[]) => Value;
+export type BucketType = "default" | "counters" | "sets" | "maps";
+/** One string, or several. */
+export type Strings = string | Iterable<string>;
 
 /** A client for one cluster. It need not be closed. */
 export class Client {
@@ -17,8 +20,19 @@ export class Client {
   constructor(nodes: string | readonly string[], options?: ClientOptions);
   /** Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys. */
   bucket(name: string, options?: { resolve?: Resolve }): Bucket;
-  /** The names of all buckets that have keys. */
-  buckets(): Promise<string[]>;
+  /**
+   * Returns a bucket of 64-bit counters, which need not be created first. Without `bigint`, using a `value` with a
+   * counter beyond `Number.MAX_SAFE_INTEGER` throws a RangeError.
+   */
+  counters(name: string, options?: { bigint?: false }): Counters;
+  counters(name: string, options: { bigint: true }): Counters<bigint>;
+  /** Returns a bucket of sets, which need not be created first. */
+  sets(name: string): Sets;
+  /** Returns a bucket of maps, which need not be created first. `bigint` is as for {@link Client.counters}. */
+  maps(name: string, options?: { bigint?: false }): Maps;
+  maps(name: string, options: { bigint: true }): Maps<bigint>;
+  /** The names of all buckets of one type that have keys. */
+  buckets(options?: { type?: BucketType }): Promise<string[]>;
 }
 
 export interface ClientOptions {
@@ -69,6 +83,13 @@ export interface Bucket {
   ): Promise<Written>;
   /** Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value. */
   delete(key: Key, options?: WriteOptions): Promise<boolean>;
+  /**
+   * Makes the bucket last-write-wins, and sets its default TTL in milliseconds. Without `ttl`, the TTL is left alone.
+   *
+   * An application can call this at each start. If nothing changes, any permission on the bucket is enough. The
+   * default `timeout` is 30 seconds.
+   */
+  ensureOverwriting(options?: { ttl?: number; timeout?: number }): Promise<void>;
   /** The keys in the order of their bytes, as strings if they are UTF-8. Each page has a deadline of its own. */
   keys(options?: { prefix?: Key; after?: Key; pageSize?: number }): AsyncGenerator<Key, void>;
   /** The keys with their values, partition by partition. The next page is read ahead, with a deadline of its own. */
@@ -87,6 +108,96 @@ export interface Bucket {
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
   putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+}
+
+/** What buckets of counters, sets and maps have in common. */
+export interface TypedBucket<V> extends Pick<Bucket, "keys"> {
+  /** Reads the value and its context. A key without a value reads as zero or empty. */
+  get(key: Key, options?: GetOptions): Promise<TypedFetched<V>>;
+  /** Removes what `context` has seen, or else all that a read finds. False if there was no value. */
+  delete(key: Key, options?: Omit<WriteOptions, "ifUnchanged">): Promise<boolean>;
+  /** See {@link Bucket.scan}. */
+  scan(options?: Omit<ScanOptions, "values">): AsyncGenerator<TypedScanned<V>, void>;
+  /** See {@link Bucket.watch}. */
+  watch(options?: WatchOptions): AsyncGenerator<FeedPage<TypedChange<V>>, void>;
+}
+
+export interface Counters<N = number> extends TypedBucket<N> {
+  /**
+   * Adds a positive or negative integer, by default 1, and returns the new value.
+   *
+   * The increment has counted exactly once if the call succeeds, and at most once after {@link IncrementUnknown}.
+   */
+  add(key: Key, by?: number | bigint, options?: Omit<AddOptions, "idempotencyKey">): Promise<Updated<N>>;
+}
+
+export interface Sets extends TypedBucket<Set<string>> {
+  /** An addition wins over a concurrent removal. */
+  add(key: Key, elements: Strings, options?: AddOptions): Promise<Updated<Set<string>>>;
+  /** An element that the set lacks is no error. */
+  remove(key: Key, elements: Strings, options?: RemoveOptions): Promise<Updated<Set<string>>>;
+}
+
+export interface Maps<N = number> extends TypedBucket<MapValue<N>> {
+  /** Applies all changes together, the removals first, and returns the new map. */
+  update(key: Key, changes: MapChanges, options?: AddOptions & RemoveOptions): Promise<Updated<MapValue<N>>>;
+}
+
+export interface MapChanges {
+  /** Adds to counters. Such an update takes no `idempotencyKey`, and can throw {@link IncrementUnknown}. */
+  add?: Readonly<Record<string, number | bigint>>;
+  /** Sets registers. Of two concurrent values, the later one wins. */
+  set?: Readonly<Record<string, string>>;
+  /** Enables flags. */
+  enable?: Strings;
+  disable?: Strings;
+  /** Adds elements to sets. */
+  addTo?: Readonly<Record<string, Strings>>;
+  removeFrom?: Readonly<Record<string, Strings>>;
+  /** Removes the fields of all types with these names. */
+  remove?: Strings;
+}
+
+/** The fields of a map, by type. The records have no prototype, so any name of a field is safe. */
+export interface MapValue<N = number> {
+  readonly counters: Readonly<Record<string, N>>;
+  /** The flags that are enabled. */
+  readonly flags: Set<string>;
+  readonly registers: Readonly<Record<string, string>>;
+  /** The sets that have an element. */
+  readonly sets: Readonly<Record<string, Set<string>>>;
+}
+
+export interface AddOptions extends Omit<WriteOptions, "context" | "ifUnchanged"> {
+  /** Applies only if the key has no value. Later updates keep the expiry. */
+  ttl?: Ttl;
+}
+
+export interface RemoveOptions extends Omit<WriteOptions, "ifUnchanged"> {
+  /** Limits the removals to what a read has seen. Without a context, the node reads the key first, with `r`. */
+  context?: string | undefined;
+  r?: Quorum;
+}
+
+/** The result of reading a counter, a set or a map. */
+export interface TypedFetched<V> {
+  /** Zero or empty if the key does not exist. */
+  readonly value: V;
+  readonly exists: boolean;
+  /** A removal with this context removes only what this read has seen. */
+  readonly context: string | undefined;
+  readonly expiresAt: Date | undefined;
+}
+
+export type TypedScanned<V> = TypedFetched<V> & Omit<Scanned, keyof Fetched>;
+export type TypedChange<V> = TypedFetched<V> & Omit<Change, keyof Fetched>;
+
+/** The result of updating a counter, a set or a map. */
+export interface Updated<V> {
+  /** The coordinator's new copy. Undefined if the user may not read it, or the node is short of memory. */
+  readonly value: V | undefined;
+  readonly context: string | undefined;
+  readonly expiresAt: Date | undefined;
 }
 
 export interface ScanOptions {
@@ -132,8 +243,8 @@ export interface WatchOptions {
 }
 
 /** The next events of a watch. A page is empty if nothing has changed, and then still has a newer cursor. */
-export interface FeedPage {
-  readonly events: readonly (Change | ScanBoundary)[];
+export interface FeedPage<C = Change> {
+  readonly events: readonly (C | ScanBoundary)[];
   /** Store it once all events are processed. A watch with this `start` and the same keys continues after this page. */
   readonly cursor: string;
   /** Whether the nodes that have answered knew of no further change. */
@@ -248,7 +359,7 @@ export interface Written {
   readonly expiresAt: Date | undefined;
 }
 
-/** The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown}. */
+/** The base of all errors. Nothing was written, unless it is an {@link OutcomeUnknown} or {@link IncrementUnknown}. */
 export class StarlingError extends Error {}
 /** The request is invalid. Change it, because a retry would fail again. */
 export class InvalidRequest extends StarlingError {}
@@ -258,7 +369,7 @@ export class Denied extends StarlingError {}
 export class ConditionNotMet extends StarlingError {}
 /** The changes after the cursor of a watch are no longer kept. Watch again with `start: "start"`. */
 export class CursorExpired extends StarlingError {}
-/** The key has several values. Give the bucket a `resolve` function, or merge {@link Fetched.siblings}. */
+/** The key has several values. Give the bucket a `resolve` function, or call {@link Bucket.ensureOverwriting}. */
 export class UnresolvedSiblings extends StarlingError {}
 /** No node served the request before the deadline. Try again later. */
 export class Unavailable extends StarlingError {}
@@ -271,3 +382,9 @@ export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);
   readonly idempotencyKey: string;
 }
+/**
+ * An update with an increment was applied once or not at all. Repeating it may count the increment twice.
+ *
+ * This is not an {@link OutcomeUnknown}, so that code which repeats those writes does not repeat an increment.
+ */
+export class IncrementUnknown extends StarlingError {}

@@ -3,22 +3,21 @@
 // This file says which requests an operation sends, and retry.js to which nodes. The client does not know the ring,
 // because any node serves any key.
 
-import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { nameBytes, refuse, secondsOf, valueHeaders } from "./arguments.js";
+import { nameBytes, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
 import { getMany, putMany, scan } from "./bulk.js";
-import { ConditionNotMet, InvalidRequest } from "./errors.js";
-import { CONTEXT, bytesOf } from "./objects.js";
-import { bucketsOf, contextOf, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
-import { IDEMPOTENCY_KEY, Router, backOff } from "./retry.js";
+import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
+import { bytesOf } from "./objects.js";
+import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
+import { Router, conflictPause } from "./retry.js";
 import { Security } from "./security.js";
+import { Counters, Maps, Sets } from "./typed-buckets.js";
 import { watch } from "./watch.js";
 
 export * from "./errors.js";
 
-/** The first pause of an update that another writer has overtaken, in milliseconds. */
-const FIRST_CONFLICT_PAUSE = 5;
+const BUCKET_TYPES = ["default", "counters", "sets", "maps"];
 
 export class Client {
   #router;
@@ -33,22 +32,43 @@ export class Client {
 
   bucket(name, { resolve, ...unknown } = {}) {
     refuse(unknown);
-    return new Bucket(this.#router, name, resolve);
+    return new Bucket(this.#router, name, { resolve });
   }
 
-  async buckets() {
-    const request = { method: "GET", path: "/buckets", query: { buckets: "true" } };
+  counters(name, options = {}) {
+    return new Counters(this.#target("counters", name), options);
+  }
+
+  sets(name) {
+    return new Sets(this.#target("sets", name), {});
+  }
+
+  maps(name, options = {}) {
+    return new Maps(this.#target("maps", name), options);
+  }
+
+  async buckets({ type = "default", ...unknown } = {}) {
+    refuse(unknown);
+    if (!BUCKET_TYPES.includes(type)) throw new InvalidRequest("a bucket type is default, counters, sets or maps");
+    const path = type === "default" ? "/buckets" : `/types/${type}/buckets`;
+    const request = { method: "GET", path, query: { buckets: "true" } };
     return this.#router.send(request, this.#router.deadline(), bucketsOf);
+  }
+
+  #target(type, name) {
+    return { router: this.#router, type, name: nameBytes(name), bucket: new Bucket(this.#router, name, { type }) };
   }
 }
 
 class Bucket {
   #router;
+  #type;
   #name;
   #resolve;
 
-  constructor(router, name, resolve) {
+  constructor(router, name, { type, resolve }) {
     this.#router = router;
+    this.#type = type;
     this.#name = nameBytes(name);
     this.#resolve = resolve;
   }
@@ -75,7 +95,8 @@ class Bucket {
   async update(key, change, { ttl = "keep", contentType, metadata, r, w, timeout, ...unknown } = {}) {
     refuse(unknown);
     const deadline = this.#router.deadline(timeout);
-    for (const pause of backOff(FIRST_CONFLICT_PAUSE)) {
+    for (let conflicts = 1; ; conflicts++) {
+      const began = performance.now();
       const read = await this.#read(key, { r }, deadline);
       if (read.siblings.some((sibling) => sibling.contentEncoding)) {
         throw new InvalidRequest("the client cannot decompress this value: use get and put instead of update");
@@ -93,10 +114,11 @@ class Bucket {
       try {
         return await this.#router.send(request, deadline, writtenOf);
       } catch (error) {
+        const pause = conflictPause(conflicts, performance.now() - began, deadline);
         // A write that begins just before the deadline would end with an unknown outcome.
         if (!(error instanceof ConditionNotMet) || pause + deadline.patience >= deadline.left()) throw error;
+        await sleep(pause);
       }
-      await sleep(pause);
     }
   }
 
@@ -114,12 +136,35 @@ class Bucket {
     return this.#router.send(request, deadline, wasDeleted);
   }
 
+  async ensureOverwriting(options = {}) {
+    if (typeof options !== "object") throw new TypeError("the TTL is an option: call ensureOverwriting({ ttl })");
+    const { ttl, timeout = 30_000, ...unknown } = options;
+    refuse(unknown);
+    const request = {
+      method: "PUT",
+      path: `/v1/buckets/${encodeURIComponent(Buffer.from(this.#name).toString())}/overwriting`,
+      query: {},
+      headers: { "content-type": "application/json" },
+      // Send the TTL as text, because JSON would turn NaN into null.
+      body: bytesOf(JSON.stringify({ ttl: secondsOf(ttl)?.toString() })),
+      feature: "ensureOverwriting",
+    };
+    try {
+      await this.#router.send(request, this.#router.deadline(timeout), (response) => expectStatus(response, [204]));
+    } catch (error) {
+      if (!(error instanceof Unavailable)) throw error;
+      // Unlike a read, this request may have had an effect.
+      const summary = "the change is not confirmed. It is safe to call again.\n";
+      throw new error.constructor(error.message.replace(/^.*\n/, summary));
+    }
+  }
+
   async *keys({ prefix = "", after, pageSize, ...unknown } = {}) {
     refuse(unknown);
     // A page may be empty and not the last.
     do {
       const start = after ? nameBytes(after) : undefined;
-      const query = { bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
+      const query = { type: this.#type, bucket: this.#name, prefix: nameBytes(prefix), after: start, limit: pageSize };
       const request = { method: "GET", path: "/v1/keys", query };
       const page = await this.#router.send(request, this.#router.deadline(), (response) => pageOf(response, start));
       yield* page.keys;
@@ -144,7 +189,7 @@ class Bucket {
   }
 
   #target() {
-    return { router: this.#router, name: this.#name, resolve: this.#resolve, bucket: this };
+    return { router: this.#router, type: this.#type, name: this.#name, resolve: this.#resolve, bucket: this };
   }
 
   async #read(key, query, deadline) {
@@ -156,12 +201,4 @@ class Bucket {
     // fetch would remove the keys `.` and `..` from a path.
     return { method, path: "/v1/object", query: { bucket: this.#name, key: nameBytes(key), ...query }, headers, body };
   }
-}
-
-function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
-  return {
-    [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
-    "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
-    [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
-  };
 }

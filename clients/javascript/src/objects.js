@@ -42,8 +42,11 @@ class Fetched {
   get value() {
     if (this.siblings.length <= 1) return this.siblings[0]?.value;
     if (!this.#resolve) {
-      const advice = "give the bucket a `resolve` function, or merge `siblings`";
-      throw new UnresolvedSiblings(`the key has ${this.siblings.length} siblings: ${advice}`);
+      throw new UnresolvedSiblings(
+        `the key has ${this.siblings.length} siblings, from concurrent writes. To merge them, give the bucket a ` +
+          "`resolve` function. To keep only the latest write, call `ensureOverwriting()` on the bucket. " +
+          "Counters, sets and maps merge by themselves (docs/guide/buckets.md)",
+      );
     }
     return (this.#merged ??= bytesOf(this.#resolve(this.siblings)));
   }
@@ -138,7 +141,7 @@ export function pageOf(response, after = new Uint8Array()) {
   return { keys: page.keys.map(keyOf), next };
 }
 
-function expectStatus({ status }, statuses) {
+export function expectStatus({ status }, statuses) {
   if (!statuses.includes(status)) throw new Misunderstood(`no node answers this request with status ${status}`);
 }
 
@@ -182,7 +185,7 @@ export function keyOf(blob) {
   throw new Misunderstood("the answer is not a list of keys");
 }
 
-function expiryOf(headers) {
+export function expiryOf(headers) {
   const moment = headers["x-starling-expires-at"];
   return moment ? new Date(moment) : undefined;
 }

@@ -8,6 +8,8 @@
 //   certificate may be one node's fault, so each is tried once.
 // - An answer that is not fully understood ends the request. The write behind such an answer may have been applied.
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
+// - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can
+//   fail, so the node that has received the increment gets half of the remaining time to answer.
 // - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the
 //   patience nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 
@@ -15,7 +17,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
-import { QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
+import { IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
 import { bytesOf } from "./objects.js";
 import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
@@ -29,6 +31,9 @@ const MAX_TIMEOUT = 86_400_000;
 /** How long a failed node is tried last. */
 const PENALTY = 5000;
 const MAX_MISSED_QUORUMS = 3;
+/** After its first conflict, an update pauses for up to this many rounds. A round is one read and one write. */
+const CONFLICT_ROUNDS = 32;
+const MIN_ROUND = 5;
 
 // attempt.js lists the kinds of failures.
 const REFUSALS = [
@@ -37,14 +42,17 @@ const REFUSALS = [
   ["denied", Denied],
   ["cursor_expired", CursorExpired],
   ["feed_off", InvalidRequest],
+  ["upgrade_needed", InvalidRequest],
 ];
 export const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, "unavailable", "overloaded", "quorum_not_met"];
+/** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
+const MISSED_QUORUMS = ["quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"];
 const NODE_FAILURES = ["unreachable", "untrusted", "silent", "disconnected", "unavailable", "overloaded"];
 
-export const mayBeApplied = ({ kind }) => !NOT_APPLIED.includes(kind);
-const isMissedQuorum = ({ kind }) => kind === "quorum_not_met" || kind === "outcome_unknown";
+export const mayBeApplied = ({ kind, isUnsent = false }) => !isUnsent && !NOT_APPLIED.includes(kind);
+const isMissedQuorum = ({ kind }) => MISSED_QUORUMS.includes(kind);
 
 /** The nodes of a client, and which of them have failed recently. */
 export class Router {
@@ -78,11 +86,11 @@ export class Router {
    * told the node and the failure of each attempt. `body` may be a function, which is called for each attempt.
    *
    * The requests of one watch share a `poll`, with their `wait`, their abort `signal`, and the `node` that answered
-   * the latest attempt. This method sets that node.
+   * the latest attempt. This method sets that node. attempt.js describes the `traits`.
    */
-  async send({ method, path, query, headers, body, poll = undefined }, deadline, interpret, onFailure) {
+  async send({ method, path, query, headers, body, poll = undefined, ...traits }, deadline, interpret, onFailure) {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
-    const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll };
+    const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll, ...traits };
     const [failures, pauses] = [[], backOff()];
     let authorization = await this.#security.authorization(deadline);
     for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
@@ -91,7 +99,8 @@ export class Router {
       // A request that begins just before its deadline would blame the node, or end with an unknown outcome.
       const maxQueued = deadline.left() - deadline.patience;
       const slot = wait > 0 ? uncountedSlot(poll.node) : await this.#slots.take(candidates, maxQueued);
-      if (!slot) throw errorOf([...failures, QUEUED], headers?.[IDEMPOTENCY_KEY]);
+      if (!slot) throw errorOf([...failures, QUEUED], headers?.[IDEMPOTENCY_KEY], traits.hasIncrement);
+      if (traits.hasIncrement && failures.some(mayBeApplied)) request.query = `${encodeQuery(query)}&confirm=true`;
       const { result, failure } = await this.#attempt(slot, { ...request, wait }, authorization, patience, deadline);
       if (poll) poll.node = failure ? undefined : slot.node;
       if (!failure) return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
@@ -108,7 +117,7 @@ export class Router {
       if (pause >= deadline.left()) break;
       if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
-    throw errorOf(failures, headers?.[IDEMPOTENCY_KEY]);
+    throw errorOf(failures, headers?.[IDEMPOTENCY_KEY], traits.hasIncrement);
   }
 
   /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
@@ -151,6 +160,18 @@ export class Router {
 
 export function* backOff(pause = FIRST_PAUSE) {
   for (; ; pause = Math.min(2 * pause, MAX_PAUSE)) yield pause * (0.5 + Math.random());
+}
+
+/**
+ * The pause of an update that another writer has overtaken.
+ *
+ * The pauses shrink, so the writer that has waited longest tries most often. Growing pauses would starve that writer.
+ * A round takes longer under load, so all writers then pause longer.
+ */
+export function conflictPause(conflicts, lastRound, deadline) {
+  const spare = deadline.left() - deadline.patience;
+  const window = Math.min(Math.max(lastRound, MIN_ROUND) * Math.max(CONFLICT_ROUNDS / conflicts, 1), spare / 4);
+  return Math.random() * Math.max(window, MIN_ROUND);
 }
 
 function urlOf(node, security) {
@@ -208,8 +229,11 @@ function pauseAfter(failures, nodes, pauses) {
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
 }
 
-export function errorOf(failures, idempotencyKey) {
+export function errorOf(failures, idempotencyKey, hasIncrement = false) {
   const lines = [...new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`))].join("");
+  if (hasIncrement && failures.some(mayBeApplied)) {
+    return new IncrementUnknown(`the increment may have counted, and repeating it may count it twice.${lines}`);
+  }
   if (idempotencyKey !== undefined && failures.some(mayBeApplied)) {
     const advice = `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;
     return new OutcomeUnknown(`outcome unknown: the write may have been applied. ${advice}${lines}`, idempotencyKey);

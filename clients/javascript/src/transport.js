@@ -92,6 +92,8 @@ function send(outgoing, body, watchdog) {
   return new Promise((resolve, reject) => {
     outgoing.on("response", resolve).on("error", reject);
     outgoing.on("close", () => reject(new Error("closed without an answer")));
+    // Node does not state the length by itself for a DELETE.
+    if (body) outgoing.setHeader("content-length", body.length);
     if (body && body.length > SMALL_BODY_BYTES) upload(outgoing, body, watchdog);
     else outgoing.end(body);
   });
@@ -118,7 +120,7 @@ function upload(outgoing, body, watchdog) {
   // Send the headers as latin1. Because they go out before the body, Node would otherwise encode them as UTF-8 a second
   // time.
   outgoing.once("socket", (socket) => socket.setDefaultEncoding("latin1"));
-  outgoing.setHeader("content-length", body.length).setHeader("expect", "100-continue").flushHeaders();
+  outgoing.setHeader("expect", "100-continue").flushHeaders();
 }
 
 /**

@@ -30,7 +30,8 @@ export async function* watch(target, options) {
     throw new InvalidRequest(`wait is 0 to ${MAX_WAIT} milliseconds, and retryFor is 0 or more milliseconds`);
   }
   const range = partitionParameters(partitions);
-  const query = { bucket: target.name, prefix: nameBytes(prefix), ...range, from: start ?? "now", limit };
+  const { type, name } = target;
+  const query = { type, bucket: name, prefix: nameBytes(prefix), ...range, from: start ?? "now", limit };
   const request = { method: "GET", path: "/v1/feed", query, headers: {}, body: undefined, poll: { wait, signal } };
   for (;;) {
     // An abort ends a pause with an error of its own, so throw the signal's reason instead.

@@ -45,6 +45,12 @@ export class Watchdog {
     this.#silentAt = performance.now() + this.#patience + this.#wait;
   };
 
+  /** Gives the node at least half of the remaining time for its answer. */
+  allowSlowAnswer() {
+    this.#patience = Math.max(this.#patience, (this.#deadline - performance.now()) / 2);
+    this.noteConnection();
+  }
+
   noteTransfer() {
     this.#wait = 0;
     this.noteConnection();

@@ -7,6 +7,8 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 
 import { Client, ConditionNotMet, Denied, InvalidRequest, OutcomeUnknown, QuorumNotMet } from "../src/index.js";
+import { conflictPause } from "../src/retry.js";
+import { serve, threeNodes } from "./servers.js";
 
 const STATUSES = { not_found: 404, condition_not_met: 409, invalid: 400, internal: 500 };
 
@@ -23,13 +25,15 @@ function scripted(script, { urls = ["a:1", "b:1", "c:1"], ...options } = {}) {
     if (answer === "throttled") {
       return new Response("", { status: 429, headers: { "x-starling-error": "denied", "retry-after": "1" } });
     }
+    if (answer === "older") return new Response("", { status: 404, headers: { "x-starling-error": "invalid" } });
     if (answer === "silent") throw await once(signal, "abort");
     if (typeof answer === "number") return new Response(answer === 204 ? null : "secret", { status: answer });
     if (typeof answer === "object") return Response.json(answer);
     const fields = { "x-starling-error": answer, "retry-after": answer === "overloaded" ? "1" : "" };
     return new Response(answer, { status: STATUSES[answer] ?? 503, headers: fields });
   }
-  return { requests, bucket: new Client(urls, { fetch, timeout: 60_000, ...options }).bucket("b") };
+  const client = new Client(urls, { fetch, timeout: 60_000, ...options });
+  return { requests, client, bucket: client.bucket("b") };
 }
 
 const distinct = (items) => new Set(items).size;
@@ -187,4 +191,70 @@ test("a wrong address is refused at once", () => {
   for (const urls of [undefined, [], "", "ftp://a", "a:port", "http://user:secret@a"]) {
     assert.throws(() => new Client(urls), { name: "InvalidRequest", message: /such as http:..127.0.0.1:7480$/ });
   }
+});
+
+test("an update that has waited longer pauses less", (t) => {
+  t.mock.method(Math, "random", () => 0.5);
+  const [first, second, late] = [1, 2, 100].map((count) => conflictPause(count, 5, { left: () => 5000, patience: 1 }));
+  assert.ok(first > second && second > late && late > 0);
+});
+
+const confirmations = (requests) => requests.map(({ searchParams }) => searchParams.get("confirm") === "true");
+
+for (const failure of ["resets", "internal", "increment_unknown", "outcome_unknown", 408, 504]) {
+  test(`an increment is only confirmed after ${failure}`, async () => {
+    const { client, requests } = scripted(["refuses", "unavailable", failure, "refuses", { value: 7 }]);
+    assert.equal((await client.counters("b").add("k")).value, 7);
+    assert.deepEqual(confirmations(requests), [false, false, false, true, true]);
+    assert.equal(distinct(requests.map(({ headers }) => headers.get("idempotency-key"))), 1);
+  });
+}
+
+for (const [script, name] of [
+  [["quorum_not_met"], "QuorumNotMet"],
+  [["upgrade_needed"], "InvalidRequest"],
+  [["resets", "unconfirmed"], "IncrementUnknown"],
+  [["older"], "InvalidRequest"],
+  [["increment_unknown"], "IncrementUnknown"],
+  [["resets", "older"], "IncrementUnknown"],
+  [["resets", 403], "IncrementUnknown"],
+  [[{ value: "secret" }], "IncrementUnknown"],
+]) {
+  test(`an increment fails with ${name} after ${inspect(script)}`, async () => {
+    const error = await scripted(script).client.maps("b").update("k", { add: { figs: 1 } }).catch((error) => error);
+    assert.deepEqual([error.name, error instanceof OutcomeUnknown], [name, false]);
+    assert.doesNotMatch(error.message, /secret|idempotency/);
+  });
+}
+
+test("an update without an increment is retried like a put", async () => {
+  const { client, requests } = scripted(["outcome_unknown"]);
+  await assert.rejects(client.maps("b").update("k", { set: { coupon: "X" }, remove: "figs" }), OutcomeUnknown);
+  assert.deepEqual(confirmations(requests), [false, false, false]);
+});
+
+test("an increment waits for a slow node, and is only confirmed after a kept connection is reset", async (t) => {
+  const confirms = [];
+  const { url } = await serve(t, (request, response) => {
+    confirms.push(request.url.includes("confirm=true"));
+    if (confirms.length === 2) request.socket.resetAndDestroy();
+    else setTimeout(() => response.writeHead(204).end(), 200);
+  });
+  const views = new Client(threeNodes(url), { timeout: 60_000, patience: 20 }).counters("b");
+  assert.equal((await views.add("k")).value, undefined);
+  await views.add("k");
+  assert.deepEqual(confirms, [false, false, true]);
+});
+
+test("an increment has not counted if the TLS handshake never ends", async (t) => {
+  const server = createServer((socket) => socket.on("error", () => {}).resume()).listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const views = new Client(`https://127.0.0.1:${server.address().port}`, { timeout: 300 }).counters("b");
+  await assert.rejects(views.add("k"), { name: "Unavailable" });
+});
+
+test("a failure to ensure overwriting says what to do", async () => {
+  await assert.rejects(scripted(["internal"]).bucket.ensureOverwriting(), /change is not confirmed. It is safe to/);
+  await assert.rejects(scripted(["older"]).bucket.ensureOverwriting(), /upgrade all nodes/);
 });

@@ -51,3 +51,18 @@ export async function follow(copy: Map<Key, string | undefined>, signal: AbortSi
   }
   return "start";
 }
+
+export async function useDataTypes(): Promise<[number, bigint]> {
+  await bucket.ensureOverwriting({ ttl: 1_800_000 });
+  const { value: tags, context } = await client.sets("tags").get("k");
+  await client.sets("tags").remove("k", tags, { context });
+  await client.maps("carts").update("k", { add: { figs: 2n }, addTo: { tags }, remove: "milk" }, { ttl: 1000 });
+  for await (const { key, value } of client.maps("carts").scan()) await client.sets("tags").add(key, value.flags);
+  const views = client.counters("views");
+  for await (const { events } of views.watch()) {
+    for (const event of events) if (event.type === "change") await views.add(event.key, event.value);
+  }
+  // @ts-expect-error An increment cannot be repeated.
+  await views.add("k", 1, { idempotencyKey: "again" });
+  return [(await views.get("k")).value, (await client.counters("views", { bigint: true }).get("k")).value];
+}

@@ -14,6 +14,7 @@ from starling import (
     ConditionNotMet,
     CursorExpired,
     Denied,
+    IncrementUnknown,
     InvalidRequest,
     OutcomeUnknown,
     QuorumNotMet,
@@ -54,10 +55,13 @@ class Nodes:
     def sleep(self, seconds):
         self.now += seconds
 
-    def bucket(self, *script, urls=("a:1", "b:1", "c:1"), **options):
+    def bucket(self, *script, **options):
+        return self.client(*script, **options).bucket("b")
+
+    def client(self, *script, urls=("a:1", "b:1", "c:1"), **options):
         self.script = itertools.chain(script, itertools.repeat(script[-1]))
         http = httpx.Client(transport=httpx.MockTransport(self.handle))
-        return Client(urls, http=http, **options).bucket("b")
+        return Client(urls, http=http, **options)
 
     def handle(self, request):
         self.requests.append(request)
@@ -69,6 +73,8 @@ class Nodes:
                 raise httpx.ReadError("reset")
             case "untrusted":
                 raise httpx.ReadError("alert") from ssl.SSLError(1, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
+            case "older":
+                return answer(404, {"x-starling-error": "invalid"})
             case "throttled":
                 return answer(429, {"x-starling-error": "denied", "retry-after": "2"})
             case "silent":
@@ -225,8 +231,64 @@ def test_an_update_with_an_unknown_outcome_does_not_begin_again(nodes):
 
 def test_an_update_that_is_always_overtaken_ends_before_the_deadline(nodes):
     with pytest.raises(ConditionNotMet):
-        nodes.bucket(*["not_found", "condition_not_met"] * 100).update("k", lambda _: "a")
+        nodes.bucket(*["not_found", "condition_not_met"] * 10_000).update("k", lambda _: "a")
     assert 2 < nodes.now < 4
+
+
+def test_an_update_that_has_waited_longer_tries_more_often(nodes):
+    with pytest.raises(ConditionNotMet):
+        nodes.bucket(*["not_found", "condition_not_met"] * 10_000).update("k", lambda _: "a")
+    first, second = (sum(start <= at < start + 0.5 for at in nodes.times) for start in [0, 2])
+    assert first < second
+
+
+@pytest.mark.parametrize(
+    "failure", ["resets", "silent", "internal", "increment_unknown", "outcome_unknown", 408, 502, 504]
+)
+def test_an_increment_that_may_have_counted_is_only_confirmed(nodes, failure):
+    assert nodes.client("refuses", "unavailable", failure, "refuses", {"value": 7}).counters("b").add("k").value == 7
+    assert nodes.parameters("confirm") == [None, None, None, "true", "true"]
+    assert len({request.headers["idempotency-key"] for request in nodes.requests}) == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        (["refuses"], Unavailable),
+        (["quorum_not_met"], QuorumNotMet),
+        (["upgrade_needed"], InvalidRequest),
+        (["resets", "unconfirmed"], IncrementUnknown),
+        (["older"], InvalidRequest),
+        (["increment_unknown"], IncrementUnknown),
+        (["resets", "refuses"], IncrementUnknown),
+        (["resets", "older"], IncrementUnknown),
+        (["resets", 403], IncrementUnknown),
+        ([{"value": "secret"}], IncrementUnknown),
+    ],
+)
+def test_the_error_of_an_increment_says_whether_it_may_have_counted(nodes, script, error):
+    with pytest.raises(error) as raised:
+        nodes.client(*script).maps("b").update("k", add={"figs": 1})
+    assert not isinstance(raised.value, OutcomeUnknown)
+    assert "secret" not in str(raised.value) and "idempotency" not in str(raised.value)
+
+
+def test_a_slow_node_gets_half_of_the_timeout_for_an_increment(nodes):
+    assert nodes.client("silent", 204).counters("b").add("k").value is None
+    assert nodes.times == [0, 2.5] and nodes.requests[0].extensions["timeout"]["connect"] == 1
+
+
+def test_an_update_without_an_increment_is_retried_like_a_put(nodes):
+    with pytest.raises(OutcomeUnknown):
+        nodes.client("outcome_unknown").maps("b").update("k", set={"coupon": "X"}, remove="figs")
+    assert nodes.parameters("confirm") == [None] * 3
+
+
+def test_a_failure_to_ensure_overwriting_says_what_to_do(nodes):
+    with pytest.raises(Unavailable, match="^the change is not confirmed. It is safe to call again"):
+        nodes.bucket("resets").ensure_overwriting()
+    with pytest.raises(InvalidRequest, match="upgrade all nodes"):
+        nodes.bucket("older").ensure_overwriting()
 
 
 def test_an_empty_page_does_not_end_a_listing(nodes):

@@ -3,14 +3,17 @@
 `_operations` says which requests an operation sends, and `_retry` to which nodes. Neither does I/O: they yield steps,
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
+The `_typed` modules add counters, sets and maps.
 """
 
+from starling._buckets import AsyncBucket, Bucket
 from starling._bulk import Delete, Put
-from starling._client import AsyncBucket, AsyncClient, Bucket, Client
+from starling._client import AsyncClient, Client
 from starling._errors import (
     ConditionNotMet,
     CursorExpired,
     Denied,
+    IncrementUnknown,
     InvalidRequest,
     OutcomeUnknown,
     QuorumNotMet,
@@ -21,31 +24,46 @@ from starling._errors import (
 )
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._scan import Scanned
+from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
+from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
 
 __all__ = [
     "AsyncBucket",
     "AsyncClient",
+    "AsyncCounters",
+    "AsyncMaps",
+    "AsyncSets",
     "Bucket",
     "Change",
     "Client",
     "ConditionNotMet",
+    "Counters",
     "CursorExpired",
     "Delete",
     "Denied",
     "FeedPage",
     "Fetched",
+    "IncrementUnknown",
     "InvalidRequest",
+    "Map",
+    "Maps",
     "OutcomeUnknown",
     "Put",
     "QuorumNotMet",
     "Resolve",
     "ScanBoundary",
     "Scanned",
+    "Sets",
     "Sibling",
     "StarlingError",
+    "TypedChange",
+    "TypedFeedPage",
+    "TypedFetched",
+    "TypedScanned",
     "Unavailable",
     "UnexpectedAnswer",
     "UnresolvedSiblings",
+    "Updated",
     "Written",
 ]

@@ -1,29 +1,26 @@
 """Carries out the steps of operations, blocking or with asyncio."""
 
 import asyncio
-import functools
 import inspect
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeVar, cast
 
 import httpx
 
-from starling._bulk import get_many, put_many
+from starling._buckets import AsyncBucket, Bucket
 from starling._connections import Pool
 from starling._errors import InvalidRequest
 from starling._files import File
 from starling._objects import Resolve
-from starling._operations import Key, Operations, list_buckets
+from starling._operations import BucketType, Operations, list_buckets
 from starling._own_http import AsyncHttp, BlockingHttp
 from starling._retry import Router
-from starling._scan import Scan, Scanned
 from starling._security import Security
 from starling._steps import AwaitToken, Failure, Response, Send, Sleep, Steps
+from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._waiting import SlotsOfNodes, run_async, run_blocking, within
-from starling._watch import FeedPage, Watch
 
-P = ParamSpec("P")
 T = TypeVar("T")
 
 # How many requests one event loop sends to one node at once. Further requests wait for their turn.
@@ -84,13 +81,25 @@ class Client:
         self._pool = Pool(self._router.nodes, security)
         self._own = BlockingHttp(http) if http else None
 
-    def bucket(self, name: str, *, resolve: Resolve | None = None) -> "Bucket":
+    def bucket(self, name: str, *, resolve: Resolve | None = None) -> Bucket:
         """Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys."""
         return Bucket(self, Operations(self._router, name, resolve))
 
-    def buckets(self) -> list[str]:
-        """The names of all buckets that have keys."""
-        return self._run(list_buckets(self._router))
+    def counters(self, name: str) -> Counters:
+        """Returns a bucket of counters, which need not be created first."""
+        return Counters(self, Operations(self._router, name, type="counters"))
+
+    def sets(self, name: str) -> Sets:
+        """Returns a bucket of sets, which need not be created first."""
+        return Sets(self, Operations(self._router, name, type="sets"))
+
+    def maps(self, name: str) -> Maps:
+        """Returns a bucket of maps, which need not be created first."""
+        return Maps(self, Operations(self._router, name, type="maps"))
+
+    def buckets(self, type: BucketType = "default") -> list[str]:
+        """The names of all buckets of this type that have keys."""
+        return self._run(list_buckets(self._router, type))
 
     def close(self) -> None:
         self._pool.close()
@@ -159,13 +168,25 @@ class AsyncClient:
         self._own = AsyncHttp(http) if http else None
         self._slots = SlotsOfNodes(MAX_HTTPX_REQUESTS if http else MAX_REQUESTS)
 
-    def bucket(self, name: str, *, resolve: Resolve | None = None) -> "AsyncBucket":
+    def bucket(self, name: str, *, resolve: Resolve | None = None) -> AsyncBucket:
         """Returns a bucket, which need not be created first. `resolve` merges the siblings of its keys."""
         return AsyncBucket(self, Operations(self._router, name, resolve))
 
-    async def buckets(self) -> list[str]:
-        """The names of all buckets that have keys."""
-        return await self._run(list_buckets(self._router))
+    def counters(self, name: str) -> AsyncCounters:
+        """Returns a bucket of counters, which need not be created first."""
+        return AsyncCounters(self, Operations(self._router, name, type="counters"))
+
+    def sets(self, name: str) -> AsyncSets:
+        """Returns a bucket of sets, which need not be created first."""
+        return AsyncSets(self, Operations(self._router, name, type="sets"))
+
+    def maps(self, name: str) -> AsyncMaps:
+        """Returns a bucket of maps, which need not be created first."""
+        return AsyncMaps(self, Operations(self._router, name, type="maps"))
+
+    async def buckets(self, type: BucketType = "default") -> list[str]:
+        """The names of all buckets of this type that have keys."""
+        return await self._run(list_buckets(self._router, type))
 
     async def aclose(self) -> None:
         self._pool.close()
@@ -209,171 +230,3 @@ class AsyncClient:
 
     def _exchange(self, step: Send) -> Awaitable[Response | Failure]:
         return self._own.send(step) if self._own else run_async(self._pool.exchange(step))
-
-
-def _blocking(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> Callable[Concatenate["Bucket", P], T]:
-    @functools.wraps(operation)
-    def method(bucket: "Bucket", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return bucket._client._run(operation(bucket._operations, *args, **kwargs))
-
-    _set_public_signature(method)
-    return method
-
-
-def _awaitable(
-    operation: Callable[Concatenate[Operations, P], Steps[T]],
-) -> Callable[Concatenate["AsyncBucket", P], Coroutine[Any, Any, T]]:
-    @functools.wraps(operation)
-    async def method(bucket: "AsyncBucket", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await bucket._client._run(operation(bucket._operations, *args, **kwargs))
-
-    _set_public_signature(method)
-    return method
-
-
-def _set_public_signature(method: Callable[..., object]) -> None:
-    """Makes `help` show `self` and the result, instead of the wrapped operation's `Operations` and `Steps`."""
-    wrapped = inspect.signature(method)
-    _, *parameters = wrapped.parameters.values()
-    receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    result = get_args(wrapped.return_annotation)[-1]
-    vars(method)["__signature__"] = inspect.Signature([receiver, *parameters], return_annotation=result)
-
-
-class Bucket:
-    """The keys of one bucket. `Client.bucket` returns it."""
-
-    def __init__(self, client: Client, operations: Operations) -> None:
-        self._client, self._operations = client, operations
-
-    get = _blocking(Operations.get)
-    put = _blocking(Operations.put)
-    update = _blocking(Operations.update)
-    delete = _blocking(Operations.delete)
-    get_many = _blocking(get_many)
-    put_many = _blocking(put_many)
-
-    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Iterator[str]:
-        """The keys in the order of their bytes. Each page has a deadline of its own.
-
-        Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
-        """
-        while True:
-            keys, after = self._client._run(self._operations.page(prefix, after, page_size))
-            yield from keys
-            if after is None:
-                return
-
-    def scan(
-        self,
-        prefix: Key = "",
-        *,
-        values: bool = True,
-        clocks: bool = False,
-        tombstones: bool = False,
-        partitions: tuple[int, int] | None = None,
-        cursor: str | None = None,
-        page_size: int | None = None,
-    ) -> Iterator[Scanned]:
-        """The keys with their values, partition by partition. Each page has a deadline of its own.
-
-        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
-        inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
-        """
-        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
-        while True:
-            entries, cursor = self._client._run(scan.page(cursor))
-            yield from entries
-            if cursor is None:
-                return
-
-    def watch(
-        self,
-        prefix: Key = "",
-        *,
-        start: str = "now",
-        partitions: tuple[int, int] | None = None,
-        limit: int | None = None,
-        wait: float = 10.0,
-        retry_for: float = 300.0,
-    ) -> Iterator[FeedPage]:
-        """The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
-
-        Args:
-            prefix: Follows only keys with this prefix.
-            start: `now`, `start` to scan the present keys first, or the cursor of a page to continue after that page.
-            partitions: Follows only these partitions, an inclusive pair `(first, last)`.
-            limit: The most changes in a page, from 1 to 1,000. Default: 1,000.
-            wait: The seconds for which a node waits for a change before it returns an empty page, from 0 to 60.
-            retry_for: The seconds of unbroken failure after which the watch raises `Unavailable`.
-        """
-        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
-        while True:
-            yield self._client._run(watch.page())
-
-
-class AsyncBucket:
-    """`Bucket` for asyncio. `AsyncClient.bucket` returns it."""
-
-    def __init__(self, client: AsyncClient, operations: Operations) -> None:
-        self._client, self._operations = client, operations
-
-    get = _awaitable(Operations.get)
-    put = _awaitable(Operations.put)
-    update = _awaitable(Operations.update)
-    delete = _awaitable(Operations.delete)
-    get_many = _awaitable(get_many)
-    put_many = _awaitable(put_many)
-
-    async def keys(
-        self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None
-    ) -> AsyncIterator[str]:
-        """See `Bucket.keys`."""
-        while True:
-            keys, after = await self._client._run(self._operations.page(prefix, after, page_size))
-            for key in keys:
-                yield key
-            if after is None:
-                return
-
-    async def scan(
-        self,
-        prefix: Key = "",
-        *,
-        values: bool = True,
-        clocks: bool = False,
-        tombstones: bool = False,
-        partitions: tuple[int, int] | None = None,
-        cursor: str | None = None,
-        page_size: int | None = None,
-    ) -> AsyncIterator[Scanned]:
-        """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
-        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
-        page = asyncio.create_task(self._client._run(scan.page(cursor)))
-        try:
-            while True:
-                entries, cursor = await page
-                if cursor is not None:
-                    page = asyncio.create_task(self._client._run(scan.page(cursor)))
-                for entry in entries:
-                    yield entry
-                if cursor is None:
-                    return
-        finally:
-            # This also keeps asyncio from logging the error of a page that the caller has not reached.
-            page.cancel()
-
-    async def watch(
-        self,
-        prefix: Key = "",
-        *,
-        start: str = "now",
-        partitions: tuple[int, int] | None = None,
-        limit: int | None = None,
-        wait: float = 10.0,
-        retry_for: float = 300.0,
-    ) -> AsyncIterator[FeedPage]:
-        """See `Bucket.watch`. Cancelling the task ends the request that is waiting."""
-        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
-        while True:
-            yield await self._client._run(watch.page())

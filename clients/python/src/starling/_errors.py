@@ -2,7 +2,7 @@
 
 
 class StarlingError(Exception):
-    """The base of all errors. Nothing was written, unless it is an `OutcomeUnknown`."""
+    """The base of all errors. Nothing was written, unless it is an `OutcomeUnknown` or an `IncrementUnknown`."""
 
 
 class InvalidRequest(StarlingError):
@@ -22,7 +22,7 @@ class CursorExpired(StarlingError):
 
 
 class UnresolvedSiblings(StarlingError):
-    """The key has several values. Give the bucket a `resolve` function, or merge `Fetched.siblings`."""
+    """The key has several values. Give the bucket a `resolve` function, or call its `ensure_overwriting`."""
 
 
 class Unavailable(StarlingError):
@@ -47,3 +47,10 @@ class OutcomeUnknown(StarlingError):
 
     def __str__(self) -> str:
         return str(self.args[0])
+
+
+class IncrementUnknown(StarlingError):
+    """An update with an increment was applied once or not at all. Repeating it may count the increment twice.
+
+    This is not an `OutcomeUnknown`, so that code which repeats those writes does not repeat an increment.
+    """

@@ -58,7 +58,9 @@ class Fetched:
             return self.siblings[0].value if self.siblings else None
         if self._resolve is None:
             raise UnresolvedSiblings(
-                f"the key has {len(self.siblings)} siblings: give the bucket a `resolve` function, or merge `siblings`"
+                f"the key has {len(self.siblings)} siblings, from concurrent writes. To merge them, give the bucket a "
+                "`resolve` function. To keep only the latest write, call `ensure_overwriting()` on the bucket. "
+                "Counters, sets and maps merge by themselves (docs/guide/buckets.md)"
             )
         # Avoid `cached_property`. Before Python 3.12 it has one lock for all instances, which a fork could copy while
         # it is held.
@@ -92,7 +94,7 @@ def bytes_of(value: bytes | str) -> bytes:
 
 
 def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
-    _expect(response, 200, 300, 404)
+    expect_status(response, 200, 300, 404)
     parts = [] if response.status == 404 else _values_of(response) if response.status == 300 else [response]
     context = context_of(response)
     return Fetched(tuple(_sibling_of(part) for part in parts), context, resolve)
@@ -100,7 +102,7 @@ def fetched_of(response: Response, resolve: Resolve | None) -> Fetched:
 
 def context_of(response: Response) -> str | None:
     """The context in the response to a read. Only a key that was never written has no context."""
-    _expect(response, 200, 300, 304, 404)
+    expect_status(response, 200, 300, 304, 404)
     context = response.headers.get(CONTEXT)
     if not context and (response.status != 404 or DELETED in response.headers):
         raise Unexpected("the answer has no header X-Riak-Vclock")
@@ -108,18 +110,18 @@ def context_of(response: Response) -> str | None:
 
 
 def written_of(response: Response) -> Written:
-    _expect(response, 204)
+    expect_status(response, 204)
     headers = response.headers
-    return Written(headers.get(CONTEXT), int(headers.get("x-starling-siblings", 1)), _expiry_of(headers))
+    return Written(headers.get(CONTEXT), int(headers.get("x-starling-siblings", 1)), expiry_of(headers))
 
 
 def has_deleted(response: Response) -> bool:
-    _expect(response, 204, 404)
+    expect_status(response, 204, 404)
     return response.status == 204
 
 
 def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | None]:
-    _expect(response, 200)
+    expect_status(response, 200)
     match json.loads(response.body):
         case {"keys": list(keys), "next": None}:
             return [key_of(key) for key in keys], None
@@ -130,7 +132,7 @@ def page_of(response: Response, after: bytes | None) -> tuple[list[str], str | N
 
 
 def buckets_of(response: Response) -> list[str]:
-    _expect(response, 200)
+    expect_status(response, 200)
     match json.loads(response.body):
         case {"buckets": list(names)} if all(isinstance(name, str) for name in names):
             return names
@@ -157,7 +159,7 @@ def key_of(blob: object) -> str:
     return _content_of(blob).decode(errors="surrogateescape")
 
 
-def _expect(response: Response, *statuses: int) -> None:
+def expect_status(response: Response, *statuses: int) -> None:
     if response.status not in statuses:
         raise Unexpected(f"a node does not answer this request with status {response.status}")
 
@@ -190,7 +192,7 @@ def _part_of(part: bytes) -> Response:
 
 def _sibling_of(part: Response) -> Sibling:
     modified = parsedate_to_datetime(part.headers["last-modified"])
-    return _sibling(part.body, part.headers, METADATA_PREFIX, modified, _expiry_of(part.headers))
+    return _sibling(part.body, part.headers, METADATA_PREFIX, modified, expiry_of(part.headers))
 
 
 def _json_sibling_of(sibling: Any) -> Sibling:
@@ -211,5 +213,5 @@ def _sibling(
     return Sibling(value, fields["content-type"], kept_encoding, metadata, modified, expiry)
 
 
-def _expiry_of(headers: Mapping[str, str]) -> datetime | None:
+def expiry_of(headers: Mapping[str, str]) -> datetime | None:
     return moment_of(headers.get("x-starling-expires-at"))

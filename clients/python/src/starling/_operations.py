@@ -1,12 +1,16 @@
 """The operations as steps. Their signatures are those of `Bucket` and `AsyncBucket`."""
 
+import itertools
+import json
+import time
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Literal
+from typing import Literal, get_args
+from urllib.parse import quote
 
-from starling._errors import ConditionNotMet, InvalidRequest
+from starling._errors import ConditionNotMet, InvalidRequest, Unavailable
 from starling._objects import (
     CONTEXT,
     METADATA_PREFIX,
@@ -16,28 +20,35 @@ from starling._objects import (
     buckets_of,
     bytes_of,
     context_of,
+    expect_status,
     fetched_of,
     has_deleted,
     key_bytes,
     page_of,
     written_of,
 )
-from starling._retry import IDEMPOTENCY_KEY, OBJECT_PATH, Deadline, Request, Router, back_off
+from starling._retry import IDEMPOTENCY_KEY, OBJECT_PATH, Deadline, Request, Router, conflict_pause
 from starling._steps import Sleep, Steps
 
 Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
 Ttl = float | timedelta | Literal["never", "keep", "default"]
+BucketType = Literal["default", "counters", "sets", "maps"]
 
-# The first pause, in seconds, before an update is retried because another writer was faster.
-FIRST_CONFLICT_PAUSE = 0.005
+JSON_CONTENT = {"content-type": "application/json"}
 
 
 @dataclass(frozen=True)
 class Operations:
     router: Router
     bucket: str
-    resolve: Resolve | None
+    resolve: Resolve | None = None
+    type: BucketType | None = None
+    """None for plain buckets, because older nodes refuse the parameter."""
+
+    @property
+    def bucket_query(self) -> dict[str, object]:
+        return {"type": self.type, "bucket": self.bucket}
 
     def get(
         self, key: Key, *, r: Quorum | None = None, pr: Quorum | None = None, timeout: float | None = None
@@ -67,7 +78,7 @@ class Operations:
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         """
-        headers = _write_headers(context, if_unchanged, idempotency_key) | value_headers(value, content_type, metadata)
+        headers = write_headers(context, if_unchanged, idempotency_key) | value_headers(value, content_type, metadata)
         if if_absent:
             headers["if-none-match"] = "*"
         if content_encoding:
@@ -92,8 +103,9 @@ class Operations:
         It begins again if another writer was faster, so `change` may be called several times. The expiry, the content
         type and the metadata are kept unless they are given. The new value is stored without compression.
         """
-        deadline, pauses = self.router.deadline(timeout), back_off(FIRST_CONFLICT_PAUSE)
+        deadline, conflicts = self.router.deadline(timeout), itertools.count(1)
         while True:
+            began = time.monotonic()
             read = yield from self._read(key, {"r": r}, deadline)
             if any(sibling.content_encoding for sibling in read.siblings):
                 raise InvalidRequest("the client cannot decompress this value: use get and put instead of update")
@@ -101,7 +113,7 @@ class Operations:
             oldest_first = sorted(read.siblings, key=lambda sibling: sibling.last_modified)
             kept_type = oldest_first[-1].content_type if oldest_first else None
             kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
-            headers = _write_headers(read.context, if_unchanged=True, idempotency_key=None)
+            headers = write_headers(read.context, if_unchanged=True, idempotency_key=None)
             headers |= value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
             if read.siblings:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
@@ -111,7 +123,7 @@ class Operations:
             try:
                 return (yield from self.router.send(request, deadline, written_of))
             except ConditionNotMet:
-                pause = next(pauses)
+                pause = conflict_pause(next(conflicts), time.monotonic() - began, deadline)
                 # Give up now, because a write that begins just before the deadline would end with an unknown outcome.
                 if pause + deadline.patience >= deadline.left():
                     raise
@@ -137,14 +149,31 @@ class Operations:
             context = yield from self.router.send(read, deadline, context_of)
             if context is None:
                 return False
-        headers = _write_headers(context, if_unchanged, idempotency_key)
+        headers = write_headers(context, if_unchanged, idempotency_key)
         request = self._request("DELETE", key, {"w": w, "pw": pw}, headers)
         return (yield from self.router.send(request, deadline, has_deleted))
+
+    def ensure_overwriting(self, ttl: float | timedelta | None = None, *, timeout: float = 30.0) -> Steps[None]:
+        """Makes the bucket last-write-wins, and sets its default TTL in seconds. Without `ttl`, the TTL is left alone.
+
+        An application can call this at each start. If nothing changes, any permission on the bucket is enough.
+        """
+        path = f"/v1/buckets/{quote(self.bucket, safe='')}/overwriting"
+        body = json.dumps({} if ttl is None else {"ttl": seconds_of(ttl)}).encode()
+        request = Request("PUT", path, {}, JSON_CONTENT, body, feature="ensure_overwriting")
+        try:
+            yield from self.router.send(request, self.router.deadline(timeout), lambda done: expect_status(done, 204))
+        except Unavailable as error:
+            # Unlike a read, this request may have had an effect.
+            _, *attempts = str(error).split("\n")
+            if attempts:
+                error.args = ("\n".join(["the change is not confirmed. It is safe to call again.", *attempts]),)
+            raise
 
     def page(self, prefix: Key, after: Key | None, size: int | None) -> Steps[tuple[list[str], str | None]]:
         """Returns a page of keys, and the key after which the next page begins. An empty page need not be the last."""
         start = key_bytes(after) if after else None
-        query = {"bucket": self.bucket, "prefix": key_bytes(prefix), "after": start, "limit": size}
+        query = {**self.bucket_query, "prefix": key_bytes(prefix), "after": start, "limit": size}
         request = Request("GET", "/v1/keys", query)
         return (yield from self.router.send(request, self.router.deadline(None), lambda page: page_of(page, start)))
 
@@ -159,11 +188,14 @@ class Operations:
         return Request(method, OBJECT_PATH, {"bucket": self.bucket, "key": key_bytes(key), **query}, headers, body)
 
 
-def list_buckets(router: Router) -> Steps[list[str]]:
-    return router.send(Request("GET", "/buckets", {"buckets": "true"}), router.deadline(None), buckets_of)
+def list_buckets(router: Router, type: BucketType) -> Steps[list[str]]:
+    if type not in get_args(BucketType):
+        raise InvalidRequest("a bucket type is default, counters, sets or maps")
+    path = "/buckets" if type == "default" else f"/types/{type}/buckets"
+    return router.send(Request("GET", path, {"buckets": "true"}), router.deadline(None), buckets_of)
 
 
-def _write_headers(context: str | None, if_unchanged: bool, idempotency_key: str | None) -> dict[str, str]:
+def write_headers(context: str | None, if_unchanged: bool, idempotency_key: str | None) -> dict[str, str]:
     headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
     if if_unchanged:
         headers["x-riak-if-not-modified"] = context or ""

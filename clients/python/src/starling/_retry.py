@@ -7,6 +7,8 @@
 - Denied credentials or permissions end the request. After a refused certificate, each other node is tried once.
 - An answer that a proxy has changed ends the request. That proxy may also drop the idempotency key of a repetition.
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
+- After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can fail,
+  so the node that has received the increment gets half of the remaining time to answer.
 - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the patience
   nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 """
@@ -26,6 +28,7 @@ from starling._errors import (
     ConditionNotMet,
     CursorExpired,
     Denied,
+    IncrementUnknown,
     InvalidRequest,
     OutcomeUnknown,
     QuorumNotMet,
@@ -43,6 +46,9 @@ MAX_PAUSE = 1.0
 # For this long after a failure, a node is tried last.
 PENALTY = 5.0
 MAX_MISSED_QUORUMS = 3
+# After its first conflict, an update pauses for up to this many rounds. A round is one read and one write.
+CONFLICT_ROUNDS = 32
+MIN_ROUND = 0.005
 # The assumed upload rate in bytes per second. Network buffers hide when an upload has really arrived.
 UPLOAD_RATE = 128 << 10
 OBJECT_PATH = "/v1/object"
@@ -55,9 +61,12 @@ FINAL_ERRORS = {
     "unexpected": UnexpectedAnswer,
     "cursor_expired": CursorExpired,
     "feed_off": InvalidRequest,
+    "upgrade_needed": InvalidRequest,
 }
-REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met"}
+REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met", "upgrade_needed"}
 NOT_APPLIED = {*REFUSALS, "unreachable", "untrusted", "busy"}
+# A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum.
+MISSED_QUORUMS = {"quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"}
 NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
 # These statuses mean the same from a node and from a proxy.
 KINDS_OF_STATUSES = {401: "denied", 403: "denied", 429: "overloaded"}
@@ -86,6 +95,9 @@ class Request:
     on_failure: Callable[[str, Failure], None] | None = None
     """Is told the node and the failure of each attempt. It may change the body for the next attempt."""
     poll: LongPoll | None = None
+    has_increment: bool = False
+    feature: str | None = None
+    """What a node lacks if it does not know the path."""
 
 
 class Router:
@@ -123,11 +135,13 @@ class Router:
         headers = COMMON_HEADERS + _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
         headers += yield from self._security.login_headers(deadline.left())
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
-        encoded = "&".join(f"{name}={quote_from_bytes(value, safe='')}" for name, value in query.items())
         patience, pauses, poll = deadline.patience, back_off(), request.poll
         tried: list[tuple[str, Failure]] = []
         while (left := deadline.left()) > 0:
             node, held = (poll.node, poll.wait) if poll and poll.node else (self._choose(tried), 0.0)
+            if request.has_increment and _may_be_applied(tried):
+                query["confirm"] = b"true"
+            encoded = "&".join(f"{name}={quote_from_bytes(value, safe='')}" for name, value in query.items())
             attempt_id = new_id()
             # Give the node 90 % of the remaining time, so that its own timeout arrives and names the slow replicas.
             time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(left * 900))}"
@@ -139,7 +153,7 @@ class Router:
             waits = (wait, held + _answer_patience(request, wait, left), left - deadline.patience)
             until = deadline.at + held
             answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0)
-            if request.method == "DELETE" and any(earlier.kind not in NOT_APPLIED for _, earlier in tried):
+            if request.method == "DELETE" and _may_be_applied(tried):
                 parse = _as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
             if poll:
@@ -162,7 +176,7 @@ class Router:
                 break
             if pause:
                 yield Sleep(pause)
-        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried)
+        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried, request.has_increment)
 
     def _choose(self, tried: list[tuple[str, Failure]]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
@@ -189,6 +203,17 @@ def back_off(pause: float = FIRST_PAUSE) -> Iterator[float]:
     while True:
         yield pause * random.uniform(0.5, 1.5)
         pause = min(2 * pause, MAX_PAUSE)
+
+
+def conflict_pause(conflicts: int, last_round: float, deadline: Deadline) -> float:
+    """The pause of an update that another writer has overtaken.
+
+    The pauses shrink, so the writer that has waited longest tries most often. Growing pauses would starve that writer.
+    A round takes longer under load, so all writers then pause longer.
+    """
+    spare = deadline.left() - deadline.patience
+    window = min(max(last_round, MIN_ROUND) * max(CONFLICT_ROUNDS / conflicts, 1), spare / 4)
+    return random.uniform(0, max(window, MIN_ROUND))
 
 
 def _url_of(node: str, security: Security) -> str:
@@ -227,7 +252,13 @@ def _answer_patience(request: Request, patience: float, left: float) -> float:
     """
     if request.poll:
         return max(patience, left * 2 / 3)
+    if request.has_increment:
+        patience = max(patience, left / 2)
     return max(patience, min(patience + len(request.body or b"") // UPLOAD_RATE, left * 2 / 3))
+
+
+def _may_be_applied(tried: list[tuple[str, Failure]]) -> bool:
+    return any(failure.kind not in NOT_APPLIED for _, failure in tried)
 
 
 def _as_deleted(parse: Callable[[Response], T]) -> Callable[[Response], T]:
@@ -242,6 +273,8 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
             return parse(verified(response, attempt_id, is_value=status == 200 and request.path == OBJECT_PATH))
         if kind == "condition_not_met":
             verified(response, attempt_id, is_value=False)
+        if (status, kind) == (404, "invalid") and request.feature:
+            return Failure("invalid", f"the node does not offer {request.feature}: check the URL, or upgrade all nodes")
         return _failure_of(response)
     except Unexpected as unexpected:
         reason = str(unexpected)
@@ -273,10 +306,10 @@ def _failure_of(response: Response) -> Failure:
 def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -> float | None:
     """The time until the next attempt, or None if the request is not retried."""
     kinds, last = Counter(failure.kind for failure in failures), failures[-1].kind
-    if last in FINAL_ERRORS or kinds["quorum_not_met"] + kinds["outcome_unknown"] >= MAX_MISSED_QUORUMS:
+    if last in FINAL_ERRORS or sum(kinds[kind] for kind in MISSED_QUORUMS) >= MAX_MISSED_QUORUMS:
         return None
     if len(failures) % nodes:
-        return next(pauses) if last in {"quorum_not_met", "outcome_unknown"} else 0.0
+        return next(pauses) if last in MISSED_QUORUMS else 0.0
     this_round = failures[-nodes:]
     if all(failure.kind in {"internal", "untrusted"} for failure in this_round):
         return None
@@ -285,11 +318,13 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     return max(next(pauses), asked * random.uniform(1, 2))
 
 
-def error_of(key: str | None, tried: list[tuple[str, Failure]]) -> StarlingError:
+def error_of(key: str | None, tried: list[tuple[str, Failure]], has_increment: bool = False) -> StarlingError:
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
-    if key is not None and any(failure.kind not in NOT_APPLIED for failure in failures):
+    if has_increment and _may_be_applied(tried):
+        return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice.{lines}")
+    if key is not None and _may_be_applied(tried):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)
     if not failures:

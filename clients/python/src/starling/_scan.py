@@ -44,7 +44,7 @@ class Scan:
     def page(self, cursor: str | None) -> Steps[Page]:
         first, last = self.partitions or (None, None)
         query = {
-            "bucket": self.operations.bucket,
+            **self.operations.bucket_query,
             "prefix": key_bytes(self.prefix),
             **{name: "true" if getattr(self, name) else None for name in ["values", "clocks", "tombstones"]},
             "first_partition": first,

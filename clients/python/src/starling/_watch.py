@@ -64,7 +64,7 @@ class Watch:
             raise InvalidRequest(f"wait is 0 to {MAX_WAIT} seconds, and retry_for is 0 or more seconds")
         first, last = partitions or (None, None)
         self._query: dict[str, object] = {
-            "bucket": operations.bucket,
+            **operations.bucket_query,
             "prefix": key_bytes(prefix),
             "first_partition": first,
             "last_partition": last,

@@ -1,0 +1,151 @@
+// Buckets of counters, sets and maps. Scans and the feed show each of their keys as one JSON value. retry.js has
+// the rule for retrying an increment.
+
+import { nameBytes, refuse, secondsOf, writeHeaders } from "./arguments.js";
+import { InvalidRequest } from "./errors.js";
+import { bytesOf, wasDeleted } from "./objects.js";
+import { counterUpdate, mapUpdate, setUpdate, stringifyExactly } from "./typed-updates.js";
+import { readOf, typedOf, updatedOf } from "./typed-values.js";
+
+/** The name of a method that only this module can call. */
+const SEND = Symbol("send");
+/** A delete sends a longer context in its body. Proxies limit headers, but X-Starling-Check protects only headers. */
+const MAX_CONTEXT_HEADER = 4096;
+
+/**
+ * @typedef {import("./index.js").Key} Key
+ * @typedef {import("./bulk.js").Options} Options
+ * @typedef {import("./attempt.js").Verified} Verified
+ */
+
+class TypedBucket {
+  #target;
+  #format;
+
+  /**
+   * @param {import("./bulk.js").Target & { type: string }} target
+   * @param {Options} options
+   */
+  constructor(target, { bigint = false, ...unknown }) {
+    refuse(unknown);
+    this.#target = target;
+    this.#format = { type: target.type, bigint };
+  }
+
+  /**
+   * @param {Key} key
+   * @param {Options} options
+   */
+  async get(key, { r, pr, timeout, ...unknown } = {}) {
+    refuse(unknown);
+    const { router } = this.#target;
+    const interpret = (/** @type {Verified} */ response) => readOf(this.#format, response);
+    return router.send(this.#request("GET", key, { r, pr }), router.deadline(timeout), interpret);
+  }
+
+  /**
+   * @param {Key} key
+   * @param {Options} options
+   */
+  async delete(key, { context, idempotencyKey, w, pw, timeout, ...unknown } = {}) {
+    refuse(unknown);
+    const deadline = this.#target.router.deadline(timeout);
+    // Without a context, an attempt that waits in a paused node would delete later updates.
+    const seen = context || (await this.get(key, { timeout })).context;
+    if (!seen) return false;
+    const fits = seen.length <= MAX_CONTEXT_HEADER;
+    const request = {
+      ...this.#request("DELETE", key, { w, pw }),
+      headers: writeHeaders({ context: fits ? seen : undefined, idempotencyKey }),
+      body: fits ? undefined : bytesOf(JSON.stringify({ context: seen })),
+    };
+    return this.#target.router.send(request, deadline, wasDeleted);
+  }
+
+  keys(options = {}) {
+    return this.#target.bucket.keys(options);
+  }
+
+  async *scan(options = {}) {
+    // Without values, each key would read as empty.
+    if ("values" in options) refuse({ values: true });
+    for await (const entry of this.#target.bucket.scan(options)) yield typedOf(this.#format, entry);
+  }
+
+  async *watch(options = {}) {
+    const typed = (/** @type {any} */ event) => (event.type === "change" ? typedOf(this.#format, event) : event);
+    for await (const page of this.#target.bucket.watch(options)) yield { ...page, events: page.events.map(typed) };
+  }
+
+  /**
+   * @param {Key} key
+   * @param {import("./typed-updates.js").Update} update
+   * @param {Options} options
+   */
+  [SEND](key, { body, hasIncrement }, options) {
+    if (typeof options !== "object") throw new TypeError("the options are an object: pass several elements as a list");
+    const { context, ttl, r, w, pw, idempotencyKey, timeout, ...unknown } = options;
+    refuse(unknown);
+    if (hasIncrement && idempotencyKey !== undefined) {
+      throw new InvalidRequest("an idempotencyKey does not make it safe to repeat an increment: leave it out");
+    }
+    const { router } = this.#target;
+    const request = {
+      ...this.#request("POST", key, { returnbody: "true", ttl: secondsOf(ttl), r, w, pw }),
+      headers: { ...writeHeaders({ idempotencyKey }), "content-type": "application/json" },
+      body: bytesOf(stringifyExactly(context ? { ...body, context } : body)),
+      hasIncrement,
+    };
+    const interpret = (/** @type {Verified} */ response) => updatedOf(this.#format, response);
+    return router.send(request, router.deadline(timeout), interpret);
+  }
+
+  /**
+   * @param {string} method
+   * @param {Key} key
+   * @param {Options} parameters
+   */
+  #request(method, key, parameters) {
+    const { type, name } = this.#target;
+    const query = { type, bucket: name, key: nameBytes(key), ...parameters };
+    return { method, path: "/v1/datatype", query, headers: {}, body: undefined, feature: type };
+  }
+}
+
+export class Counters extends TypedBucket {
+  /**
+   * @param {Key} key
+   * @param {number | bigint} by
+   */
+  async add(key, by = 1, options = {}) {
+    return this[SEND](key, counterUpdate(by), options);
+  }
+}
+
+export class Sets extends TypedBucket {
+  /**
+   * @param {Key} key
+   * @param {import("./index.js").Strings} elements
+   */
+  async add(key, elements, options = {}) {
+    return this[SEND](key, setUpdate("add_all", elements), options);
+  }
+
+  /**
+   * @param {Key} key
+   * @param {import("./index.js").Strings} elements
+   */
+  async remove(key, elements, options = {}) {
+    return this[SEND](key, setUpdate("remove_all", elements), options);
+  }
+}
+
+export class Maps extends TypedBucket {
+  /**
+   * @param {Key} key
+   * @param {import("./index.js").MapChanges} changes
+   */
+  async update(key, changes, options = {}) {
+    return this[SEND](key, mapUpdate(changes), options);
+  }
+}

@@ -1,0 +1,195 @@
+"""Offers the operations as methods of a bucket, blocking or with asyncio."""
+
+import asyncio
+import functools
+import inspect
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, get_args
+
+from starling._bulk import get_many, put_many
+from starling._operations import Key, Operations
+from starling._scan import Scan, Scanned
+from starling._steps import Steps
+from starling._watch import FeedPage, Watch
+
+if TYPE_CHECKING:
+    from starling._client import AsyncClient, Client
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Handle:
+    """The base of the buckets of all types."""
+
+    def __init__(self, client: "Client", operations: Operations) -> None:
+        self._client, self._operations = client, operations
+
+
+class AsyncHandle:
+    def __init__(self, client: "AsyncClient", operations: Operations) -> None:
+        self._client, self._operations = client, operations
+
+
+def blocking(operation: Callable[Concatenate[Operations, P], Steps[T]]) -> Callable[Concatenate[Handle, P], T]:
+    @functools.wraps(operation)
+    def method(bucket: Handle, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return bucket._client._run(operation(bucket._operations, *args, **kwargs))
+
+    _set_public_signature(method)
+    return method
+
+
+def awaitable(
+    operation: Callable[Concatenate[Operations, P], Steps[T]],
+) -> Callable[Concatenate[AsyncHandle, P], Coroutine[Any, Any, T]]:
+    @functools.wraps(operation)
+    async def method(bucket: AsyncHandle, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await bucket._client._run(operation(bucket._operations, *args, **kwargs))
+
+    _set_public_signature(method)
+    return method
+
+
+def _set_public_signature(method: Callable[..., object]) -> None:
+    """Makes `help` show `self` and the result, instead of the wrapped operation's `Operations` and `Steps`."""
+    wrapped = inspect.signature(method)
+    _, *parameters = wrapped.parameters.values()
+    receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    result = get_args(wrapped.return_annotation)[-1]
+    vars(method)["__signature__"] = inspect.Signature([receiver, *parameters], return_annotation=result)
+
+
+class Bucket(Handle):
+    """The keys of one bucket. `Client.bucket` returns it."""
+
+    get = blocking(Operations.get)
+    put = blocking(Operations.put)
+    update = blocking(Operations.update)
+    delete = blocking(Operations.delete)
+    get_many = blocking(get_many)
+    put_many = blocking(put_many)
+    ensure_overwriting = blocking(Operations.ensure_overwriting)
+
+    def keys(self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None) -> Iterator[str]:
+        """The keys in the order of their bytes. Each page has a deadline of its own.
+
+        Bytes that are not UTF-8 appear as surrogates, as in `os.listdir`. All methods accept such keys.
+        """
+        while True:
+            keys, after = self._client._run(self._operations.page(prefix, after, page_size))
+            yield from keys
+            if after is None:
+                return
+
+    def scan(
+        self,
+        prefix: Key = "",
+        *,
+        values: bool = True,
+        clocks: bool = False,
+        tombstones: bool = False,
+        partitions: tuple[int, int] | None = None,
+        cursor: str | None = None,
+        page_size: int | None = None,
+    ) -> Iterator[Scanned]:
+        """The keys with their values, partition by partition. Each page has a deadline of its own.
+
+        `clocks` adds the context and the clock of each key, and `tombstones` adds deleted keys. `partitions` is an
+        inclusive pair `(first, last)`. `cursor` continues an earlier scan after one of its entries.
+        """
+        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+        while True:
+            entries, cursor = self._client._run(scan.page(cursor))
+            yield from entries
+            if cursor is None:
+                return
+
+    def watch(
+        self,
+        prefix: Key = "",
+        *,
+        start: str = "now",
+        partitions: tuple[int, int] | None = None,
+        limit: int | None = None,
+        wait: float = 10.0,
+        retry_for: float = 300.0,
+    ) -> Iterator[FeedPage]:
+        """The changes of the bucket, page by page and without end. The feed of the bucket has to be on.
+
+        Args:
+            prefix: Follows only keys with this prefix.
+            start: `now`, `start` to scan the present keys first, or the cursor of a page to continue after that page.
+            partitions: Follows only these partitions, an inclusive pair `(first, last)`.
+            limit: The most changes in a page, from 1 to 1,000. Default: 1,000.
+            wait: The seconds for which a node waits for a change before it returns an empty page, from 0 to 60.
+            retry_for: The seconds of unbroken failure after which the watch raises `Unavailable`.
+        """
+        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
+        while True:
+            yield self._client._run(watch.page())
+
+
+class AsyncBucket(AsyncHandle):
+    """`Bucket` for asyncio. `AsyncClient.bucket` returns it."""
+
+    get = awaitable(Operations.get)
+    put = awaitable(Operations.put)
+    update = awaitable(Operations.update)
+    delete = awaitable(Operations.delete)
+    get_many = awaitable(get_many)
+    put_many = awaitable(put_many)
+    ensure_overwriting = awaitable(Operations.ensure_overwriting)
+
+    async def keys(
+        self, prefix: Key = "", *, after: Key | None = None, page_size: int | None = None
+    ) -> AsyncIterator[str]:
+        """See `Bucket.keys`."""
+        while True:
+            keys, after = await self._client._run(self._operations.page(prefix, after, page_size))
+            for key in keys:
+                yield key
+            if after is None:
+                return
+
+    async def scan(
+        self,
+        prefix: Key = "",
+        *,
+        values: bool = True,
+        clocks: bool = False,
+        tombstones: bool = False,
+        partitions: tuple[int, int] | None = None,
+        cursor: str | None = None,
+        page_size: int | None = None,
+    ) -> AsyncIterator[Scanned]:
+        """See `Bucket.scan`. The next page is requested while the caller works on the current one."""
+        scan = Scan(self._operations, prefix, values, clocks, tombstones, partitions, page_size)
+        page = asyncio.create_task(self._client._run(scan.page(cursor)))
+        try:
+            while True:
+                entries, cursor = await page
+                if cursor is not None:
+                    page = asyncio.create_task(self._client._run(scan.page(cursor)))
+                for entry in entries:
+                    yield entry
+                if cursor is None:
+                    return
+        finally:
+            # This also keeps asyncio from logging the error of a page that the caller has not reached.
+            page.cancel()
+
+    async def watch(
+        self,
+        prefix: Key = "",
+        *,
+        start: str = "now",
+        partitions: tuple[int, int] | None = None,
+        limit: int | None = None,
+        wait: float = 10.0,
+        retry_for: float = 300.0,
+    ) -> AsyncIterator[FeedPage]:
+        """See `Bucket.watch`. Cancelling the task ends the request that is waiting."""
+        watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
+        while True:
+            yield await self._client._run(watch.page())

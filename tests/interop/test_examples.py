@@ -1,0 +1,148 @@
+"""The examples serve parallel requests while a node is killed."""
+
+import re
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+
+import httpx
+import pytest
+
+from cluster import PROGRAMS, ROOT, WAIT_LIMIT, Cluster, eventually
+from starling import Client, Unavailable
+
+WORKERS = 4
+# The seconds between the requests of one worker.
+PACE = 0.05
+# How many requests end before the kill, and how many after it.
+REQUESTS = 20
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.urls, timeout=WAIT_LIMIT) as client:
+        yield client
+
+
+@contextmanager
+def serving(cluster, log, *command, **variables):
+    """Runs a server, and yields an HTTP client for it."""
+    ours = {"STARLING_URLS": ",".join(cluster.urls), "PORT": "0", "PYTHONPATH": str(ROOT / "clients/python/src")}
+    with log.open("w") as output:
+        server = subprocess.Popen(command, cwd=ROOT, env=cluster.env | ours | variables, stdout=output, stderr=output)
+
+    def address():
+        assert server.poll() is None
+        return re.search(r"Running on (http://127.0.0.1:\d+)\n", log.read_text())
+
+    try:
+        with httpx.Client(base_url=eventually("it listens", address)[1], timeout=WAIT_LIMIT) as http:
+            yield http
+    finally:
+        server.kill()
+        server.wait()
+        print(log.read_text())
+
+
+def first_primary(cluster, *key):
+    """The number of the node that coordinates the updates of a key."""
+    return int(cluster.json("locate", *key)["replicas"][0]["node"].removeprefix("n"))
+
+
+def while_killing(cluster, node, request):
+    """Calls `request(worker)` in parallel before, during and after a kill. Returns all results."""
+    results, has_ended = [], threading.Event()
+
+    def work(worker):
+        while not has_ended.wait(PACE):
+            results.append(request(worker))
+
+    def wait_for_requests():
+        goal = len(results) + REQUESTS
+        eventually("requests are served", lambda: len(results) >= goal or any(worker.done() for worker in workers))
+
+    with ThreadPoolExecutor(WORKERS) as pool:
+        workers = [pool.submit(work, worker) for worker in range(WORKERS)]
+        try:
+            wait_for_requests()
+            cluster.kill(node)
+            wait_for_requests()
+        finally:
+            has_ended.set()
+    for worker in workers:
+        worker.result()
+    return results
+
+
+@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs"])
+def test_an_example_has_fewer_than_80_lines(name):
+    assert len((ROOT / "examples" / name).read_text().splitlines()) < 80
+
+
+def test_parallel_requests_share_one_session(cluster, client, tmp_path):
+    command = [sys.executable, "examples/sessions.py"]
+    with serving(cluster, tmp_path / "log", *command) as http:
+        key = http.put("/theme/first", headers={"cookie": f"session={'0' * 32}"}).cookies["session"]
+        assert key != "0" * 32
+        cookie = {"cookie": f"session={key}"}
+        answers = while_killing(cluster, 1, lambda worker: http.put(f"/theme/{worker}", headers=cookie))
+        assert {(answer.status_code, answer.cookies.get("session")) for answer in answers} == {(200, key)}
+        http.put("/theme/last").raise_for_status()
+    (stored,) = client.bucket("sessions").get(key, pr="quorum").siblings
+    assert stored.expires_at
+
+    # The application also starts while the node is down.
+    with serving(cluster, tmp_path / "log", *command) as http:
+        assert http.get("/", headers=cookie).json() == {"theme": "last"}
+        http.delete("/", headers=cookie).raise_for_status()
+        assert http.get("/", headers=cookie).json() == {}
+
+
+def test_the_rate_limiter_counts_no_request_twice_and_keeps_its_limit(cluster, client, tmp_path):
+    log, requests, limit = tmp_path / "log", client.counters("requests"), 30
+    # No window ends during the test.
+    settings = {"LIMIT": str(limit), "WINDOW_SECONDS": str(10**9)}
+    with serving(cluster, log, "node", "examples/rate-limiter.mjs", **settings) as http:
+        assert http.get("/").text == f"request 1 of {limit}\n"
+        (key,) = requests.keys()
+        node = first_primary(cluster, "requests", key, "--type", "counters")
+        statuses = [200, *while_killing(cluster, node, lambda _: http.get("/").status_code)]
+        assert set(statuses) <= {200, 429} and statuses.count(200) >= limit - WORKERS
+        unknown = log.read_text().count("may not have been counted")
+        counter = requests.get(key, pr="quorum")
+        assert len(statuses) - unknown <= counter.value <= len(statuses) and counter.expires_at
+        refused = http.get("/")
+        assert refused.status_code == 429 and int(refused.headers["retry-after"]) > 0
+
+
+def test_the_cart_keeps_each_addition_and_a_removed_item_stays_away(cluster, client):
+    def cart(*arguments, check=True):
+        env = cluster.env | {"STARLING_NODES": ",".join(cluster.addresses)}
+        command = [PROGRAMS / "examples" / "cart", "alice", *arguments]
+        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=WAIT_LIMIT, check=False)
+        assert done.returncode == 0 or (not check and "may have counted" in done.stderr), done.stderr
+        return done
+
+    def read_all_replicas():
+        # The other nodes may not have noticed the restart yet.
+        with suppress(Unavailable):
+            return client.maps("carts").get("alice", r="all")
+
+    cart("add", "milk", "1")
+    node = first_primary(cluster, "carts", "alice", "--type", "maps")
+    codes = while_killing(cluster, node, lambda _: cart("add", "figs", "1", check=False).returncode)
+    assert len(codes) - codes.count(0) < REQUESTS
+    cart("remove", "milk")
+    # The killed node still has the milk.
+    cluster.start(node)
+    items = eventually("all replicas answer", read_all_replicas).value.counters
+    assert list(items) == ["figs"] and codes.count(0) <= items["figs"] <= len(codes)
+    assert re.fullmatch(r"\d+ figs\n", cart("show").stdout)
