@@ -168,6 +168,9 @@ async fn offer(
     mut offer: Offer,
 ) -> Result<Result<OfferReply, PeerError>, RpcError> {
     let typed: Vec<bool> = offer.hints.iter().map(|(key, _)| is_typed(key)).collect();
+    if !typed.contains(&true) {
+        return node.offer(context, offer).await;
+    }
     offer.hints.retain(|(key, _)| !is_typed(key));
     Ok(node.offer(context, offer).await?.map(|reply| {
         let mut plain = reply.wanted.into_iter();
