@@ -54,6 +54,9 @@ async fn data_types_are_refused_in_words_until_the_last_node_is_upgraded_and_the
 
     cluster.stop(1);
     let mut old_node = Command::new(previous_release);
+    for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("STARLING_")) {
+        old_node.env_remove(variable);
+    }
     old_node.args(["--name", "n1", "--listen", cluster.address(1), "--http-listen", "off", "--data-dir"]);
     let output = blocking(|| old_node.arg(cluster.data_dir(1)).output().unwrap());
     let words = String::from_utf8_lossy(&output.stderr);
