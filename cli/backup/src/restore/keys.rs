@@ -81,6 +81,7 @@ impl KeyWriter {
         records.retain(|record| self.replaces || !record.siblings.is_empty());
         let (mut outage, mut first_counts, mut refusals) = (Outage::default(), None, Refusals::default());
         let mut states = vec![KeyState { is_begun, first_context: None }; records.len()];
+        let mut retries_refusals = self.bucket.name().is_typed();
         loop {
             let attempt = async {
                 let Writes { puts, deletes, counts } = self.compare(&records, &mut states).await?;
@@ -96,6 +97,8 @@ impl KeyWriter {
                 Ok::<Counts, Error>(counts)
             };
             match attempt.await {
+                // Tombstone GC may have removed a typed key since the read, so that the put's context was refused.
+                Ok(_) if retries_refusals && refusals.values > 0 => retries_refusals = false,
                 Ok(counts) => return Ok((Counts { expired, ..counts }, refusals)),
                 Err(error) => outage.wait(error).await?,
             }

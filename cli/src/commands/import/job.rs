@@ -169,6 +169,8 @@ impl Worker {
                     tokio::time::sleep(pause).await;
                     pause *= 2;
                 }
+                // Tombstone GC may have removed a typed key since the read, so that the put's context was refused.
+                Err(failure) if attempt == 1 && failure.kind == Kind::Refused && self.bucket.name().is_typed() => {}
                 Err(failure) => return Some(given_up(doubt.unwrap_or(failure))),
             }
         }
