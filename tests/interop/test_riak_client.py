@@ -19,7 +19,11 @@ def client() -> Iterator[Any]:
         # The client uses these aliases, which Python 3.10 has removed.
         for name in ["Iterable", "Mapping", "Sequence", "Set", "Sized"]:
             patch.setattr(collections, name, getattr(collections.abc, name), raising=False)
-        import riak
+        # It also passes an argument that Python 3.7 has removed.
+        namedtuple = collections.namedtuple
+        with patch.context() as importing:
+            importing.setattr(collections, "namedtuple", lambda *parts, verbose=0, **more: namedtuple(*parts, **more))
+            import riak
 
         url = httpx.URL(cluster.urls[0])
         client = riak.RiakClient(protocol="http", host=url.host, http_port=url.port)
