@@ -38,7 +38,7 @@ const server = createServer(async (request, response) => {
       response.end(`request ${used} of ${LIMIT}\n`);
     } else {
       const seconds = Math.ceil((WINDOW_MS - (now % WINDOW_MS)) / 1000);
-      response.writeHead(429, { "retry-after": seconds }).end("too many requests\n");
+      response.writeHead(429, { "retry-after": String(seconds) }).end("too many requests\n");
     }
   } catch (error) {
     console.error(error);
