@@ -42,7 +42,7 @@ const KNOWN_SEEDS: [(Fault, u64); 24] = [
     (Fault::ReadBeforeSync, 25),
     (Fault::MintAfterRestore, 35),
     (Fault::BatchFromOneBase, 80),
-    (Fault::DropMarkerUnseen, 73),
+    (Fault::DropMarkerUnseen, 74),
     (Fault::NeverRetry, 4),
     (Fault::WallStampOnly, 5),
     (Fault::NeverWaitForRepair, 26),

@@ -22,6 +22,7 @@ mod ring_changes;
 mod ring_log;
 mod seen_runs;
 mod tombstones;
+mod typed_writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub use quorum_size::QuorumSize;
 use ring_log::RingLog;
 pub use seen_runs::RollbackDetection;
 use seen_runs::SeenRuns;
+use typed_writes::TypedWrite;
 
 #[derive(Debug, Clone)]
 pub struct Violation {
@@ -85,6 +87,7 @@ pub struct Witness {
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
     ledger: Ledger,
+    typed_writes: BTreeMap<RequestId, TypedWrite>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
     /// The clocks in old disk copies whose rollback the cluster may fail to detect. Deleted values in these copies are
@@ -129,6 +132,7 @@ impl Witness {
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
             ledger: Ledger::new(Arc::clone(&names)),
+            typed_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             undetected_copies: BTreeMap::new(),
             pending_calls: BTreeMap::new(),

@@ -19,11 +19,12 @@ pub enum Invariant {
     /// end of the run.
     Liveness,
     FeedComplete,
+    TypedWritesAllowed,
 }
 
 impl Invariant {
     /// The invariants that the witness checks on disks and in messages.
-    pub const CHECKED_BY_WITNESS: [Invariant; 13] = [
+    pub const CHECKED_BY_WITNESS: [Invariant; 14] = [
         Invariant::OneValuePerDot,
         Invariant::NoSiblingLost,
         Invariant::AcknowledgedWritesKept,
@@ -37,6 +38,7 @@ impl Invariant {
         Invariant::RebuiltDisksComplete,
         Invariant::NoResurrection,
         Invariant::FeedComplete,
+        Invariant::TypedWritesAllowed,
     ];
 
     pub fn number(self) -> u8 {
@@ -54,6 +56,7 @@ impl Invariant {
             Invariant::NoResurrection => 9,
             Invariant::Liveness => 10,
             Invariant::FeedComplete => 11,
+            Invariant::TypedWritesAllowed => 12,
         }
     }
 
@@ -72,6 +75,7 @@ impl Invariant {
             Invariant::RebuiltDisksComplete => "a replaced disk counts only after it has what the other primaries held",
             Invariant::NoResurrection => "a deleted or expired value does not return after its tombstone is gone",
             Invariant::FeedComplete => "a consumer's copy of a bucket equals the cluster in the end",
+            Invariant::TypedWritesAllowed => "no node applies a confirmation, or a removal that is ahead of its copy",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

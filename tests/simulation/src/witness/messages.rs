@@ -76,9 +76,9 @@ impl Witness {
             (Body::HelloReply { connection, reply: Ok(reply) }, _) => {
                 self.seen_runs.accepted(*connection, message.from, reply);
             }
-            (Body::PeerRequest(request), Some(call)) => self.peer_request(message.from, call, request, &link),
+            (Body::PeerRequest(request), Some(call)) => self.peer_request(message, call, request, &link),
             (Body::PeerResponse(response), Some(call)) => self.peer_response(call, response, &link),
-            (Body::ClientRequest(request), Some(call)) => self.client_request(call, request),
+            (Body::ClientRequest(request), Some(call)) => self.client_request(message.to, call, request),
             (Body::ClientResponse(response), Some(call)) => self.client_response(call, response, &link),
             (Body::Cancelled | Body::Rejected(_), Some(call)) => {
                 self.pending_calls.remove(&call);
@@ -87,13 +87,13 @@ impl Witness {
         }
     }
 
-    fn peer_request(&mut self, from: HostId, call: CallId, request: &PeerServiceRequest, link: &str) {
+    fn peer_request(&mut self, message: &Message, call: CallId, request: &PeerServiceRequest, link: &str) {
         match request {
-            PeerServiceRequest::Forward { request } => self.write_requested(call, &request.body, None),
+            PeerServiceRequest::Forward { request } => self.write_requested(message.to, call, &request.body, None),
             PeerServiceRequest::Read { request } => {
                 self.pending_calls.insert(call, PendingCall::PeerRead(request.body.key.clone()));
             }
-            PeerServiceRequest::Store { request } => self.store_requested(from, &request.body, link),
+            PeerServiceRequest::Store { request } => self.store_requested(message.from, &request.body, link),
             PeerServiceRequest::Offer { request } => {
                 request.body.hints.iter().for_each(|(key, clock)| self.check_clock(key, clock, link));
             }
@@ -128,9 +128,9 @@ impl Witness {
         }
     }
 
-    fn client_request(&mut self, call: CallId, request: &DataServiceRequest) {
+    fn client_request(&mut self, to: HostId, call: CallId, request: &DataServiceRequest) {
         match request {
-            DataServiceRequest::Put { request } => self.write_requested(call, request, request.condition),
+            DataServiceRequest::Put { request } => self.write_requested(to, call, request, request.condition),
             DataServiceRequest::Get { request } if !request.options.own_copy => {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
                 let (read, waits_for_repair) = (self.pending_read(&request.key, levels), request.wait_for_repair);
@@ -171,7 +171,8 @@ impl Witness {
 
     /// Records that a client or a forwarding node has sent a write. `condition` is the client's. A forwarding node has already turned the
     /// condition into a context.
-    fn write_requested(&mut self, call: CallId, put: &PutRequest, condition: Option<Condition>) {
+    fn write_requested(&mut self, to: HostId, call: CallId, put: &PutRequest, condition: Option<Condition>) {
+        self.typed_write_sent(to, put);
         let context = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context));
         let is_blind_delete = put.context.is_none() && put.value == Value::Tombstone;
         let supersedes = match self.kind(&put.key) {
@@ -235,7 +236,7 @@ impl Witness {
     }
 
     /// The clock in a context; none if the context belongs to another key or cluster.
-    fn decode_context(&self, key: &ObjectKey, context: &[u8]) -> Option<Clock> {
+    pub(super) fn decode_context(&self, key: &ObjectKey, context: &[u8]) -> Option<Clock> {
         let cluster = self.ring()?.origin();
         let seen = Context::decode(context).ok()?.seen_of(cluster, Token::of(key)).ok()?;
         Some(seen.clock)

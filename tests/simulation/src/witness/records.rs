@@ -22,6 +22,7 @@ impl Witness {
     ) {
         let new_siblings = self.new_siblings(host, key, before, after);
         for sibling in &new_siblings {
+            self.check_typed_write(host, key, sibling, after.object.clock());
             if !self.ledger.add(key, sibling, after.object.clock()) {
                 let what = format!("{}: no client has requested {}", names::key(key), self.names.dot(&sibling.dot));
                 self.report_violation(Invariant::ClocksWithinHistory, what);
