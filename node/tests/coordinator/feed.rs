@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use starling_core::name::ObjectKey;
+use starling_core::report::Refusal;
 use starling_core::settings::Changes;
+use starling_proto::data::RequestError;
 use starling_proto::deadline_in;
-use starling_proto::feed::{FeedEvent, FeedPage, FeedRequest, FeedStart};
+use starling_proto::feed::{FEED_OFF, FeedEvent, FeedPage, FeedRequest, FeedStart};
 use starling_proto::trace::Trace;
 
 use crate::test_node::{NOON, TestNode, key, object};
@@ -77,4 +79,16 @@ async fn a_write_that_one_primary_holds_is_repaired_before_its_event() {
         assert_eq!((entry.clock.as_ref(), entry.deleted), (Some(apples.clock()), false));
         assert!(node.own_copy(&key).or(node.peers[1 - holder].copy_of(&key)).is_some(), "a majority holds the write");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_is_not_reported_as_off_while_a_member_that_may_have_turned_it_on_has_a_newer_ring() {
+    let node = TestNode::of_three().await;
+    let refusal = async || {
+        let request = FeedRequest { from: FeedStart::Now, ..FeedRequest::new("carts".parse().unwrap()) };
+        node.node.feed.page(Trace::random(), deadline_in(Duration::from_secs(60)), request).await.unwrap_err()
+    };
+    assert!(matches!(refusal().await, RequestError::Other(other) if other.kind == FEED_OFF));
+    node.peers[0].script().refusal = Some(Refusal::OtherLayout);
+    assert_eq!(refusal().await, RequestError::Refused(Refusal::OtherLayout));
 }

@@ -45,6 +45,7 @@ pub enum Call {
     StoreMany,
     ForwardMany,
     List,
+    LogEnd,
     /// The coordinator suspects that it is behind this peer.
     CatchUp,
 }
@@ -152,9 +153,9 @@ impl Script {
                 let fences = partitions().all().map(|at| (at, GcFence(self.gc_round)));
                 Response::GcFences(Ok(fences.collect()).into())
             }
-            Request::LogEnd { .. } => {
+            Request::LogEnd { request } => {
                 let end = LogEndReply { end: LOG_START.plus(self.log.len()), settings: Settings::default() };
-                Response::LogEnd(Ok(end).into())
+                Response::LogEnd(self.accept(Call::LogEnd, request.body.epoch).map(|()| end).into())
             }
             Request::ReadLog { request } => Response::ReadLog(Ok(Ok(self.read_log(&request.body))).into()),
             other => panic!("a coordinator does not call {other:?}"),

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use starling_core::fault::{self, Fault};
 use starling_core::feed::{Cursor, LogGap, LogPage, LogPosition, Selection};
 use starling_core::ids::{DirectoryId, NodeId};
-use starling_core::report::Failure;
+use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{Effect, RequestError};
 use starling_proto::feed::{LogEnd, ReadLog};
 use starling_proto::hello::{Class, Features};
@@ -52,6 +52,13 @@ impl<T> Answers<T> {
         let message =
             format!("the feed needs a majority of each partition's primaries, and loses nothing meanwhile: {reasons}");
         Err(RequestError::other("no_majority", Effect::TryElsewhere, message))
+    }
+
+    /// The refusal of a member that will probably answer in a moment.
+    pub fn brief_refusal(&self) -> Option<Refusal> {
+        let has_occurred =
+            |refusal: &Refusal| self.failed.values().any(|failure| *failure == Failure::Refused(*refusal));
+        [Refusal::OtherLayout, Refusal::Overloaded].into_iter().find(has_occurred)
     }
 
     fn has_majorities(&self, request: &Request, selection: &Selection) -> bool {

@@ -136,7 +136,12 @@ impl Feed {
     async fn has_feed(&self, request: &Request, selection: &Selection) -> Result<bool, RequestError> {
         let has_feed = || self.cluster.store.settings().has_feed(&selection.bucket);
         if !has_feed() {
-            self.log_ends(request, selection).await.check_coverage(&self.cluster, request, selection)?;
+            let ends = self.log_ends(request, selection).await;
+            ends.check_coverage(&self.cluster, request, selection)?;
+            // The member that has refused may be the only one that knows the setting.
+            if let Some(refusal) = ends.brief_refusal().filter(|_| !has_feed()) {
+                return Err(RequestError::Refused(refusal));
+            }
         }
         Ok(has_feed())
     }
