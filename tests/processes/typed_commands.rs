@@ -138,7 +138,11 @@ async fn an_export_is_imported_only_as_its_own_type() {
         assert!(copy["value"] == value && copy["expires_at"].is_string(), "{copy}");
     }
     cli.json(0, "put b k 5");
-    cli.refuses(2, &format!("import copy {} --type counters", cli.export("b", "default")), "has plain values");
+    cli.refuses(
+        2,
+        &format!("import copy {} --type counters", cli.export("b", "default")),
+        "is not an export of counters",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

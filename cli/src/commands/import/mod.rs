@@ -174,7 +174,7 @@ fn check_read_levels(args: &ImportArgs) -> Result<(), Failure> {
 fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), Failure> {
     match found {
         _ if found == wanted => Ok(()),
-        BucketType::Default => Err(Failure::usage(format!("{file} has plain values, not {wanted}"))
+        BucketType::Default => Err(Failure::usage(format!("{file} is not an export of {wanted}"))
             .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
         _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),
     }

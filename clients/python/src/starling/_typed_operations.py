@@ -112,6 +112,9 @@ def update_map(
         ttl: Applies only if the key has no value.
         idempotency_key: Repeats an update after `OutcomeUnknown`. It cannot be combined with `add`.
     """
+    for option, given in [("add", add), ("set", set), ("add_to", add_to), ("remove_from", remove_from)]:
+        if given is not None and not isinstance(given, Mapping):
+            raise TypeError(f"`{option}` is a dict by the names of fields, not {type(given).__name__}")
     if add and idempotency_key is not None:
         raise InvalidRequest("an idempotency_key does not make it safe to repeat an increment: leave it out")
     fields: dict[str, Any] = {
