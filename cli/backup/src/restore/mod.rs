@@ -177,10 +177,11 @@ impl Restore {
         Ok(all)
     }
 
-    /// Reads every file that the restore needs, without asking the cluster.
+    /// Compares the checksum of every file that the restore needs, without asking the cluster. All files of a point have the same
+    /// recipients, so [`Restore::definitions`] has already shown that an identity fits.
     ///
     /// # Errors
-    /// A file is missing or damaged, or no identity fits.
+    /// A file is missing or damaged.
     pub async fn verify(&self) -> Result<(), BackupError> {
         let slices = self.slices(u64::MAX);
         self.progress.begin("checking files", total_bytes(&slices));
@@ -190,7 +191,7 @@ impl Restore {
             let read = async |file: DataFile| {
                 let bytes = file.bytes;
                 self.progress.pass(file.records as usize, file.plain_bytes as usize).await;
-                reader.contents(file).await.map(|_| self.progress.advance(bytes))
+                reader.check(file).await.map(|()| self.progress.advance(bytes))
             };
             stream::iter(files).map(read).buffered(at_once).try_collect::<()>().await?;
         }
@@ -200,7 +201,7 @@ impl Restore {
     /// What [`Restore::write`] would do now. This reads every file, so it also does the work of [`Restore::verify`].
     ///
     /// # Errors
-    /// As for [`Restore::verify`], or the cluster has failed.
+    /// A file is missing or damaged, or the cluster has failed.
     pub async fn count(&self) -> Result<Counts, BackupError> {
         Ok(self.pass("comparing", true).await?.counts)
     }
@@ -259,7 +260,9 @@ impl Restore {
                 let hash = xxh3_128(&record.key);
                 if tracks_keys { seen.insert(hash) } else { !seen.contains(&hash) }
             };
-            let records: Vec<Record> = selected.filter(|record| is_first(record) && number >= files_done).collect();
+            let mut records: Vec<Record> = selected.filter(|record| is_first(record) && number >= files_done).collect();
+            // Back to the order of the scan, which is the order in which the nodes store the keys.
+            records.reverse();
             async move { self.restore_records(writer, records, number < files_begun).await.map(|done| (done, bytes)) }
         };
         {
@@ -287,7 +290,7 @@ impl Restore {
     ) -> Result<(Counts, Refusals), BackupError> {
         let (mut counts, mut refusals) = (Counts::default(), Refusals::default());
         while !records.is_empty() {
-            let batch = records.split_off(records.len().saturating_sub(BATCH_KEYS));
+            let batch: Vec<Record> = records.drain(..records.len().min(BATCH_KEYS)).collect();
             self.progress.pass(batch.len(), batch.iter().map(Record::bytes).sum()).await;
             let (restored, refused) = writer.restore(batch, is_begun).await?;
             counts += restored;
