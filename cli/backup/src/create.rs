@@ -84,8 +84,11 @@ pub struct Point {
     pub complete_through: WallTime,
     /// Nothing that was written after this time is in the point.
     pub closed: WallTime,
-    /// The records and the stored bytes of the point's own files.
+    /// The keys that were scanned.
     pub keys: u64,
+    /// The events of the feeds. They may name keys that were scanned too.
+    pub changes: u64,
+    /// The size of the point's own files.
     pub bytes: u64,
 }
 
@@ -341,6 +344,7 @@ impl Backup {
             self.target.delete(vec![name]).await?;
             return Err(BackupError::Missing { file: parent.clone() });
         }
+        let parts = || manifest.buckets.values();
         let point = Point {
             generation: manifest.generation.name.clone(),
             is_full,
@@ -349,7 +353,8 @@ impl Backup {
             rescanned: Vec::new(),
             complete_through: manifest.complete_through(),
             closed: manifest.closed,
-            keys: manifest.files().map(|file| file.records).sum(),
+            keys: parts().flat_map(|part| part.scan.iter().flatten()).map(|file| file.records).sum(),
+            changes: parts().flat_map(|part| &part.changes).map(|file| file.records).sum(),
             bytes: manifest.files().map(|file| file.bytes).sum(),
         };
         (self.last, self.definitions) = (Some((name, manifest)), Some((definitions, read_at)));

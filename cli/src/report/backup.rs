@@ -28,9 +28,11 @@ pub struct PointReport {
     pub complete_through: String,
     /// Nothing that was written after this time is in the point.
     pub closed: String,
-    /// The keys and changes in the point's own files.
+    /// The keys that were scanned. An incremental point scans only new buckets, and those in `rescanned`.
     pub keys: u64,
-    /// The size of these files.
+    /// The writes and deletes from the change feed. They may name keys that were scanned too.
+    pub changes: u64,
+    /// The size of the point's own files.
     pub bytes: u64,
 }
 
@@ -124,6 +126,7 @@ impl From<&Point> for PointReport {
             complete_through: moment(point.complete_through),
             closed: moment(point.closed),
             keys: point.keys,
+            changes: point.changes,
             bytes: point.bytes,
         }
     }
@@ -150,10 +153,12 @@ impl From<GenerationReport> for ListedGeneration {
 
 impl Report for PointReport {
     fn show(&self, page: &mut Page) {
-        let (kind, noun) = if self.full { ("full", "key") } else { ("incremental", "change") };
-        let (buckets, keys) = (plural(self.buckets.len(), "bucket"), plural(self.keys, noun));
+        let (kind, buckets) = (if self.full { "full" } else { "incremental" }, plural(self.buckets.len(), "bucket"));
+        let keys = (self.full || self.keys > 0).then(|| plural(self.keys, "key"));
+        let changes = (!self.full || self.changes > 0).then(|| plural(self.changes, "change"));
+        let contents = Vec::from_iter(keys.into_iter().chain(changes)).join(" and ");
         let resumed = if self.resumed { ", resumed" } else { "" };
-        page.line(format!("{kind} backup of {buckets}{resumed}: {keys}, {}", size(self.bytes)));
+        page.line(format!("{kind} backup of {buckets}{resumed}: {contents}, {}", size(self.bytes)));
         page.line(both_times(&self.complete_through, &self.closed));
         if !self.rescanned.is_empty() {
             let reason = "the change feed no longer had all changes since the last backup";
@@ -276,6 +281,7 @@ pub mod tests {
             complete_through: COMPLETE.to_owned(),
             closed: CLOSED.to_owned(),
             keys: 42,
+            changes: 0,
             bytes: 2048,
         }
     }
@@ -327,6 +333,12 @@ pub mod tests {
             format!("full backup of 1 bucket: 42 keys, 2.0 KiB\ncomplete through {complete}, closed {closed}\n");
         assert_eq!(point().text(), expected);
         assert_eq!(listing().text().matches(&closed).count(), 2);
+    }
+
+    #[test]
+    fn a_point_counts_the_changes_apart_from_the_scanned_keys() {
+        assert!(PointReport { changes: 2, ..point() }.text().contains(": 42 keys and 2 changes, "));
+        assert!(PointReport { full: false, keys: 0, ..point() }.text().contains(": 0 changes, "));
     }
 
     #[test]
