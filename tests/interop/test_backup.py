@@ -1,10 +1,12 @@
-"""Backups to a real MinIO, through a proxy that fails."""
+"""Backups to a real MinIO, through a proxy that fails, and to stand-ins for GCS and Azure."""
 
+import base64
 import http.client
 import itertools
 import json
 import os
 import random
+import re
 import shutil
 import subprocess
 import threading
@@ -13,6 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
@@ -34,17 +37,21 @@ def minio(tmp_path_factory):
     env = {"PATH": os.environ["PATH"], "HOME": str(home), "MINIO_ROOT_USER": USER, "MINIO_ROOT_PASSWORD": PASSWORD}
     env |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off"}
     serve = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", str(home / "data")]
-    sign = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{USER}:{PASSWORD}"]
-    sign += ["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-    make_bucket = ["curl", "--silent", "--fail", *sign, "--request", "PUT", f"http://127.0.0.1:{port}/backups"]
 
     def has_made_bucket():
         assert server.poll() is None, "MinIO has ended"
-        return subprocess.run(make_bucket, env=env, check=False).returncode == 0
+        return put_as_admin(port, "backups")
 
     with killed_at_the_end(serve, env=env) as server:
         eventually("MinIO serves", has_made_bucket)
         yield port
+
+
+def put_as_admin(minio, path, body=""):
+    sign = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{USER}:{PASSWORD}"]
+    sign += ["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+    put = ["curl", "--silent", "--fail", *sign, "--request", "PUT", "--data", body, f"http://127.0.0.1:{minio}/{path}"]
+    return subprocess.run(put, env={"PATH": os.environ["PATH"]}, check=False).returncode == 0
 
 
 @contextmanager
@@ -79,11 +86,17 @@ def proxy(minio, fault):
 
         do_GET = do_HEAD = do_PUT = forward
 
+    with serving(Handler) as port:
+        yield port
+
+
+@contextmanager
+def serving(handler):
     class Server(ThreadingHTTPServer):
         # A restore opens 32 connections at once.
         request_queue_size = 64
 
-    with Server(("127.0.0.1", 0), Handler) as server:
+    with Server(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield server.server_port
@@ -91,11 +104,16 @@ def proxy(minio, fault):
             server.shutdown()
 
 
+def without_stores(env, home):
+    """The environment for a CLI that knows no endpoint, no credentials and no proxy."""
+    others = re.compile("^(AWS|GOOGLE|AZURE)_|proxy", re.IGNORECASE)
+    return {name: value for name, value in env.items() if not others.search(name)} | {"XDG_STATE_HOME": str(home)}
+
+
 def with_s3(env, port, home, password=PASSWORD):
     """The environment for a CLI that knows only this endpoint and these credentials."""
-    own = {name: value for name, value in env.items() if not name.startswith("AWS_") and "proxy" not in name.lower()}
     endpoint = {"AWS_ENDPOINT": f"http://127.0.0.1:{port}", "AWS_ALLOW_HTTP": "true", "AWS_REGION": "us-east-1"}
-    return own | endpoint | {"AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": password, "XDG_STATE_HOME": str(home)}
+    return without_stores(env, home) | endpoint | {"AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": password}
 
 
 @dataclass
@@ -235,3 +253,60 @@ def test_wrong_credentials_and_a_full_target_each_get_their_own_message(minio, t
 
         cluster.env = with_s3(cluster.env, minio, tmp_path)
         assert cluster.json("backup", "create", target)["keys"] >= 1
+
+
+def back_up_and_restore(target, variables, home):
+    with Cluster(1) as cluster:
+        cluster.env = without_stores(cluster.env, home) | variables
+        for key in ["alice", "bob"]:
+            cluster.run("put", "carts", key, "apples")
+            assert cluster.json("backup", "create", target)["full"] == (key == "alice")
+        cluster.run("backup", "verify", target)
+        assert cluster.json("restore", target, "--into", "copy")["created"] == 2
+
+
+def test_a_backup_to_gcs_is_restored(minio, tmp_path):
+    """The XML API of GCS is that of S3 with other credentials, so a public bucket of MinIO stands in for it."""
+    public = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::gcs*"}
+    assert put_as_admin(minio, "gcs")
+    assert put_as_admin(minio, "gcs?policy=", json.dumps({"Version": "2012-10-17", "Statement": [public]}))
+    account = {"gcs_base_url": f"http://127.0.0.1:{minio}", "disable_oauth": True}
+    account |= dict.fromkeys(["client_email", "private_key", "private_key_id"], "")
+    variables = {"GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(account), "GOOGLE_ALLOW_HTTP": "true"}
+    back_up_and_restore("gs://gcs/shop", variables, tmp_path)
+
+
+def test_a_backup_to_a_mock_of_azure_is_restored(tmp_path):
+    blobs, modified = {}, "Sat, 26 Dec 2026 09:00:00 GMT"
+
+    class Handler(BaseHTTPRequestHandler):
+        def answer(self):
+            url = urlsplit(self.path)
+            name, prefix = url.path.removeprefix("/backups/"), parse_qs(url.query).get("prefix")
+            assert self.headers["authorization"].startswith("SharedKey starling:")
+            if self.command == "PUT":
+                blobs[name] = self.rfile.read(int(self.headers["content-length"]))
+            body = listing(*prefix) if prefix else blobs.get(name)
+            self.send_response_only(404 if body is None else 200)
+            for header in [("etag", "1"), ("last-modified", modified), ("content-length", len(body or b""))]:
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(b"" if self.command == "HEAD" else body or b"")
+
+        do_GET = do_HEAD = do_PUT = answer
+
+    def listing(prefix):
+        listed = "".join(
+            f"<Blob><Name>{name}</Name><Properties><Last-Modified>{modified}</Last-Modified>"
+            f"<Content-Length>{len(blob)}</Content-Length><Content-Type>b</Content-Type></Properties></Blob>"
+            for name, blob in blobs.items()
+            if name.startswith(prefix)
+        )
+        return f"<EnumerationResults><Blobs>{listed}</Blobs></EnumerationResults>".encode()
+
+    with serving(Handler) as port:
+        variables = {"AZURE_STORAGE_ENDPOINT": f"http://127.0.0.1:{port}", "AZURE_ALLOW_HTTP": "true"}
+        variables |= {"AZURE_STORAGE_ACCOUNT_NAME": "starling"}
+        variables |= {"AZURE_STORAGE_ACCOUNT_KEY": base64.b64encode(PASSWORD.encode()).decode()}
+        back_up_and_restore("az://backups/shop", variables, tmp_path)
+    assert all(name.startswith("shop/") for name in blobs)
