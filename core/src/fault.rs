@@ -161,6 +161,8 @@ faults! {
     RemoveUnseen = "remove-unseen",
     /// R21: a coordinator applies a removal although it lacks entries that the context covers.
     RemoveOnlyHeld = "remove-only-held",
+    /// A removal from a typed key does not read first if it has no context, and so removes nothing.
+    RemoveWithoutRead = "remove-without-read",
     /// R22: the removal of a counter does not record the totals that it has seen.
     ForgetReset = "forget-reset",
     /// R3: an update that mints several dots is sent before it is synced.

@@ -122,6 +122,7 @@ impl Key {
                 quorum: QUORUM,
                 attempts: 1,
                 settled_by: None,
+                strict_read: None,
                 outcome: WriteOutcome::Unknown,
             });
         }
@@ -155,5 +156,5 @@ impl Key {
 fn acknowledged(change: Change, context: Option<ContextId>) -> OperationKind {
     let stored_by = vec![NodeId(1), NodeId(2)];
     let outcome = WriteOutcome::Acknowledged(Acknowledgement { context, siblings: 1, stored_by });
-    OperationKind::Write(Write { change, quorum: QUORUM, attempts: 1, settled_by: None, outcome })
+    OperationKind::Write(Write { change, quorum: QUORUM, attempts: 1, settled_by: None, strict_read: None, outcome })
 }

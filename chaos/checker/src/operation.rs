@@ -62,6 +62,8 @@ pub struct Write {
     pub attempts: u32,
     /// No attempt was applied after this time. `None` if this is not known: an attempt may then still be under way.
     pub settled_by: Option<u64>,
+    /// For a removal without a context: the quorum of the node's read, if the recorder knows that only primaries answered it.
+    pub strict_read: Option<RequestedQuorum>,
     pub outcome: WriteOutcome,
 }
 

@@ -87,6 +87,19 @@ fn a_removal_without_a_context_takes_later_additions_only_if_an_attempt_may_be_l
 }
 
 #[test]
+fn a_removal_without_a_context_has_to_take_an_addition_only_if_its_read_overlaps_that_write() {
+    let survives = |addition, removal| {
+        let mut scenario = Scenario::typed();
+        let culprits = [addition, removal].map(|step| scenario.then(step));
+        (scenario.ends_with([1]), culprits)
+    };
+    survives(put(1), remove([1])).0.passes();
+    survives(put(1).sloppy(), remove([1]).reading_strictly()).0.passes();
+    let (scenario, culprits) = survives(put(1), remove([1]).reading_strictly());
+    scenario.breaks(RemovalUndone, culprits);
+}
+
+#[test]
 fn only_a_strict_read_has_to_show_an_addition() {
     let mut scenario = Scenario::typed();
     let added = scenario.then(put(1));

@@ -59,7 +59,8 @@ mod tests {
     fn attempt(invoked: u64, attempts: u32, outcome: WriteOutcome) -> Attempt {
         let quorum = RequestedQuorum { replicas: 2, primaries: 0, copies: 3 };
         let change = Change::Put { value: ValueId(1), context: None };
-        let kind = OperationKind::Write(Write { change, quorum, attempts, settled_by: None, outcome });
+        let kind =
+            OperationKind::Write(Write { change, quorum, attempts, settled_by: None, strict_read: None, outcome });
         let key = ObjectKey::new("carts".parse().unwrap(), "alice").unwrap();
         let operation = Operation { session: Session(1), key, invoked, ended: invoked + 10, kind };
         Attempt { request: Some(RequestId(1)), operation }

@@ -124,7 +124,14 @@ impl Session {
             Some(value) => Change::Put { value: self.record_value(value), context },
             None => Change::Delete { context },
         };
-        let write = Write { change, quorum, attempts: ANY_NUMBER, settled_by: None, outcome: WriteOutcome::Unknown };
+        let write = Write {
+            change,
+            quorum,
+            attempts: ANY_NUMBER,
+            settled_by: None,
+            strict_read: None,
+            outcome: WriteOutcome::Unknown,
+        };
         let (session, invoked) = (self.clone(), self.recorder.now());
         PendingWrite { session, layout, key, request, has_condition: false, invoked, write }
     }

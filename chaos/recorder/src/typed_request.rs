@@ -23,6 +23,11 @@ pub trait SessionLog: Sync {
     /// Nanoseconds on the clock of the history.
     fn now(&self) -> u64;
 
+    /// Whether it is known that no fault has affected the session since this time. Only a simulation knows that.
+    fn had_no_fault_since(&self, _invoked: u64) -> bool {
+        false
+    }
+
     /// Records an operation that has just ended.
     fn append(&self, key: &ObjectKey, invoked: u64, kind: OperationKind);
 }
@@ -71,8 +76,11 @@ impl TypedRequest<'_> {
         // Retries only confirm an update that has an increment.
         let attempts = if change.has_increment() { attempts.min(1) } else { attempts };
         let quorum = RequestedQuorum::new(quorum, copies);
+        // Without a fault, no fallback holds a copy.
+        let majority = Quorum::of_read(Level::Quorum, Level::Quorum, copies).map_err(invalid)?;
+        let strict_read = self.log.had_no_fault_since(invoked).then(|| RequestedQuorum::new(majority, copies));
         for change in parts {
-            let write = Write { change, quorum, attempts, settled_by: None, outcome: outcome.clone() };
+            let write = Write { change, quorum, attempts, settled_by: None, strict_read, outcome: outcome.clone() };
             self.log.append(self.key, invoked, OperationKind::Write(write));
         }
         let (stored, Some(value)) = reply? else { return Ok(None) };

@@ -17,10 +17,11 @@ use crate::transcript::{KeyFilter, Transcript, Verbosity};
 use crate::workload;
 
 /// The deliberate faults that only counters, sets and maps can reveal.
-const FAULTS_OF_DATA_TYPES: [Fault; 5] = [
+const FAULTS_OF_DATA_TYPES: [Fault; 6] = [
     Fault::RepeatIncrement,
     Fault::RemoveUnseen,
     Fault::RemoveOnlyHeld,
+    Fault::RemoveWithoutRead,
     Fault::ForgetReset,
     Fault::SendSeveralDotsEarly,
 ];

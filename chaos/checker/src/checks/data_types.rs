@@ -1,8 +1,8 @@
 //! `AdditionLost` and `RemovalUndone`, for counters, sets and maps. Each addition is an item ([`crate::items`]).
 //!
 //! A removal with a context removes exactly the items that it names and that the context's read has shown. A removal without
-//! a context may remove any item that it names and that its node can have read. A key has few items, so each item is checked
-//! on its own.
+//! a context may remove any item that it names and that its node can have read. If that read was strict, the removal has to
+//! remove the items that a strict quorum held before it. A key has few items, so each item is checked on its own.
 
 use crate::assertion::Assertion::{AdditionLost, RemovalUndone};
 use crate::checks::deletes::may_read_until;
@@ -17,7 +17,7 @@ struct Addition<'a> {
     index: &'a KeyIndex<'a>,
     write: WriteIndex,
     value: ValueId,
-    /// The removals that name the item, and whose contexts have seen it.
+    /// The removals that name the item, and that are known to have seen it.
     removals: Vec<WriteIndex>,
     /// From this time on, a removal may have removed the item.
     removable_from: Option<u64>,
@@ -55,7 +55,12 @@ impl<'a> Addition<'a> {
         };
         let mut addition = Addition { index, write, value, removals: Vec::new(), removable_from: None };
         for (at, removal) in index.writes.iter().enumerate().filter(|(_, removal)| names(removal, value)) {
-            let is_seen = index.context_of(at).is_some_and(|context| index.sources(context).iter().any(has_seen));
+            let is_read =
+                |strictness| added.entry.ended_before(removal.entry) && index.is_strictly_durable(write, strictness);
+            let is_seen = match index.context_of(at) {
+                Some(context) => index.sources(context).iter().any(has_seen),
+                None => removal.write.strict_read.and_then(Strictness::of_read).is_some_and(is_read),
+            };
             let may_be_read =
                 may_read_until(removal.entry, removal.write).is_some_and(|until| added.entry.invoked <= until);
             if is_seen || may_be_read {

@@ -188,8 +188,14 @@ impl<I: Iterator<Item = u8>> Cluster<I> {
             let send = |to: &usize| Message::Coordinate { to: *to, request, change, seen: seen.clone() };
             self.messages.extend(attempts.iter().map(send));
         }
-        let write =
-            Write { change, quorum, attempts: u32::try_from(attempts.len()).unwrap(), settled_by: None, outcome };
+        let write = Write {
+            change,
+            quorum,
+            attempts: u32::try_from(attempts.len()).unwrap(),
+            settled_by: None,
+            strict_read: None,
+            outcome,
+        };
         Running::Write { write, request }
     }
 

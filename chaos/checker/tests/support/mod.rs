@@ -54,7 +54,14 @@ pub fn failed_read() -> Step {
 fn write(change: Change) -> Step {
     let stored_by = vec![NodeId(1), NodeId(2)];
     let outcome = WriteOutcome::Acknowledged(Acknowledgement { context: None, siblings: 1, stored_by });
-    step(OperationKind::Write(Write { change, quorum: STRICT, attempts: 1, settled_by: None, outcome }))
+    step(OperationKind::Write(Write {
+        change,
+        quorum: STRICT,
+        attempts: 1,
+        settled_by: None,
+        strict_read: None,
+        outcome,
+    }))
 }
 
 fn step(kind: OperationKind) -> Step {
@@ -112,6 +119,12 @@ impl Step {
 
     pub fn settled_by(mut self, moment: u64) -> Step {
         self.written().settled_by = Some(moment);
+        self
+    }
+
+    /// Two of three primaries answered the read of this removal.
+    pub fn reading_strictly(mut self) -> Step {
+        self.written().strict_read = Some(STRICT);
         self
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use starling_core::datatype::{DataType, TypedWrite, Update};
 use starling_core::expiry::ExpiryTime;
+use starling_core::fault::{self, Fault};
 use starling_core::ids::NodeId;
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
@@ -91,5 +92,5 @@ pub(super) fn typed_write(put: &PutRequest, time: ExpiryTime) -> Result<Option<B
 /// Whether the put is a delete, or an update that removes something.
 pub(super) fn removes(put: &PutRequest) -> bool {
     let update = put.options.update.and_then(|_| Update::decode(put.value.bytes()?).ok());
-    put.is_delete() || update.is_some_and(|update| update.has_removals())
+    put.is_delete() || update.is_some_and(|update| update.has_removals() && !fault::is_on(Fault::RemoveWithoutRead))
 }

@@ -109,6 +109,7 @@ impl CheckerInput<'_> {
                     quorum: self.quorum(done),
                     attempts: self.witness.times_applied(&done.key, *request).max(1),
                     settled_by: Some(last_applied.map_or(done.invoked, |last| last.0)),
+                    strict_read: None,
                     outcome: write_outcome(result),
                 })
             }

@@ -17,7 +17,7 @@ use super::{Levels, bucket_name, connect, draw_levels};
 use crate::availability::is_without_faults;
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::rng::{SimRng, rng_for};
-use crate::kernel::time::{self, SimTime};
+use crate::kernel::time;
 use crate::names;
 use crate::scenario::Scenario;
 use crate::transcript::Transcript;
@@ -110,7 +110,7 @@ impl TypedClient {
 
     async fn read(&self, request: &TypedRequest<'_>) -> Option<Context> {
         let what = format!("read {} r={} pr={}", names::key(request.key), request.replicas, request.primaries);
-        let invoked = time::now();
+        let invoked = self.now();
         let result = request.read().await;
         self.note(&what, self.had_no_fault_since(invoked), result)
     }
@@ -124,14 +124,10 @@ impl TypedClient {
         let (key, has_context) = (names::key(request.key), context.is_some());
         let with = if has_context { " with a context" } else { "" };
         let what = format!("{key}: {change}{with} w={} pw={}", request.replicas, request.primaries);
-        let invoked = time::now();
+        let invoked = self.now();
         let result = request.write(change, context).await;
         // A context may cover writes that tombstone GC has removed, and nodes may then refuse it (R21).
         self.note(&what, !has_context && self.had_no_fault_since(invoked), result)
-    }
-
-    fn had_no_fault_since(&self, invoked: SimTime) -> bool {
-        is_without_faults(&self.scenario, self.number, invoked.0..=time::now().0)
     }
 
     fn note(&self, what: &str, must_succeed: bool, result: Result<Option<Context>, ClientError>) -> Option<Context> {
@@ -149,6 +145,10 @@ impl TypedClient {
 impl SessionLog for TypedClient {
     fn now(&self) -> u64 {
         time::now().0
+    }
+
+    fn had_no_fault_since(&self, invoked: u64) -> bool {
+        is_without_faults(&self.scenario, self.number, invoked..=self.now())
     }
 
     fn append(&self, key: &ObjectKey, invoked: u64, kind: OperationKind) {
