@@ -1,6 +1,9 @@
 //! Backups and restores of counters, sets and maps.
 
+use std::process::Stdio;
+
 use serde_json::json;
+use starling_tests::{Cluster, PATIENT_NODES, Process, Starling, eventually, level};
 
 use super::{Target, contents, counts, run, single_node};
 
@@ -58,5 +61,35 @@ async fn a_restore_never_adds_to_a_counter_and_leaves_the_types_that_the_backup_
         views.delete("home").await.unwrap();
         assert_eq!(counts(&target.restore(&[])), "1 created");
         assert_eq!(views.get("home").await.unwrap().value, 5);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_and_a_restore_that_retry_an_unknown_write_add_a_counter_once() {
+    let mut cluster = Cluster::start_with_flags(3, &PATIENT_NODES).await;
+    let (starling, client) = (Starling::of(&cluster), cluster.patient_client().await);
+    let target = Target::new(&starling, "backups");
+    run(&starling, "bucket set views --type counters --w all");
+    run(&starling, "counters add views home 5 --w all");
+    target.create(&[]);
+    let file = starling.file("views.jsonl", &starling.run(&["export", "views", "--type", "counters"]).text());
+    let import = vec!["import", "imported", &file, "--type", "counters", "--w", "all", "--replace"];
+    let restore = target.restore_args(&["--into", "restored", "--replace"]);
+
+    // Two nodes store each attempt. But it needs three, so its outcome is unknown until the third node is back.
+    for (command, bucket) in [(import, "imported"), (restore, "restored")] {
+        cluster.kill(3);
+        cluster.wait_noticed_dead(3).await;
+        let mut running = Process(starling.command(&command).stdout(Stdio::null()).spawn().unwrap());
+        let counters = client.counters(bucket).unwrap();
+        eventually("the first attempt is stored", || async {
+            let read = counters.get("home").r(level("quorum")).await.map_err(|error| error.to_string())?;
+            if read.fetched.is_found() { Ok(()) } else { Err("the key is absent".to_owned()) }
+        })
+        .await;
+        counters.add("home", 2).w(level("quorum")).await.unwrap();
+        cluster.restart(3).await;
+        running.0.wait().unwrap();
+        assert_eq!(counters.get("home").r(level("quorum")).await.unwrap().value, 7, "{bucket}");
     }
 }
