@@ -103,6 +103,8 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.json(0, "counters add views home 5");
     cli.hints("get views home", "`starling counters get views home`").await;
     cli.hints("keys views", "use `--type counters`").await;
+    cli.hints("bucket set views --r quorum", "use `--type counters`").await;
+    cli.hints("delete views home", "`starling counters delete views home`").await;
     cli.hints("buckets", "`starling buckets --type counters` lists 1 more bucket").await;
     assert_eq!(cli.text(0, "buckets --type counters"), "views\n");
     cli.json(0, "put views plain text");
@@ -137,6 +139,8 @@ async fn an_export_is_imported_only_as_its_own_type() {
         let copy = cli.json(0, &format!("{of} get copy k"));
         assert!(copy["value"] == value && copy["expires_at"].is_string(), "{copy}");
     }
+    let damaged = cli.text(0, "export b --type counters").replacen("counters", "count", 1);
+    cli.refuses(2, &format!("import copy {} --type counters", cli.0.file("damaged.jsonl", &damaged)), "is damaged");
     cli.json(0, "put b k 5");
     cli.refuses(
         2,

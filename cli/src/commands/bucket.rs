@@ -25,6 +25,7 @@ use starling_proto::control::call;
 
 use crate::args::{BucketArg, Global, parse_duration};
 use crate::commands::cluster::{parse_replicas, run_stage};
+use crate::commands::other_types;
 use crate::connect::admin::may_read_metrics;
 use crate::connect::member::MemberConnection;
 use crate::connect::session::{Session, impossible};
@@ -190,7 +191,13 @@ async fn stage_or_set(SetArgs { bucket, rules, settings }: SetArgs, global: &Glo
         return Ok(());
     }
     let (layout, registers, names) = set(global, &bucket, levels, changes).await?;
-    out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))
+    out.print(&BucketReport::new(&layout, &bucket, Some(&registers), &names))?;
+    if !out.is_json()
+        && let Ok(session) = Session::open(global, other_types::TIMEOUT).await
+    {
+        other_types::note_bucket_if_empty(&bucket, &session, out).await;
+    }
+    Ok(())
 }
 
 async fn overwrite(args: OverwriteArgs, global: &Global) -> Result<OverwriteReport, Failure> {

@@ -8,6 +8,7 @@ use starling_core::name::{BucketType, ObjectKey};
 use starling_core::quorum::Level;
 
 use crate::args::{Global, KeyArgs, WriteArgs};
+use crate::commands::other_types;
 use crate::commands::trace::traced;
 use crate::connect::session::Session;
 use crate::output::{Failure, Intent, Out};
@@ -45,6 +46,9 @@ pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out
         traced(args.write.trace, &session, out, async |session| delete(&args, &key, session).await).await?;
     let names = args.write.explain.then_some(&session.names);
     out.print(&Traced { report: WriteReport::new("delete", &key, &stored, names), trace })?;
+    if args.context.is_none() {
+        other_types::note_key("delete", &key, &session, out).await;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

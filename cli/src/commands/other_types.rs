@@ -1,4 +1,4 @@
-//! After a miss, tells the user which other bucket types have what was asked for.
+//! Tells the user which other bucket types have what a command has named.
 //!
 //! These notes are only hints. So their requests may fail, and are not sent if the output is JSON.
 
@@ -15,15 +15,15 @@ use crate::connect::session::Session;
 use crate::output::Out;
 
 /// The longest delay for a hint.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Names the other types that have this key.
-pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
+/// Names the other types that have this key, each with its form of the command `verb`.
+pub async fn note_key(verb: &str, key: &ObjectKey, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
     let look = async |bucket: BucketName| {
         let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
         let is_found = client.bucket_named(bucket).get(key.key().clone()).await.ok()?.is_found();
-        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
+        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command(verb, &other)))
     };
     join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
 }
@@ -32,10 +32,18 @@ pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
 pub async fn note_bucket(bucket: &BucketName, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
     let look = async |other: BucketName| {
-        let has_keys = !client.bucket_named(other.clone()).keys().limit(1).await.ok()?.keys.is_empty();
-        has_keys.then(|| format!("bucket {} has keys: use `--type {}`", other.label(), other.bucket_type()))
+        let note = || format!("bucket {} has keys: use `--type {}`", other.label(), other.bucket_type());
+        has_keys(&client, &other).await?.then(note)
     };
     join_all(namesakes(bucket).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
+}
+
+/// Like [`note_bucket`], but only if the bucket itself has no keys.
+pub async fn note_bucket_if_empty(bucket: &BucketName, session: &Session, out: &Out) {
+    let Some(client) = client_for_hints(session, out) else { return };
+    if has_keys(&client, bucket).await == Some(false) {
+        note_bucket(bucket, session, out).await;
+    }
 }
 
 /// Names the other types that have buckets.
@@ -51,6 +59,10 @@ pub async fn note_buckets(listed: BucketType, session: &Session, out: &Out) {
 
 fn client_for_hints(session: &Session, out: &Out) -> Option<Client> {
     (!out.is_json()).then(|| session.client().with_timeout(TIMEOUT))
+}
+
+async fn has_keys(client: &Client, bucket: &BucketName) -> Option<bool> {
+    Some(!client.bucket_named(bucket.clone()).keys().limit(1).await.ok()?.keys.is_empty())
 }
 
 fn namesakes(bucket: &BucketName) -> impl Iterator<Item = BucketName> {

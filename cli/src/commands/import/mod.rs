@@ -28,7 +28,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use starling_client::DEFAULT_BULK_CONCURRENCY;
 use starling_core::name::BucketType;
 use starling_core::quorum::Level;
-use starling_import::{Encoding, ImportFile, ReadOptions, RecordFormat, parse_encoding};
+use starling_import::{Encoding, ImportError, ImportFile, ReadOptions, RecordFormat, parse_encoding};
 
 use crate::args::{BucketArg, Global, WriteQuorum, parse_duration};
 use crate::commands::import::clock::ClusterClock;
@@ -142,8 +142,19 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         header: args.header,
         columns: args.columns.as_deref(),
     };
-    let input = ImportFile::open(&args.file, options)?;
-    let (format, source, bucket) = (input.format(), input.records()?, args.bucket.name());
+    let bucket = args.bucket.name();
+    let input = match ImportFile::open(&args.file, options) {
+        // Advice about columns and formats would mislead, because only an export can hold a type.
+        Err(ImportError::Usage { .. } | ImportError::NoKeyField { .. }) if bucket.is_typed() => {
+            return Err(not_an_export_of(bucket.bucket_type(), &file));
+        }
+        opened => opened?,
+    };
+    let format = input.format();
+    if bucket.is_typed() && format != RecordFormat::Export {
+        return Err(not_an_export_of(bucket.bucket_type(), &file));
+    }
+    let source = input.records()?;
     check_type(&file, source.bucket_type(), bucket.bucket_type())?;
     if format == RecordFormat::Export && args.replace && !bucket.is_typed() {
         return Err(Failure::usage("--replace would let each sibling of a key overwrite the one before")
@@ -178,6 +189,11 @@ fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), F
             .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))),
         _ => Err(Failure::usage(format!("{file} is an export of {found}")).hint(format!("use `--type {found}`"))),
     }
+}
+
+fn not_an_export_of(wanted: BucketType, file: &str) -> Failure {
+    Failure::usage(format!("{file} is not an export, or its first line is damaged"))
+        .hint(format!("only a file from `starling export --type {wanted}` can hold {wanted}"))
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
