@@ -104,7 +104,7 @@ async fn a_command_with_a_type_reaches_only_that_type_and_a_miss_names_the_other
     cli.hints("get views home", "`starling counters get views home`").await;
     cli.hints("keys views", "use `--type counters`").await;
     cli.hints("bucket set views --r quorum", "use `--type counters`").await;
-    cli.hints("delete views home", "`starling counters delete views home`").await;
+    cli.hints("delete views home", "`starling counters get views home`").await;
     cli.hints("buckets", "`starling buckets --type counters` lists 1 more bucket").await;
     assert_eq!(cli.text(0, "buckets --type counters"), "views\n");
     cli.json(0, "put views plain text");

@@ -81,8 +81,8 @@
 //!   [`RING_SIZE`](starling_core::request::RING_SIZE) times.
 //! - **Deletes without a context** remove what the node reads. They may have removed any write that was invoked before
 //!   they ended. A delete with an unknown outcome, or with several attempts, may have removed any write, unless
-//!   [`Write::settled_by`] is known. The read of such a delete may be stale. So the checker asserts that it removes something
-//!   only for typed keys, and only with [`Write::strict_read`].
+//!   [`Write::settled_by`] is known. The read of such a delete may be stale. So the checker requires the
+//!   delete to remove an item only if the key is typed and [`Write::strict_read`] is set.
 //! - **Tombstone GC** ([`History::allow_tombstone_gc`]). A key whose tombstone was removed starts a new clock, so contexts may
 //!   go backwards after a delete.
 //! - **Expiry** ([`History::expires`]). From its earliest expiry time on, a value counts as if a delete had covered it.

@@ -87,7 +87,7 @@ fn a_removal_without_a_context_takes_later_additions_only_if_an_attempt_may_be_l
 }
 
 #[test]
-fn a_removal_without_a_context_has_to_take_an_addition_only_if_its_read_overlaps_that_write() {
+fn a_removal_without_a_context_must_remove_an_item_only_if_both_quorums_are_strict() {
     let survives = |addition, removal| {
         let mut scenario = Scenario::typed();
         let culprits = [addition, removal].map(|step| scenario.then(step));

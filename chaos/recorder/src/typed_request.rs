@@ -23,7 +23,7 @@ pub trait SessionLog: Sync {
     /// Nanoseconds on the clock of the history.
     fn now(&self) -> u64;
 
-    /// Whether it is known that no fault has affected the session since this time. Only a simulation knows that.
+    /// True if no fault can have affected the session since `invoked`. Only the simulator can tell, so the default is false.
     fn had_no_fault_since(&self, _invoked: u64) -> bool {
         false
     }
@@ -76,7 +76,8 @@ impl TypedRequest<'_> {
         // Retries only confirm an update that has an increment.
         let attempts = if change.has_increment() { attempts.min(1) } else { attempts };
         let quorum = RequestedQuorum::new(quorum, copies);
-        // Without a fault, no fallback holds a copy.
+        // A removal without a context reads at the bucket's `r`, which the workloads leave at a majority. Without a fault, only
+        // primaries answer that read.
         let majority = Quorum::of_read(Level::Quorum, Level::Quorum, copies).map_err(invalid)?;
         let strict_read = self.log.had_no_fault_since(invoked).then(|| RequestedQuorum::new(majority, copies));
         for change in parts {

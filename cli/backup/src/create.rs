@@ -86,7 +86,7 @@ pub struct Point {
     pub closed: WallTime,
     /// The keys that were scanned.
     pub keys: u64,
-    /// The events of the feeds. They may name keys that were scanned too.
+    /// The events of the feeds. A key can count in both `keys` and `changes`.
     pub changes: u64,
     /// The size of the point's own files.
     pub bytes: u64,

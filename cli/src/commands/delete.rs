@@ -47,7 +47,7 @@ pub async fn run(args: DeleteArgs, bucket_type: BucketType, global: &Global, out
     let names = args.write.explain.then_some(&session.names);
     out.print(&Traced { report: WriteReport::new("delete", &key, &stored, names), trace })?;
     if args.context.is_none() {
-        other_types::note_key("delete", &key, &session, out).await;
+        other_types::note_key(&key, &session, out).await;
     }
     Ok(ExitCode::SUCCESS)
 }

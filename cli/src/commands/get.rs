@@ -70,7 +70,7 @@ pub async fn run(args: GetArgs, global: &Global, out: &Out) -> Result<ExitCode, 
         out.print(&Traced { report, trace })?;
     }
     match fetched.siblings().len() {
-        0 if args.replica.is_none() => other_types::note_key("get", &key, &session, out).await,
+        0 if args.replica.is_none() => other_types::note_key(&key, &session, out).await,
         2.. => out.note(how_to_resolve(&key)),
         _ => {}
     }

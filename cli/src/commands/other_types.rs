@@ -1,4 +1,4 @@
-//! Tells the user which other bucket types have what a command has named.
+//! Tells the user when another bucket type has the same key or bucket name.
 //!
 //! These notes are only hints. So their requests may fail, and are not sent if the output is JSON.
 
@@ -17,13 +17,13 @@ use crate::output::Out;
 /// The longest delay for a hint.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Names the other types that have this key, each with its form of the command `verb`.
-pub async fn note_key(verb: &str, key: &ObjectKey, session: &Session, out: &Out) {
+/// Names the other types that have this key.
+pub async fn note_key(key: &ObjectKey, session: &Session, out: &Out) {
     let Some(client) = client_for_hints(session, out) else { return };
     let look = async |bucket: BucketName| {
         let (bucket_type, other) = (bucket.bucket_type(), ObjectKey::new(bucket.clone(), key.key().clone()).ok()?);
         let is_found = client.bucket_named(bucket).get(key.key().clone()).await.ok()?.is_found();
-        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command(verb, &other)))
+        is_found.then(|| format!("the type `{bucket_type}` has this key: `{}`", key_command("get", &other)))
     };
     join_all(namesakes(key.bucket()).map(look)).await.into_iter().flatten().for_each(|note| out.note(note));
 }

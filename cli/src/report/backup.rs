@@ -30,7 +30,7 @@ pub struct PointReport {
     pub closed: String,
     /// The keys that were scanned. An incremental point scans only new buckets, and those in `rescanned`.
     pub keys: u64,
-    /// The writes and deletes from the change feed. They may name keys that were scanned too.
+    /// The writes and deletes from the change feed. A key can count in both `keys` and `changes`.
     pub changes: u64,
     /// The size of the point's own files.
     pub bytes: u64,

@@ -76,7 +76,8 @@ async fn an_import_and_a_restore_that_retry_an_unknown_write_add_a_counter_once(
     let import = vec!["import", "imported", &file, "--type", "counters", "--w", "all", "--replace"];
     let restore = target.restore_args(&["--into", "restored", "--replace"]);
 
-    // Two nodes store each attempt. But it needs three, so its outcome is unknown until the third node is back.
+    // Two nodes store each attempt. But it needs three, so its outcome is unknown until the third node is back. The restore
+    // takes this `w` from the bucket's settings in the backup. A command may give up first, which must not change the sum.
     for (command, bucket) in [(import, "imported"), (restore, "restored")] {
         cluster.kill(3);
         cluster.wait_noticed_dead(3).await;

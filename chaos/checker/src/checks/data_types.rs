@@ -55,11 +55,11 @@ impl<'a> Addition<'a> {
         };
         let mut addition = Addition { index, write, value, removals: Vec::new(), removable_from: None };
         for (at, removal) in index.writes.iter().enumerate().filter(|(_, removal)| names(removal, value)) {
-            let is_read =
+            let must_have_read =
                 |strictness| added.entry.ended_before(removal.entry) && index.is_strictly_durable(write, strictness);
             let is_seen = match index.context_of(at) {
                 Some(context) => index.sources(context).iter().any(has_seen),
-                None => removal.write.strict_read.and_then(Strictness::of_read).is_some_and(is_read),
+                None => removal.write.strict_read.and_then(Strictness::of_read).is_some_and(must_have_read),
             };
             let may_be_read =
                 may_read_until(removal.entry, removal.write).is_some_and(|until| added.entry.invoked <= until);

@@ -177,8 +177,8 @@ impl Restore {
         Ok(all)
     }
 
-    /// Compares the checksum of every file that the restore needs, without asking the cluster. All files of a point have the same
-    /// recipients, so [`Restore::definitions`] has already shown that an identity fits.
+    /// Compares the checksum of every file that the restore needs, without asking the cluster. It does not decrypt, so call
+    /// [`Restore::definitions`] first, which fails if no identity fits.
     ///
     /// # Errors
     /// A file is missing or damaged.
@@ -261,7 +261,7 @@ impl Restore {
                 if tracks_keys { seen.insert(hash) } else { !seen.contains(&hash) }
             };
             let mut records: Vec<Record> = selected.filter(|record| is_first(record) && number >= files_done).collect();
-            // Back to the order of the scan, which is the order in which the nodes store the keys.
+            // Return to the file's order. For a scan, that is the order in which the nodes store the keys.
             records.reverse();
             async move { self.restore_records(writer, records, number < files_begun).await.map(|done| (done, bytes)) }
         };

@@ -99,7 +99,7 @@ impl<T: Mergeable> Type<T> {
         if read.fetched.is_found() {
             return Ok(ExitCode::SUCCESS);
         }
-        other_types::note_key("get", &key, &session, out).await;
+        other_types::note_key(&key, &session, out).await;
         Ok(NOT_FOUND.into())
     }
 

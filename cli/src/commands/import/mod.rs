@@ -143,15 +143,16 @@ pub async fn run(args: ImportArgs, global: &Global, out: &Out) -> Result<ExitCod
         columns: args.columns.as_deref(),
     };
     let bucket = args.bucket.name();
+    let expects_export = bucket.is_typed() && args.format.is_none();
     let input = match ImportFile::open(&args.file, options) {
-        // Advice about columns and formats would mislead, because only an export can hold a type.
-        Err(ImportError::Usage { .. } | ImportError::NoKeyField { .. }) if bucket.is_typed() => {
+        // Advice about `--key` would mislead, because a typed bucket accepts only exports.
+        Err(ImportError::NoKeyField { .. }) if expects_export => {
             return Err(not_an_export_of(bucket.bucket_type(), &file));
         }
         opened => opened?,
     };
     let format = input.format();
-    if bucket.is_typed() && format != RecordFormat::Export {
+    if expects_export && format != RecordFormat::Export {
         return Err(not_an_export_of(bucket.bucket_type(), &file));
     }
     let source = input.records()?;
@@ -193,7 +194,7 @@ fn check_type(file: &str, found: BucketType, wanted: BucketType) -> Result<(), F
 
 fn not_an_export_of(wanted: BucketType, file: &str) -> Failure {
     Failure::usage(format!("{file} is not an export, or its first line is damaged"))
-        .hint(format!("only a file from `starling export --type {wanted}` can hold {wanted}"))
+        .hint(format!("leave out --type, or import a file from `starling export --type {wanted}`"))
 }
 
 fn format_parser() -> impl TypedValueParser<Value = RecordFormat> {
