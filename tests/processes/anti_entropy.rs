@@ -97,6 +97,19 @@ async fn the_repair_command_finds_and_repairs_all_differences() {
     assert_eq!(report["comparisons"], 3, "three nodes form three pairs: {report}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_is_complete_although_the_epoch_changes_meanwhile() {
+    let cluster = Cluster::start_without_anti_entropy(4).await;
+    let starling = Starling::of(&cluster);
+    std::thread::scope(|threads| {
+        let overwrite = |bucket| drop(starling.json(0, &["bucket", "overwrite", bucket]));
+        let changes = threads.spawn(move || ["a", "b", "c", "d"].map(overwrite));
+        while !changes.is_finished() {
+            assert_eq!(starling.json(0, &["repair", "--wait"])["complete"], true);
+        }
+    });
+}
+
 /// Checks the report of a repair in which the third node lacked 30 keys. Each key counts as a difference once for each
 /// of the two peers, unless the first comparison has already repaired it.
 fn assert_repaired(report: &serde_json::Value) {

@@ -1,12 +1,14 @@
 //! Repairs that an operator starts: comparing with all peers at once, instead of at the next interval.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use starling_core::ids::NodeId;
-use starling_core::ring::Ring;
-use starling_core::tree::Pairs;
+use starling_core::report::{Failure, Refusal};
+use starling_core::token::Partition;
+use starling_core::tree::{Pairs, ReplicationClass};
 use starling_proto::control::{ControlError, RepairProgress, RepairScope};
 
 use crate::cluster::Cluster;
@@ -16,6 +18,10 @@ use crate::services::disk_check::check_partition;
 
 /// Repairs whose progress is remembered.
 const MAX_REPAIRS: usize = 16;
+/// Attempts of a comparison while the epoch changes. One change of the ring takes three epochs.
+const MAX_ATTEMPTS: usize = 40;
+/// The pause in which the node that is behind fetches the layout log.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 
 pub struct Repairs {
     cluster: Arc<Cluster>,
@@ -77,7 +83,7 @@ impl Repairs {
         });
         let number = self.remember(Arc::clone(&repair));
         let this = Arc::clone(self);
-        self.cluster.tasks.spawn_until_stopped(async move { this.run(&ring, &pairs, &repair).await });
+        self.cluster.tasks.spawn_until_stopped(async move { this.run(&pairs, &repair).await });
         Ok(number)
     }
 
@@ -86,16 +92,43 @@ impl Repairs {
         lock(&self.repairs).get(&number).map(|repair| repair.progress())
     }
 
-    async fn run(&self, ring: &Ring, pairs: &Pairs, repair: &Repair) {
+    async fn run(&self, pairs: &Pairs, repair: &Repair) {
         let with_peers = pairs.iter().filter_map(|(peer, partitions)| {
             let scope = repair.by_peer.get(peer)?;
             Some(async move {
-                let compared = self.anti_entropy.compare_with(*peer, partitions, ring, scope).await;
+                let compared = self.compare(*peer, partitions, scope).await;
                 let compared = compared.map_err(|failure| failure.to_string());
                 repair.end(*peer, compared.and_then(|()| check_all_repaired(scope)));
             })
         });
         futures::future::join_all(with_peers).await;
+    }
+
+    /// Compares partitions with a peer. If the two nodes are in different epochs, it begins again, unless the partitions have
+    /// moved meanwhile.
+    async fn compare(
+        &self,
+        peer: NodeId,
+        partitions: &[(Partition, ReplicationClass)],
+        scope: &Scope,
+    ) -> Result<(), Failure> {
+        const OTHER_EPOCH: Failure = Failure::Refused(Refusal::OtherLayout);
+        for _ in 0..MAX_ATTEMPTS {
+            let ring = self.cluster.serving_ring()?;
+            let shared =
+                BTreeSet::from_iter(ring.read().compared_by(self.cluster.id()).remove(&peer).unwrap_or_default());
+            if !partitions.iter().all(|partition| shared.contains(partition)) {
+                break;
+            }
+            scope.compared.store(0, Relaxed);
+            scope.skipped.store(0, Relaxed);
+            match self.anti_entropy.compare_with(peer, partitions, &ring, scope).await {
+                Err(OTHER_EPOCH) => self.cluster.suspect(peer),
+                compared => return compared,
+            }
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
+        }
+        Err(OTHER_EPOCH)
     }
 
     fn remember(&self, repair: Arc<Repair>) -> u64 {

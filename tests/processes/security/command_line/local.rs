@@ -24,7 +24,8 @@ fn run_script(starling: &Starling, local: &Local, lines: &[(&str, i32)]) -> Stri
     let script = format!("exec 2>&1\nset -x\n{}", lines.iter().map(checked).collect::<String>());
     let output = shell.args(["-c", &script]).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{printed}");
+    let failed = printed.lines().rfind(|line| line.starts_with("+ starling")).unwrap_or_default();
+    assert!(output.status.success(), "failed at or after `{failed}`:\n{printed}");
     printed
 }
 
