@@ -135,10 +135,13 @@ def test_an_update_does_not_bring_back_a_value_that_expires_meanwhile(bucket):
     assert bucket.get("k").text == "new"
 
 
-def test_concurrent_updates_lose_no_increment(bucket):
-    with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: bucket.update("k", lambda value: str(int(value or 0) + 1)), range(40)))
-    assert bucket.get("k").text == "40"
+def test_sixteen_concurrent_writers_finish_every_update_and_lose_no_increment(bucket):
+    def increment(_):
+        bucket.update("k", lambda value: str(int(value or 0) + 1), timeout=WAIT_LIMIT)
+
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(increment, range(96)))
+    assert bucket.get("k").text == "96"
 
 
 def test_compressed_values_read_the_same_alone_and_as_siblings(client, name):
