@@ -52,11 +52,12 @@ services:
     environment: {<<: *settings, STARLING_NAME: n5, STARLING_ADVERTISE: "n5:7401", STARLING_ZONE: z2}
     volumes: ["n5:/var/lib/starling"]
 
-  # Ends once there is a cluster. Doing it again changes nothing.
+  # Ends once the cluster has these members. To add or remove a node, change the list, and run `docker compose up -d`. Delete
+  # a node's service only afterwards. With real data, drop `--init` after the first start, so that lost volumes are noticed.
   init:
     image: starling
     entrypoint: [starling, --node, "n1:7401"]
-    command: [cluster, init, --members, "n1,n2,n3,n4,n5"]
+    command: [cluster, apply, --init, n1, n2, n3, n4, n5]
     healthcheck:
       disable: true
     depends_on:

@@ -104,6 +104,9 @@ impl Running {
                 }
                 failure = failed(&node.cluster) => Err(failure),
             };
+            if matches!(ended, Ok(Ended::Stopped)) {
+                leave_load_balancers(node).await;
+            }
             match (ended, shut_down(node).await) {
                 (Ok(Ended::Stopped), Err(hangs)) => Err(hangs.into()),
                 (ended, _) => ended,
@@ -215,6 +218,16 @@ async fn space_changed(store: &LocalStore) {
     }
     // The wait cannot fail, because the borrowed store holds the sender.
     drop(store.health().wait_for(|health| matches!(health, Health::OutOfSpace { .. })).await);
+}
+
+/// Fails the readiness probe, and keeps serving until load balancers have noticed.
+async fn leave_load_balancers(node: &Node) {
+    let (Cluster { tasks, config, .. }, is_in_rotation) = (&*node.cluster, node.health.is_in_rotation());
+    tasks.unready.cancel();
+    if is_in_rotation {
+        tracing::info!(delay = ?config.shutdown_delay, "serving until load balancers have noticed the stop");
+        tokio::time::sleep(config.shutdown_delay).await;
+    }
 }
 
 /// Refuses new requests, finishes those in flight, ends all tasks, and closes the store.

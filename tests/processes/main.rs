@@ -2,6 +2,7 @@
 
 mod acknowledged_writes;
 mod anti_entropy;
+mod applied_members;
 mod backup;
 mod bucket_settings;
 mod bulk_clients;
@@ -49,6 +50,7 @@ mod ring_commands;
 mod ring_under_load;
 mod scans;
 mod security;
+mod shutdown;
 mod siblings;
 mod size_limits;
 mod slow_links;

@@ -121,16 +121,24 @@ pub async fn connect(global: &Global, within: Duration) -> Result<(ControlClient
         }
         Err(error) => return Err(unreachable(&error, &seeds)),
     };
+    Ok(if global.nodes.is_empty() { prefer_member(control, view, within).await } else { (control, view) })
+}
+
+/// Reconnects to a member that this node knows, unless the node is a member itself or no member answers.
+pub async fn prefer_member(
+    control: ControlClient,
+    view: ClusterView,
+    within: Duration,
+) -> (ControlClient, ClusterView) {
     let members = members_to_ask(&view);
-    if global.nodes.is_empty()
-        && !is_member(&view)
+    if !is_member(&view)
         && !members.is_empty()
         && let Ok((control, view)) = network::connect_any(members, within).await
         && is_member(&view)
     {
-        return Ok((control, view));
+        return (control, view);
     }
-    Ok((control, view))
+    (control, view)
 }
 
 /// Connects to the first seed that accepts the credentials.

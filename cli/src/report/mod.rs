@@ -10,6 +10,7 @@
 //! A failure goes to standard error. A missing key is not a failure: `get` prints `"found": false` and exits with 3.
 
 pub mod access;
+pub mod apply;
 pub mod backup;
 pub mod bench;
 pub mod bucket;

@@ -182,6 +182,10 @@ pub const KEYS: &[Key] = &[
         "`starling local` sets `0s`. The member that is asked for the replacement counts the time from its own \
          start",
     ),
+    key("shutdown_delay", "5s", "How long a stopping node fails /readyz and keeps serving, up to 5min").with_details(
+        "Load balancers need this time to notice the stop. A node skips the delay if it is not ready, or if nobody has \
+         asked for `/readyz` in the last minute. See [Shutdown](monitoring.md#shutdown)",
+    ),
     key("scrub_interval", "7days", "The period in which a node reads all its data once, to find disk errors"),
     key(
         "memory_limit",

@@ -78,6 +78,8 @@ pub struct Config {
     /// How long a member has to be down before a node with its name and a new directory replaces it. Zero replaces it
     /// at once.
     pub replace_disk_after: Duration,
+    /// How long a node behind a load balancer keeps serving after it was asked to stop.
+    pub shutdown_delay: Duration,
     /// The minimum age of a tombstone before tombstone GC starts a round for it (R11).
     pub reap_after: Duration,
     /// How long a value has to be expired, by this node's clock, before the node agrees to remove it (R12).
@@ -186,6 +188,7 @@ impl Config {
             anti_entropy_interval: read.duration("anti_entropy_interval"),
             scrub_interval: read.duration("scrub_interval"),
             replace_disk_after: read.any_duration("replace_disk_after"),
+            shutdown_delay: read.duration_up_to("shutdown_delay", Duration::from_secs(300)),
             reap_after: read.duration("reap_after"),
             expiry_margin: read.duration("expiry_margin"),
             feed_retention: Retention { age: read.duration("feed_retention"), bytes: read.size("feed_log_size") },

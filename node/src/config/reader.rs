@@ -150,6 +150,15 @@ impl Reader<'_> {
         duration
     }
 
+    /// Allows zero.
+    pub fn duration_up_to(&mut self, key: &'static str, most: Duration) -> Duration {
+        let duration = self.any_duration(key);
+        if duration > most {
+            self.note(key, format!("must be at most {}", humantime::format_duration(most)));
+        }
+        duration
+    }
+
     pub fn one_of(&mut self, key: &'static str, words: &[&str]) -> Option<usize> {
         let (value, _) = self.settings.get(key)?;
         let found = words.iter().position(|word| *word == value);

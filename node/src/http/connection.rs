@@ -12,9 +12,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
@@ -106,14 +107,23 @@ pub async fn refuse_plain_text(stream: BoxedStream) {
 
 async fn serve_http1(session: &Session, stream: &mut WatchedStream) {
     let activity = stream.activity();
+    let unready = &session.api.node.cluster.tasks.unready;
+    // A node that is about to stop asks its clients to connect again, so that a load balancer can move them. If it closed
+    // an idle connection instead, the next request might already be on its way.
+    let ask_to_reconnect = move |mut response: Response<AnswerBody>| {
+        if unready.is_cancelled() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    };
     let service = service_fn(|request: Request<Incoming>| {
-        answer(session.clone(), Activity::begin_request(&activity), request.map(Body::new))
+        answer(session.clone(), Activity::begin_request(&activity), request.map(Body::new)).map_ok(ask_to_reconnect)
     });
     let mut builder = http1::Builder::new();
     // `WatchedStream` enforces the timeouts, so hyper's is off. Half-close lets a client close its side before the
     // answer.
     builder.header_read_timeout(None).half_close(true).max_buf_size(MAX_HEAD_BYTES).title_case_headers(true);
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    let connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     until_stopped(&session.api, connection, http1::Connection::graceful_shutdown).await;
 }
 
@@ -125,19 +135,36 @@ async fn serve_http2(session: &Session, stream: &mut WatchedStream) {
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES as u32);
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    // GOAWAY asks the client to connect again. A connection that begins later gets none, because the load balancer would
+    // return its client to this node again and again.
+    let unready = &session.api.node.cluster.tasks.unready;
+    if !unready.is_cancelled() {
+        match unready.run_until_cancelled(connection.as_mut()).await {
+            Some(ended) => return log_end(ended),
+            None => connection.as_mut().graceful_shutdown(),
+        }
+    }
     until_stopped(&session.api, connection, http2::Connection::graceful_shutdown).await;
 }
 
-async fn until_stopped<C: Future<Output = hyper::Result<()>>>(api: &Api, connection: C, shut_down: fn(Pin<&mut C>)) {
-    let mut connection = pin!(connection);
+async fn until_stopped<C: Future<Output = hyper::Result<()>>>(
+    api: &Api,
+    mut connection: Pin<&mut C>,
+    shut_down: fn(Pin<&mut C>),
+) {
     match api.node.cluster.tasks.stopping.run_until_cancelled(connection.as_mut()).await {
-        Some(Ok(())) => {}
-        Some(Err(error)) => tracing::debug!(%error, "an HTTP connection has failed"),
+        Some(ended) => log_end(ended),
         None => {
             shut_down(connection.as_mut());
             drop(timeout(STOP_GRACE, connection).await);
         }
+    }
+}
+
+fn log_end(ended: hyper::Result<()>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTP connection has failed");
     }
 }
 

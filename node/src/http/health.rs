@@ -44,6 +44,7 @@ pub async fn live() -> Response {
 pub async fn ready(State(api): State<Arc<Api>>, head: Parts) -> Response {
     let query: Vec<&str> = head.uri.query().unwrap_or_default().split('&').collect();
     let is_verbose = query.iter().any(|pair| pair.split('=').next() == Some("verbose"));
+    api.node.health.note_probe();
     let mut checks = checks(&api.node.health.problems());
     checks.retain(|(name, _)| !query.iter().any(|pair| pair.strip_prefix("exclude=") == Some(*name)));
     let is_ready = checks.iter().all(|(_, problem)| problem.is_none());

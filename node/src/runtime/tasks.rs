@@ -18,6 +18,8 @@ use tracing::{Instrument, Span};
 /// A handle; clones share the tasks.
 #[derive(Clone)]
 pub struct Tasks {
+    /// Cancelled when the node is about to stop. It fails its readiness probe from then on, and serves until `draining`.
+    pub unready: CancellationToken,
     /// Cancelled when the node takes no new requests.
     pub draining: CancellationToken,
     /// Cancelled when the node's own work has to end.
@@ -30,6 +32,7 @@ pub struct Tasks {
 impl Tasks {
     pub fn of_node(name: &NodeName) -> Tasks {
         Tasks {
+            unready: CancellationToken::new(),
             draining: CancellationToken::new(),
             stopping: CancellationToken::new(),
             tracker: TaskTracker::new(),

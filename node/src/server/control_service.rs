@@ -34,6 +34,7 @@ use starling_proto::{BUILD, ServerError};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
+use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::stats;
 use crate::support::security::Caller;
 
@@ -263,6 +264,10 @@ impl ControlService for Control {
             chaos.set(faults);
         }
         Ok(chaos.faults())
+    }
+
+    async fn start_as_new_node(self) -> Result<(), ControlError> {
+        start_as_new_node(&self.node.cluster, &self.node.disks)
     }
 
     async fn take_place(self) -> Result<DirectoryId, ControlError> {

@@ -99,6 +99,8 @@ calls! {
     49 => fn change_rules(bucket: BucketName, rules: BucketRules) -> Result<Option<LayoutVersion>, ControlError> {
         needs: Operate, audit: format!("change the replicas or the sibling mode of `{bucket}`")
     }
+    /// Restarts a node that has left and handed off all its data, as a new node that can join.
+    51 => fn start_as_new_node() -> Result<(), ControlError> { needs: Operate, audit: "restart as a new node" }
     /// The progress of the current layout change.
     11 => fn transition() -> Result<Transition, ControlError> { needs: Metrics }
     /// The data that this node moves because the ring changed.

@@ -42,6 +42,7 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::export_accounts(), &Ok(access::exported_accounts()));
     calls.add(&call::change_rules(bucket(), BucketRules::default()), &Ok(Some(LayoutVersion(2))));
     calls.add(&call::ensure_overwriting(bucket(), Some(first)), &Ok(true));
+    calls.add(&call::start_as_new_node(), &Ok(()));
 
     let mut table = calls.into_table();
     table.heading("Impact");

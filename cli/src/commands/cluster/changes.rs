@@ -249,7 +249,7 @@ fn leavers(plan: &Plan) -> BTreeSet<NodeId> {
     plan.before.members().iter().map(|member| member.node).filter(leaves).collect()
 }
 
-async fn report(session: &AdminSession, plan: &Plan) -> PlanReport {
+pub async fn report(session: &AdminSession, plan: &Plan) -> PlanReport {
     PlanReport::new(&session.view.seen_by, plan, &ask_moves(&session.peers).await)
 }
 

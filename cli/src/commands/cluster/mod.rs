@@ -1,5 +1,6 @@
 //! `starling cluster`: create a cluster, show it, and change its ring.
 
+mod apply;
 mod changes;
 mod force;
 mod init;
@@ -34,6 +35,7 @@ Examples:
   starling cluster ring
   starling cluster join n4 n5              stage it, and show the plan
   starling cluster commit --wait
+  starling cluster apply n1 n2 n3 n4       make these the members, in one step
 
 Changes of the ring are staged on one node. `plan` shows their effect, and `commit` applies them.";
 
@@ -48,6 +50,7 @@ pub struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
     Init(init::InitArgs),
+    Apply(apply::ApplyArgs),
     /// Show the state of every node
     #[command(after_help = "Examples:\n  starling cluster status\n  starling cluster status --watch\n  \
                             starling cluster status -o json | jq '.nodes[] | {node, state}'")]
@@ -117,6 +120,7 @@ struct RingArgs {
 pub async fn run(args: ClusterArgs, global: &Global, out: &Out) -> Result<ExitCode, Failure> {
     match args.command {
         ClusterCommand::Init(args) => init::run(args, global, out).await?,
+        ClusterCommand::Apply(args) => out.print(&apply::run(args, global, out).await?)?,
         ClusterCommand::Status(StatusArgs { watch: false }) => {
             out.print(&status(global).await?)?;
             warn_of_expiry(out);

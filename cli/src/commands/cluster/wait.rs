@@ -1,9 +1,11 @@
 //! Waits for a change of the ring, and shows its progress on each node.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use indicatif::ProgressBar;
 use starling_admin::names::Names;
 use starling_admin::ring_change::ring_change;
 use starling_core::ids::NodeId;
@@ -34,6 +36,35 @@ impl WaitArgs {
     }
 }
 
+/// Shows what a command waits for: on a terminal until it is dropped, and elsewhere as a note now and then.
+pub struct Progress<'a> {
+    out: &'a Out,
+    spinner: ProgressBar,
+    noted: Instant,
+}
+
+impl Progress<'_> {
+    pub fn new(out: &Out) -> Progress<'_> {
+        Progress { out, spinner: out.spinner(), noted: Instant::now() }
+    }
+
+    /// The spinner shows `left`. The periodic note also shows `heading`.
+    pub fn show(&mut self, heading: impl Display, left: &str) {
+        self.spinner.set_message(left.to_owned());
+        self.spinner.tick();
+        if !self.out.shows_progress() && self.noted.elapsed() >= NOTE_EVERY {
+            self.noted = Instant::now();
+            self.out.note(format!("{heading}: {left}"));
+        }
+    }
+}
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        self.spinner.finish_and_clear();
+    }
+}
+
 /// Waits until only the new layout is in use and the leaving members hold no data. Unlike the client's `wait_settled`,
 /// this function asks every node, to show how much data each still has to copy.
 ///
@@ -47,17 +78,10 @@ pub async fn wait_settled(
     out: &Out,
 ) -> Result<(), Failure> {
     let deadline = deadline_in(limit);
-    let spinner = out.spinner();
-    let mut noted = Instant::now();
+    let mut progress = Progress::new(out);
     while let Some(left) = left_to_do(peers, leavers, version).await {
-        spinner.set_message(left.clone());
-        spinner.tick();
-        if !out.shows_progress() && noted.elapsed() >= NOTE_EVERY {
-            noted = Instant::now();
-            out.note(format!("layout {version} is chosen, but not in effect yet: {left}"));
-        }
+        progress.show(format_args!("layout {version} is chosen, but not in effect yet"), &left);
         if Instant::now() >= deadline {
-            spinner.finish_and_clear();
             let limit = humantime::format_duration(limit);
             let message = format!("layout {version} is chosen, but not in effect after {limit}: {left}");
             return Err(Failure::new(Kind::Incomplete, message).hint(
@@ -66,11 +90,10 @@ pub async fn wait_settled(
         }
         tokio::time::sleep(EVERY.min(deadline.saturating_duration_since(Instant::now()))).await;
     }
-    spinner.finish_and_clear();
     Ok(())
 }
 
-async fn left_to_do(peers: &[PeerView], leavers: &BTreeSet<NodeId>, version: LayoutVersion) -> Option<String> {
+pub async fn left_to_do(peers: &[PeerView], leavers: &BTreeSet<NodeId>, version: LayoutVersion) -> Option<String> {
     let names = Names::of_peers(peers);
     let leavers: Vec<String> = leavers.iter().map(|node| names.node(*node)).collect();
     match ring_change(peers, names).await {

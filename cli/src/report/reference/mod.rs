@@ -22,9 +22,9 @@ use crate::output::failure::tests::failure;
 use crate::output::{ErrorReport, Failure, Kind};
 use crate::report::get::GetReport;
 use crate::report::{
-    access, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get, history,
-    import, listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify, watch,
-    write,
+    access, apply, backup, bench, bucket, certs, chaos, cluster, datatype, delete_all, doctor, export, force, get,
+    history, import, listing, local, locate, node, plan, repair, restore, tombstones, top, trace, transfers, verify,
+    watch, write,
 };
 
 const GENERATED: &str =
@@ -101,6 +101,7 @@ fn administration() -> Vec<Section> {
         Section::of(staging, &plan::tests::report()),
         Section::of("cluster unstage", &plan::tests::forgotten()),
         Section::of("cluster commit", &plan::tests::chosen()),
+        Section::of("cluster apply", &apply::tests::report()),
         Section::of("cluster force-remove", &force::tests::plan()),
         Section::of("cluster force-remove --cluster", &force::tests::done()),
         Section::of("cluster restore-copies", &restore::tests::report()),

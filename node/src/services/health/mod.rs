@@ -31,6 +31,8 @@ use crate::support::security::Security;
 
 /// The disk counts as hung if it takes longer than this to report its free space or to finish a commit.
 const DISK_PATIENCE: Duration = Duration::from_secs(10);
+/// No load balancer watches a node whose readiness was not probed for this long.
+const PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 pub struct Health {
     cluster: Arc<Cluster>,
@@ -40,6 +42,7 @@ pub struct Health {
     /// When the node first served as a member. This is not the start time, because a new node may run for a long time
     /// before it joined.
     serving_since: OnceLock<Instant>,
+    last_probe: Mutex<Option<Instant>>,
     peers: Mutex<PeerContact>,
     disk: Mutex<DiskState>,
     /// Unset in the simulator, where a node has no process or files to inspect.
@@ -65,6 +68,7 @@ impl Health {
             security,
             environment,
             serving_since: OnceLock::new(),
+            last_probe: Mutex::default(),
             peers: Mutex::default(),
             disk: Mutex::default(),
             inspection: OnceLock::new(),
@@ -84,6 +88,17 @@ impl Health {
         problems
     }
 
+    /// Records that somebody has asked whether this node is ready.
+    pub fn note_probe(&self) {
+        *lock(&self.last_probe) = Some(Instant::now());
+    }
+
+    /// Whether a load balancer may be sending requests to this node.
+    pub fn is_in_rotation(&self) -> bool {
+        let is_probed = lock(&self.last_probe).is_some_and(|at| at.elapsed() < PROBE_WINDOW);
+        is_probed && !self.problems().iter().any(|problem| problem.kind.declaration().impact.is_unready())
+    }
+
     /// Records that a member has made its first call over a new connection, which proves that its requests reach this
     /// node.
     pub fn note_call(&self, from: NodeId) {
@@ -92,6 +107,9 @@ impl Health {
 
     fn membership(&self) -> Option<Problem> {
         let not_serving = match self.cluster.serving_ring() {
+            Ok(_) if self.cluster.tasks.unready.is_cancelled() => {
+                return Some(Kind::Stopping.because("it is about to shut down"));
+            }
             Ok(ring) => return self.contact_with_peers(&ring),
             Err(not_serving) => not_serving,
         };

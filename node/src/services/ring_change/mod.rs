@@ -2,11 +2,12 @@
 //!
 //! After the commit, `phases.rs` proposes the next phase when all members are ready, and [`streaming`] copies
 //! partitions to their new primaries. [`init`] makes the first layout. [`force_remove`] removes members without a
-//! majority.
+//! majority. [`rejoin`] prepares a former member to join again.
 
 pub mod force_remove;
 pub mod init;
 pub mod phases;
+pub mod rejoin;
 pub mod streaming;
 
 use std::collections::{BTreeMap, BTreeSet};

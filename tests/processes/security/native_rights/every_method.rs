@@ -149,6 +149,7 @@ impl Right {
             | "inject_faults"
             | "silence_connections"
             | "take_place"
+            | "start_as_new_node"
             | "restore_copies" => Right::Operate,
             "accounts" | "export_accounts" | "change_access" => Right::Admin,
             "candidate" | "adopt" | "register" | "register_confirmed" | "collected_since" | "prepare_restored"
