@@ -1,6 +1,6 @@
 # The commands for developers. Every target works from a fresh checkout.
 
-.PHONY: help build run release package test-package install setup setup-test demo containers at-rest check test test-binaries test-build lint lint-scripts deny unit process interop \
+.PHONY: help build run release package test-package install setup setup-test demo containers kubernetes at-rest check test test-binaries test-build lint lint-scripts deny unit process interop \
 	simulation simulate trial figures doc reference soak fuzz mutants bench microbench fmt fmt-check
 
 # Scripts and tests look for the binaries in this directory.
@@ -49,6 +49,9 @@ demo: build      ## Start five nodes, load a real data set, kill a node, and los
 containers: build ## Nodes in containers: killed, cut off, hardened, and overloaded in 256 MiB (skipped without an engine)
 	scripts/containers
 	scripts/hardened-containers
+
+kubernetes: setup-test ## The Helm chart on a real Kubernetes of one machine, under load (needs root, Docker and micromamba)
+	scripts/kubernetes
 
 at-rest: build   ## The runbook for encryption at rest, on disk images with a real node (the images need root)
 	scripts/with-tools --at-rest scripts/encryption-at-rest

@@ -28,6 +28,7 @@ mod full_disks;
 mod handoff;
 mod health;
 mod http;
+mod kubernetes;
 mod listings;
 mod local_clusters;
 mod lost_dots;

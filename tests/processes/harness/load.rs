@@ -9,7 +9,7 @@ use crate::{Bucket, Cluster, Recorder, eventually};
 /// Long enough for any request that can succeed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Running clients. The test fails if a request fails in spite of the retries of its client.
+/// Running clients.
 pub struct Load {
     rounds: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -17,28 +17,36 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts four clients, each with its own connections.
+    /// Starts four clients, each with its own connections. The test fails if a request fails in spite of the retries of its
+    /// client.
     pub async fn on(cluster: &Cluster, recorder: &Recorder) -> Load {
         let mut buckets = Vec::new();
         for _ in 0..4 {
             buckets.push(recorder.session(&cluster.client().await).bucket("load"));
         }
-        Load::begin(buckets)
+        Load::begin(buckets, |error| panic!("{error}"), Duration::ZERO)
     }
 
-    fn begin(buckets: Vec<Bucket>) -> Load {
+    /// Starts a slow client for each bucket, which continues after a failed request.
+    pub fn through_outages(buckets: Vec<Bucket>) -> Load {
+        Load::begin(buckets, drop, Duration::from_millis(100))
+    }
+
+    fn begin(buckets: Vec<Bucket>, on_failure: fn(String), pause: Duration) -> Load {
         let (rounds, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let client = |(number, bucket): (usize, Bucket)| {
             let (rounds, stop) = (Arc::clone(&rounds), Arc::clone(&stop));
             tokio::spawn(async move {
                 for round in 0.. {
-                    let key = format!("k{number}-{}", round % 50);
-                    let read = bucket.get(key.clone()).timeout(TIMEOUT).await.unwrap();
-                    let put = bucket.put(key, format!("v{round}")).context(read.context());
-                    put.timeout(TIMEOUT).await.unwrap();
-                    rounds.fetch_add(1, Ordering::Relaxed);
+                    match read_and_write(&bucket, format!("k{number}-{}", round % 50), round).await {
+                        Ok(()) => _ = rounds.fetch_add(1, Ordering::Relaxed),
+                        Err(error) => on_failure(error),
+                    }
                     if stop.load(Ordering::Relaxed) {
                         return;
+                    }
+                    if !pause.is_zero() {
+                        tokio::time::sleep(pause).await;
                     }
                 }
             })
@@ -63,4 +71,10 @@ impl Load {
             client.await.unwrap();
         }
     }
+}
+
+async fn read_and_write(bucket: &Bucket, key: String, round: u64) -> Result<(), String> {
+    let read = bucket.get(key.clone()).timeout(TIMEOUT).await.map_err(|error| format!("{error:?}"))?;
+    let put = bucket.put(key, format!("v{round}")).context(read.context());
+    put.timeout(TIMEOUT).await.map(drop).map_err(|error| format!("{error:?}"))
 }

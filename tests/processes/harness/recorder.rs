@@ -3,11 +3,13 @@
 //! A test could pass although it never exercised the promise that it is about. So each test lists the assertions that must
 //! have been checked, and fails if one of them was not, or was excused.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Instant;
 
 use starling_checker::{Assertion, AssertionStats, Verdict};
 use starling_client::Client;
+use starling_core::ids::NodeId;
 use starling_recorder::{Bucket, Convergence};
 
 use crate::Cluster;
@@ -55,7 +57,23 @@ impl Recorder {
         let client = cluster.client().await;
         let address = |index: usize| (cluster.id_of(&client, index), cluster.address(index).to_owned());
         let nodes = cluster.running().into_iter().map(address).collect();
-        let verdict = self.0.verdict(&client, &nodes, convergence, Instant::now() + wait_limit()).await;
+        self.judge_nodes(&client, &nodes, convergence, required).await
+    }
+
+    /// Like [`Recorder::judge`], for members that the harness has not started. All of them must be running.
+    pub async fn judge_members(&self, client: &Client, required: &[Assertion]) -> Verdict {
+        let nodes = client.layout().members().iter().map(|member| (member.node, member.address.clone())).collect();
+        self.judge_nodes(client, &nodes, Convergence::WithReadRepair, required).await
+    }
+
+    async fn judge_nodes(
+        &self,
+        client: &Client,
+        nodes: &BTreeMap<NodeId, String>,
+        convergence: Convergence,
+        required: &[Assertion],
+    ) -> Verdict {
+        let verdict = self.0.verdict(client, nodes, convergence, Instant::now() + wait_limit()).await;
         let verdict = verdict.unwrap_or_else(|error| panic!("{error}"));
         assert!(verdict.passed(), "{verdict}");
         let was_checked = |assertion: &Assertion| {

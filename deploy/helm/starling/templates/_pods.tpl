@@ -1,0 +1,126 @@
+{{/* The fields that all pods share. */}}
+{{- define "starling.pod" -}}
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "starling.container" -}}
+image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/*
+A volume with the certificates, named as `starling certs` names them.
+Takes `root`, `isNode` to include the keys of the nodes, and `optional` if the pod must start without the files.
+*/}}
+{{- define "starling.certs" -}}
+{{- $tls := .root.Values.tls -}}
+{{- $name := include "starling.name" .root -}}
+{{- $optional := .optional | default false -}}
+{{- $from := dict "ca" (print $name "-ca") "nodes" (print $name "-nodes") "root" (print $name "-root") -}}
+{{- if eq $tls.source "existing" }}
+{{- range $key := keys $from | sortAlpha }}
+{{- $_ := get $tls.existing $key | required (printf "tls.source=existing needs tls.existing.%s" $key) | set $from $key }}
+{{- end }}
+{{- end -}}
+name: certs
+projected:
+  defaultMode: 0440
+  sources:
+    - secret:
+        name: {{ quote $from.root }}
+        optional: {{ $optional }}
+        items:
+          - { key: tls.crt, path: client-root.crt }
+          - { key: tls.key, path: client-root.key }
+    {{- if eq $tls.source "cert-manager" }}
+    - secret: { name: {{ quote $from.nodes }}, optional: {{ $optional }}, items: [{ key: ca.crt, path: nodes-authority.crt }] }
+    - secret: { name: {{ quote $from.root }}, optional: {{ $optional }}, items: [{ key: ca.crt, path: clients-authority.crt }] }
+    {{- else }}
+    - configMap:
+        name: {{ quote $from.ca }}
+        optional: {{ $optional }}
+        items:
+          - { key: nodes.crt, path: nodes-authority.crt }
+          - { key: clients.crt, path: clients-authority.crt }
+    {{- end }}
+    {{- if .isNode }}
+    - secret:
+        name: {{ quote $from.nodes }}
+        {{- if ne $tls.source "generated" }}
+        items:
+          - { key: tls.crt, path: nodes-shared.crt }
+          - { key: tls.key, path: nodes-shared.key }
+        {{- end }}
+    {{- end }}
+{{- end }}
+
+{{/*
+A pod that runs `script` in a shell, where `starling` is logged in as root. Takes `root`, `component`, `restartPolicy`, and
+optionally `args` for the script, `isBackup` for the credentials of the backup, and `isPreUpgrade` if the pod runs before Helm has
+created the release's objects.
+*/}}
+{{- define "starling.cliPod" -}}
+{{- $values := .root.Values -}}
+{{- $name := include "starling.name" .root -}}
+metadata:
+  labels:
+    {{- include "starling.labels" .root | nindent 4 }}
+    app.kubernetes.io/component: {{ .component }}
+spec:
+  {{- include "starling.pod" .root | nindent 2 }}
+  {{- if not .isPreUpgrade }}
+  serviceAccountName: {{ $name }}
+  {{- end }}
+  automountServiceAccountToken: false
+  restartPolicy: {{ .restartPolicy }}
+  # Every command of these pods is safe to kill, and a deleted job must stop acting.
+  terminationGracePeriodSeconds: 2
+  containers:
+    - name: {{ .component }}
+      {{- include "starling.container" .root | nindent 6 }}
+      command:
+        - sh
+        - -ec
+        - {{ toJson .script }}
+        - sh
+      args: {{ .args | default list | toJson }}
+      resources: {{ toJson $values.cliResources }}
+      env:
+        - { name: STARLING_NODES, value: {{ include "starling.seeds" .root | quote }} }
+        - { name: HOME, value: /tmp }
+        - name: IS_INITIALISED
+          valueFrom:
+            configMapKeyRef: { name: {{ $name }}-initialised, key: initialised, optional: true }
+        {{- if $values.tls.enabled }}
+        - { name: STARLING_CERTS_DIR, value: /etc/starling/certs }
+        {{- end }}
+      {{- if and .isBackup $values.backup.credentials }}
+      envFrom:
+        - secretRef: { name: {{ quote $values.backup.credentials }} }
+      {{- end }}
+      volumeMounts:
+        - { name: tmp, mountPath: /tmp }
+        {{- if $values.tls.enabled }}
+        - { name: certs, mountPath: /etc/starling/certs, readOnly: true }
+        {{- end }}
+  volumes:
+    - { name: tmp, emptyDir: {} }
+    {{- if $values.tls.enabled }}
+    - {{ include "starling.certs" (dict "root" .root "optional" .isPreUpgrade) | indent 6 | trim }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,49 @@
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  type: {{ .Values.service.type }}
+  selector:
+    {{- include "starling.nodeLabels" . | nindent 4 }}
+  ports:
+    - { name: native, port: 7401, targetPort: native }
+    - { name: http, port: 7480, targetPort: http }
+---
+# The host names of the nodes. They must resolve before a node is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "starling.metadata" (list . "-nodes") | nindent 2 }}
+    app.kubernetes.io/component: node
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "starling.nodeLabels" . | nindent 4 }}
+  ports:
+    - { name: native, port: 7401, targetPort: native }
+    - { name: http, port: 7480, targetPort: http }
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "starling.nodeLabels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "starling.labels" . | nindent 14 }}
+    {{- /* A rule with an empty `from` would admit everybody. */}}
+    {{- with .Values.networkPolicy.from }}
+    - from: {{ toJson . }}
+      ports: [{ port: 7401 }, { port: 7480 }]
+    {{- end }}
+{{- end }}

@@ -1,0 +1,124 @@
+{{- $name := include "starling.name" . }}
+{{- $address := printf "$(STARLING_NAME).%s:7401" (include "starling.domain" .) }}
+{{- $settings := dict "advertise" $address "seeds" (include "starling.seeds" .) "http_hosts" (include "starling.hosts" .) }}
+{{- $_ := set $settings "cluster_name" (print $name "." .Release.Namespace) }}
+{{- $hasLogin := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
+{{- if .Values.tls.enabled }}
+{{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and $running (not (dig "spec" "template" "spec" "volumes" list $running)) (ne (get .Values.settings "tls") "prefer") }}
+{{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
+{{- end }}
+{{- end }}
+{{- if $hasLogin }}
+{{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}
+{{- $_ := set $settings "oidc_audience" "starling" }}
+{{- $_ := set $settings "oidc_user_map" "system:serviceaccount:*:* -> *.*" }}
+{{- $_ := set $settings "oidc_keys" "https://kubernetes.default.svc/openid/v1/jwks" }}
+{{- $_ := set $settings "oidc_keys_authority_file" "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt" }}
+{{- $_ := set $settings "oidc_keys_token_file" "/var/run/secrets/kubernetes.io/serviceaccount/token" }}
+{{- end }}
+{{- $scheme := .Values.tls.enabled | ternary "HTTPS" "HTTP" }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  # No pod is ready before it has reached its peers, so all pods have to start together.
+  podManagementPolicy: Parallel
+  # A restarted pod must be in the Service again before the next pod stops.
+  minReadySeconds: 3
+  selector:
+    matchLabels:
+      {{- include "starling.nodeLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{ merge (include "starling.nodeLabels" . | fromYaml) .Values.podLabels | toJson }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      {{- include "starling.pod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}
+      # A node needs its token only to fetch the keys that sign the tokens of applications.
+      automountServiceAccountToken: {{ $hasLogin }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      affinity: {{ toJson .Values.affinity }}
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $.Values.spread }}
+          labelSelector:
+            matchLabels:
+              {{- include "starling.nodeLabels" $ | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: node
+          {{- include "starling.container" . | nindent 10 }}
+          command: [sh, -ec, 'STARLING_ZONE=$(echo "${ZONE:-default}" | tr A-Z a-z) exec starling-node']
+          env:
+            - name: STARLING_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # Kubernetes 1.35 and later copy this label from the machine to the pod.
+            - name: ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            - { name: STARLING_NODES, value: {{ quote $address }} }
+            {{- range $key, $value := mergeOverwrite $settings .Values.settings }}
+            - name: STARLING_{{ upper $key }}
+              {{- /* toJson keeps large numbers free of exponents. */}}
+              value: {{ if kindIs "float64" $value }}{{ toJson $value | quote }}{{ else }}{{ join "," $value | quote }}{{ end }}
+            {{- end }}
+          ports:
+            - { name: native, containerPort: 7401 }
+            - { name: gossip, containerPort: 7401, protocol: UDP }
+            - { name: http, containerPort: 7480 }
+          # The node answers this probe while it opens its store, so it needs no startup probe.
+          livenessProbe:
+            httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/starling }
+            {{- if .Values.tls.enabled }}
+            - { name: certs, mountPath: /etc/starling/certs, readOnly: true }
+      volumes:
+        - {{ include "starling.certs" (dict "root" . "isNode" true) | indent 10 | trim }}
+            {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ quote .Values.storage.size }} }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "starling.nodeLabels" . | nindent 6 }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "starling.metadata" (list . "") | nindent 2 }}
+  annotations: {{ toJson .Values.serviceAccountAnnotations }}

@@ -1,0 +1,15 @@
+{{- $script := printf `export STARLING_NODES=%s:7401
+value="written by $HOSTNAME at $(date +%%s)"
+starling put helm-test probe "$value" --resolve --ttl 1h
+read=$(starling get helm-test probe --raw)
+echo "read: $read"
+[ "$read" = "$value" ]` (include "starling.name" .) }}
+{{- $pod := include "starling.cliPod" (dict "root" . "component" "test" "restartPolicy" "Never" "script" $script) | fromYaml }}
+apiVersion: v1
+kind: Pod
+metadata:
+  {{- include "starling.metadata" (list . "-test") | nindent 2 }}
+  annotations:
+    helm.sh/hook: test
+spec:
+  {{- toYaml $pod.spec | nindent 2 }}

@@ -1,0 +1,104 @@
+# docs/guide/kubernetes.md explains the tasks behind these values.
+
+# The number of nodes. Change it with `helm upgrade`, never with `kubectl scale`.
+replicas: 3
+
+image:
+  repository: starling
+  tag: "" # Empty for the chart's appVersion.
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # Names of secrets.
+
+# These apply only when the cluster is created.
+newCluster:
+  replicationFactor: 3 # Replicas of each key.
+  partitions: 256
+
+# Settings of the nodes, such as `max_value_size: 4MiB`. See docs/reference/configuration.md.
+settings: {}
+
+# The volume of each node. Kubernetes allows no later change of these values.
+storage:
+  size: 10Gi
+  className: "" # Empty for the default class.
+
+# A node sizes its caches by the memory limit, which must be at least 256Mi.
+resources:
+  requests: { cpu: 500m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+tls:
+  # Requires TLS and authentication.
+  enabled: false
+  # `generated` by Helm, `cert-manager`, or `existing`.
+  source: generated
+  # How long the certificates of the nodes and of root are valid, unless they are `existing`.
+  validDays: 365
+  # Raise this number to renew generated certificates.
+  generation: 1
+  existing:
+    ca: "" # A ConfigMap with nodes.crt and clients.crt.
+    nodes: "" # A TLS secret with one certificate for all nodes.
+    root: "" # A TLS secret with the certificate of the user root.
+  # Pods authenticate with the tokens of their service accounts, as the user NAMESPACE.NAME. Empty turns this off.
+  # `kubectl get --raw /.well-known/openid-configuration` shows the issuer.
+  serviceAccountIssuer: https://kubernetes.default.svc.cluster.local
+
+backup:
+  target: "" # Such as s3://bucket/path. Empty for no backups.
+  credentials: "" # A secret with variables such as AWS_ACCESS_KEY_ID.
+  schedule: "17 * * * *"
+  continuous: false # Follows the changes. The schedule then only prunes.
+  keep: 14d
+  flags: [] # For `starling backup create`, such as [--encrypt-to, age1…].
+
+# An idle pod with the CLI, for imports and restores. It authenticates as the user root, and has the credentials of the backup.
+cli:
+  enabled: false
+
+# For the pods that run the CLI: jobs, backups and `cli`.
+cliResources:
+  requests: { cpu: 50m, memory: 128Mi }
+  limits: { memory: 1Gi }
+
+monitoring:
+  # These two need the Prometheus Operator.
+  serviceMonitor: false
+  alerts: false
+  # A ConfigMap for Grafana's sidecar.
+  dashboard: false
+  labels: {} # The labels by which Prometheus selects its objects.
+  endpoint: {} # Further fields of the ServiceMonitor's endpoint. With TLS, it needs `authorization`.
+
+networkPolicy:
+  enabled: false
+  # Who may connect besides the pods of this release. The default is every pod of the namespace.
+  from:
+    - podSelector: {}
+
+clusterDomain: cluster.local
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 7401
+  runAsGroup: 7401
+  fsGroup: 7401
+  seccompProfile: { type: RuntimeDefault }
+nodeSelector: {}
+tolerations: []
+
+# These apply only to the pods of the nodes.
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+affinity: {}
+# Pods spread over zones and machines where they can. `DoNotSchedule` makes that a rule.
+spread: ScheduleAnyway
+# It must exceed the setting shutdown_delay by 40 s.
+terminationGracePeriodSeconds: 60
+
+# Annotations of the service account that all pods use, for example for a cloud role that may write backups.
+serviceAccountAnnotations: {}

@@ -1,0 +1,124 @@
+"""The Helm chart and the GitHub workflows, without a cluster. `make kubernetes` installs the chart."""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from cluster import PROGRAMS, ROOT
+
+CHART = ROOT / "deploy" / "helm" / "starling"
+OPTIONS = (
+    "backup.target=s3://b/p,backup.credentials=s3,backup.continuous=true,cli.enabled=true,networkPolicy.enabled=true,"
+    "monitoring.serviceMonitor=true,monitoring.alerts=true,monitoring.dashboard=true,monitoring.labels.release=p"
+)
+EXISTING = "tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root"
+SECURE = [f"tls.enabled=true,{source}" for source in ["tls.source=generated", "tls.source=cert-manager", EXISTING]]
+
+needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed (conda-forge: kubernetes-helm)")
+
+
+def helm(*arguments):
+    return subprocess.run(["helm", *arguments], capture_output=True, text=True, check=False)
+
+
+def render(values, *flags):
+    """The objects by kind and name."""
+    done = helm("template", "shop", CHART, "--namespace", "db", "--set", values, *flags)
+    assert done.returncode == 0, done.stderr
+    return {(found["kind"], found["metadata"]["name"]): found for found in yaml.safe_load_all(done.stdout) if found}
+
+
+def pod_of(found):
+    spec = found.get("spec", {})
+    spec = spec.get("jobTemplate", {}).get("spec", spec)
+    return spec if found["kind"] == "Pod" else spec.get("template", {}).get("spec")
+
+
+def nodes_of(objects):
+    return objects["StatefulSet", "shop-starling"]["spec"]
+
+
+@needs_helm
+@pytest.mark.parametrize("values", ["replicas=1", OPTIONS, *(f"{OPTIONS},{tls}" for tls in SECURE)])
+def test_the_chart_passes_the_linter_and_every_pod_is_hardened(values):
+    linted = helm("lint", "--strict", CHART, "--set", values)
+    assert linted.returncode == 0, linted.stdout
+    pods = [pod for pod in map(pod_of, render(values).values()) if pod]
+    assert len(pods) == (5 if values == "replicas=1" else 8)
+    for pod in pods:
+        (container,) = pod["containers"]
+        assert pod["securityContext"]["runAsNonRoot"] and container["securityContext"]["readOnlyRootFilesystem"]
+        assert {mount["name"] for mount in container["volumeMounts"]} - {"data"} == {
+            volume["name"] for volume in pod.get("volumes", [])
+        }
+
+
+@needs_helm
+@pytest.mark.parametrize("tls", SECURE[:2])
+def test_the_pods_mount_only_what_the_release_makes_and_never_the_key_of_a_ca(tls):
+    objects = render(f"{OPTIONS},{tls}")
+    made = {name for kind, name in objects if kind in {"Secret", "ConfigMap"}}
+    made |= {found["spec"]["secretName"] for (kind, _), found in objects.items() if kind == "Certificate"}
+    volumes = [volume for pod in map(pod_of, objects.values()) if pod for volume in pod["volumes"]]
+    sources = [source for volume in volumes for source in volume.get("projected", {}).get("sources", [])]
+    mounted = {reference["name"] for source in sources for reference in source.values()}
+    assert mounted <= made
+    assert mounted - {"shop-starling-ca"} == {"shop-starling-nodes", "shop-starling-root"}
+
+
+@needs_helm
+def test_scaling_changes_no_pod():
+    three, five = (nodes_of(render(f"tls.enabled=true,replicas={count}")) for count in [3, 5])
+    assert three | {"replicas": 5} == five
+
+
+@needs_helm
+def test_a_node_accepts_the_settings_of_the_chart(tmp_path):
+    settings = {"max_hints_per_node": 2_000_000, "trace_sample": 0.5, "http_hosts": ["a.example", "b.example"]}
+    (tmp_path / "values.json").write_text(json.dumps({"settings": settings}))
+    (container,) = nodes_of(render("replicas=3", "--values", tmp_path / "values.json"))["template"]["spec"][
+        "containers"
+    ]
+    given = {variable["name"]: variable.get("value", "n0") for variable in container["env"]}
+    env = {name: value.replace("$(STARLING_NAME)", "n0") for name, value in given.items()}
+    done = subprocess.run([PROGRAMS / "starling-node", "config"], env=env, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    for expected in ["2000000", "0.5", "a.example,b.example", "n0.shop-starling-nodes.db.svc.cluster.local:7401"]:
+        assert expected in done.stdout
+
+
+@needs_helm
+def test_the_monitoring_objects_hold_the_rules_and_the_dashboard():
+    objects = render(OPTIONS)
+    rules = yaml.safe_load((ROOT / "deploy" / "prometheus-alerts.yml").read_text())
+    assert objects["PrometheusRule", "shop-starling"]["spec"] == rules
+    dashboard = objects["ConfigMap", "shop-starling-dashboard"]["data"]["starling.json"]
+    assert dashboard == (ROOT / "deploy" / "grafana-dashboard.json").read_text()
+    wanted = objects["ServiceMonitor", "shop-starling"]["spec"]["selector"]["matchLabels"].items()
+    services = {name: found["metadata"]["labels"] for (kind, name), found in objects.items() if kind == "Service"}
+    assert [name for name, labels in services.items() if wanted <= labels.items()] == ["shop-starling-nodes"]
+
+
+@needs_helm
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ("replica=5", "replica"),
+        ("replicas=0", "replicas"),
+        ("settings.data_dir=/tmp", "data_dir"),
+        ("backup.target=/mnt/backups", "target"),
+        ("backup.continuous=true", "backup.continuous needs backup.target"),
+        ("tls.enabled=true,tls.source=existing", "needs tls.existing.ca"),
+    ],
+)
+def test_a_wrong_value_is_named(values, expected):
+    done = helm("template", "shop", CHART, "--set", values)
+    assert done.returncode != 0 and expected in done.stderr, done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("actionlint"), reason="actionlint is not installed (conda-forge)")
+def test_the_workflows_pass_actionlint():
+    subprocess.run(["actionlint", *(ROOT / ".github" / "workflows").iterdir()], check=True)

@@ -1,0 +1,115 @@
+//! A release of the chart, and the commands that an operator runs on it.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::Instant;
+use std::{env, fs};
+
+use serde_json::Value;
+use starling_client::{Client, ClientTls};
+use starling_tests::{blocking, eventually};
+use tempfile::TempDir;
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/starling");
+/// The image of `scripts/kubernetes`, and requests with which all pods fit on a small machine.
+const SMALL: &str = "--set image.repository=localhost/starling,image.tag=test,resources.requests.cpu=50m";
+
+/// Runs a line of the shell, and prints it with its time.
+pub fn attempt(line: &str) -> Output {
+    assert!(
+        env::var_os("IS_TEST_KUBERNETES").is_some(),
+        "these tests delete volumes: run them only with `make kubernetes`"
+    );
+    let began = Instant::now();
+    let output = blocking(|| Command::new("sh").args(["-ec", line]).output().unwrap());
+    eprintln!("{:5.1} s  $ {}", began.elapsed().as_secs_f64(), line.lines().next().unwrap_or_default());
+    output
+}
+
+/// Runs a line of the shell that has to succeed, and returns its output.
+pub fn run(line: &str) -> String {
+    let Output { status, stdout, stderr } = attempt(line);
+    let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{line}\n{stdout}{stderr}\n{}", state_of_pods());
+    stdout.into_owned()
+}
+
+fn state_of_pods() -> String {
+    let logs = "kubectl get pods; kubectl logs --prefix --tail 12 --selector app.kubernetes.io/name=starling";
+    String::from_utf8_lossy(&attempt(logs).stdout).into_owned()
+}
+
+pub struct Release {
+    /// It contains `starling`, so it is also the name of the Service.
+    pub name: &'static str,
+    certs: TempDir,
+}
+
+impl Release {
+    pub fn install(name: &'static str, flags: &str) -> Release {
+        let release = Release { name, certs: tempfile::tempdir().unwrap() };
+        run(&release.installation(flags));
+        release
+    }
+
+    pub fn installation(&self, flags: &str) -> String {
+        format!("helm install {} {CHART} --wait {SMALL} {flags}", self.name)
+    }
+
+    pub fn upgrade(&self, flags: &str) {
+        run(&format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name));
+    }
+
+    pub fn uninstall(&self) {
+        run(&format!("helm uninstall {} --wait --cascade foreground", self.name));
+    }
+
+    /// The flag of `kubectl` that selects the release's objects of one component.
+    pub fn selector(&self, component: &str) -> String {
+        format!("--selector app.kubernetes.io/instance={},app.kubernetes.io/component={component}", self.name)
+    }
+
+    /// Runs the CLI in the first pod, and returns its JSON.
+    pub fn starling(&self, arguments: &str) -> Value {
+        serde_json::from_str(&run(&format!("kubectl exec {}-0 -- starling {arguments} -o json", self.name))).unwrap()
+    }
+
+    /// The ids that Kubernetes has given the pods of the nodes.
+    pub fn pod_ids(&self) -> Vec<String> {
+        let ids = run(&format!("kubectl get pods {} -o jsonpath='{{.items[*].metadata.uid}}'", self.selector("node")));
+        ids.split(' ').map(str::to_owned).collect()
+    }
+
+    pub fn wait_ready(&self) {
+        run(&format!("kubectl rollout status statefulset/{} --timeout 5m", self.name));
+    }
+
+    /// Copies the generated certificates of root, and returns their directory.
+    pub fn fetch_certs(&self) -> &Path {
+        let (name, directory) = (self.name, self.certs.path());
+        let of_root = |key| format!("kubectl get secret {name}-root -o jsonpath='{{.data.tls\\.{key}}}' | base64 -d");
+        for (file, command) in [
+            ("nodes-authority.crt", format!("kubectl get configmap {name}-ca -o jsonpath='{{.data.nodes\\.crt}}'")),
+            ("client-root.crt", of_root("crt")),
+            ("client-root.key", of_root("key")),
+        ] {
+            fs::write(directory.join(file), run(&command)).unwrap();
+            fs::set_permissions(directory.join(file), fs::Permissions::from_mode(0o600)).unwrap();
+        }
+        directory
+    }
+
+    /// A client that begins at the Service. It uses TLS once the certificates have been fetched.
+    pub async fn client(&self) -> Client {
+        let (service, tls) = ([format!("{}:7401", self.name)], ClientTls::from_folder(self.certs.path(), "root").ok());
+        eventually("a client connects", || async {
+            let connected = match tls.clone() {
+                Some(tls) => Client::connect_tls(service.clone(), tls).await,
+                None => Client::connect(service.clone()).await,
+            };
+            connected.map_err(|error| error.to_string())
+        })
+        .await
+    }
+}
