@@ -29,6 +29,7 @@ mod report;
 mod shell;
 
 use std::env;
+use std::ffi::{c_int, c_long};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -41,6 +42,17 @@ use crate::output::{Failure, Format, Out, listen_for_ctrl_c};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
+const PURGE_DELAY: c_int = 15;
+/// A backup fills buffers of several MiB for each file. With mimalloc's default of one second, it has three times as many page
+/// faults.
+const BACKUP_PURGE_DELAY_MILLIS: c_long = 20_000;
+
+unsafe extern "C" {
+    // SAFETY: mimalloc is linked, and this function ignores unknown options. It is called before other threads exist.
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -50,6 +62,9 @@ fn main() -> ExitCode {
             return refuse(error, &words, format);
         }
     };
+    if let Command::Backup(_) = cli.command {
+        mi_option_set_default(PURGE_DELAY, BACKUP_PURGE_DELAY_MILLIS);
+    }
     let out = Out::new(cli.global.output);
     run(cli, &out).unwrap_or_else(|failure| out.exit_with(&failure))
 }
