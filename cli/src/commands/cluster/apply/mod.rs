@@ -40,7 +40,7 @@ const EXAMPLES: &str = "\
 Examples:
   starling cluster apply n1 n2 n3 --init   creates the cluster if there is none
   starling cluster apply n1 n2 n3 n4 n5    n4 and n5 join
-  starling cluster apply n1 n2 n3 -y       n4 and n5 hand off their data, and leave
+  starling cluster apply n1 n2 n3 -y       n4 and n5 hand off data, and leave
 
 The command waits until the nodes run, and until all data has moved. Nodes that are not in the list can be stopped afterwards. \
 It is safe to repeat. A node that has left can join again with its old data directory. The command never removes a member that is down: \
