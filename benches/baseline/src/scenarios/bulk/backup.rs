@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use super::commands::Commands;
 use super::records::Records;
+use super::step::{Step, median};
 use super::{MB, default_settings, describe, rate_aim, step};
 use crate::aims::{Aim, Bound};
 use crate::args::{LoadArgs, ScenarioArgs};
@@ -15,19 +16,19 @@ use crate::systems::StarlingCluster;
 
 /// One of this many keys changes between the two backups.
 const CHANGE_ONE_IN: usize = 100;
+/// An export takes a few seconds, and two exports can differ by a third. So one pair decides nothing.
+const PAIRS: usize = 5;
 
 pub async fn measure(load: &LoadArgs, args: &ScenarioArgs, data: &Path) -> anyhow::Result<Outcome> {
     let records = Records::write(data, args.records, load.value_size as usize)?;
     let target = data.join("backups");
-    fs::create_dir(&target)?;
 
     let cluster = StarlingCluster::start(default_settings(), records.count, load.values()).await?;
     let (commands, logs) = (Commands { cluster: &cluster, records: &records, data }, |error| cluster.with_logs(error));
     let (import, after_import) = commands.import().await.map_err(logs)?;
     // The export needs this disk space.
     fs::remove_file(&records.path)?;
-    let export = commands.export().await.map_err(logs)?;
-    let full = commands.backup("full backup", &target, records.count).await.map_err(logs)?;
+    let (export, full) = export_and_back_up(&commands, &target).await.map_err(logs)?;
     let (full_bytes, before_changes) = (size_of_directory(&target)?, SystemTime::now());
 
     cluster.forget_contexts();
@@ -57,6 +58,20 @@ pub async fn measure(load: &LoadArgs, args: &ScenarioArgs, data: &Path) -> anyho
     let details =
         step::table("Steps", [&import, &after_import, &export, &full, &incremental, &restore, &after_restore]);
     Ok(Outcome { sizes: describe(load, records.count), aims, details, samples: Vec::new() })
+}
+
+/// Runs exports and full backups in turn, and returns the median of each. The last backup stays in `target`.
+async fn export_and_back_up(commands: &Commands<'_>, target: &Path) -> anyhow::Result<(Step, Step)> {
+    let (mut exports, mut backups) = (Vec::new(), Vec::new());
+    for pair in 1..=PAIRS {
+        exports.push(commands.export().await?);
+        fs::create_dir(target)?;
+        backups.push(commands.backup("full backup", target, commands.records.count).await?);
+        if pair < PAIRS {
+            fs::remove_dir_all(target)?;
+        }
+    }
+    Ok((median(exports), median(backups)))
 }
 
 /// The bytes of all files below `directory`.

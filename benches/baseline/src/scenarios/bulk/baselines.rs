@@ -9,7 +9,7 @@ use anyhow::ensure;
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::records::{self, KEY, Records};
-use super::step::{Meter, Step};
+use super::step::{Meter, Step, median};
 use super::{QUIET, STEP_LIMIT};
 use crate::database::Database;
 use crate::local_store::CACHE_BYTES;
@@ -82,9 +82,4 @@ fn scan(database: &Database, records: &Records) -> anyhow::Result<Step> {
     entries.status()?;
     ensure!(bytes == records.bytes(), "the scan of RocksDB has found {bytes} of {} bytes", records.bytes());
     meter.stop("one RocksDB: scan", records.count)
-}
-
-fn median(mut runs: Vec<Step>) -> Step {
-    runs.sort_by_key(|run| run.elapsed);
-    runs.swap_remove(runs.len() / 2)
 }

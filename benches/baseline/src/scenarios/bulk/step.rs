@@ -97,6 +97,11 @@ impl Step {
     }
 }
 
+pub fn median(mut runs: Vec<Step>) -> Step {
+    runs.sort_by_key(|run| run.elapsed);
+    runs.swap_remove(runs.len() / 2)
+}
+
 /// CPU times are for one record.
 pub fn table<'a>(title: &str, steps: impl IntoIterator<Item = &'a Step>) -> String {
     let rows = [TITLES.map(str::to_owned).to_vec()].into_iter().chain(steps.into_iter().map(Step::row));
