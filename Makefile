@@ -50,7 +50,7 @@ containers: build ## Nodes in containers: killed, cut off, hardened, and overloa
 	scripts/containers
 	scripts/hardened-containers
 
-kubernetes: setup-test ## The Helm chart on a real Kubernetes of one machine, under load (needs root, Docker and micromamba)
+kubernetes: setup-test ## The Helm chart on a real Kubernetes of one machine, under load (needs root, cgroup v1, Docker and micromamba)
 	scripts/kubernetes
 
 at-rest: build   ## The runbook for encryption at rest, on disk images with a real node (the images need root)

@@ -52,8 +52,9 @@ services:
     environment: {<<: *settings, STARLING_NAME: n5, STARLING_ADVERTISE: "n5:7401", STARLING_ZONE: z2}
     volumes: ["n5:/var/lib/starling"]
 
-  # Ends once the cluster has these members. To add or remove a node, change the list, and run `docker compose up -d`. Delete
-  # a node's service only afterwards. With real data, drop `--init` after the first start, so that lost volumes are noticed.
+  # Ends once the cluster has these members. To add a node, add its service and its volume, put its name into the list, and run
+  # `docker compose up -d`. To remove a node, take its name out of the list, run the same command, and delete the node's
+  # service after `init` has succeeded. With real data, drop `--init` after the first start, so that lost volumes are noticed.
   init:
     image: starling
     entrypoint: [starling, --node, "n1:7401"]

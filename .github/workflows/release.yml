@@ -16,6 +16,8 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           grep --fixed-strings --line-regexp "version = \"$version\"" Cargo.toml
+          grep --fixed-strings --line-regexp "version = \"$version\"" clients/python/pyproject.toml
+          grep --fixed-strings --line-regexp "version: $version" deploy/helm/starling/Chart.yaml
           grep --fixed-strings --line-regexp "appVersion: $version" deploy/helm/starling/Chart.yaml
           grep --fixed-strings "\"version\": \"$version\"" clients/javascript/package.json
 
@@ -48,8 +50,9 @@ jobs:
           name: clients
           path: dist/
 
+  # This job publishes at once, so it waits for the other builds. The image is for amd64 only.
   image-and-chart:
-    needs: version
+    needs: [packages, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:

@@ -44,8 +44,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_purge_delay` in `mimalloc.h`: how long free memory is kept before it returns to the system.
 const PURGE_DELAY: c_int = 15;
-/// A backup fills buffers of several MiB for each file. With mimalloc's default of one second, it has three times as many page
-/// faults.
+/// A backup fills buffers of several MiB for each file. With mimalloc's default of one second, a backup has three times as
+/// many page faults.
 const BACKUP_PURGE_DELAY_MILLIS: c_long = 20_000;
 
 unsafe extern "C" {

@@ -24,11 +24,15 @@ def helm(*arguments):
     return subprocess.run(["helm", *arguments], capture_output=True, text=True, check=False)
 
 
-def render(values, *flags):
-    """The objects by kind and name."""
+def render_all(values, *flags):
     done = helm("template", "shop", CHART, "--namespace", "db", "--set", values, *flags)
     assert done.returncode == 0, done.stderr
-    return {(found["kind"], found["metadata"]["name"]): found for found in yaml.safe_load_all(done.stdout) if found}
+    return [found for found in yaml.safe_load_all(done.stdout) if found]
+
+
+def render(values, *flags):
+    """The objects by kind and name. Of two hooks with one name, only the last is kept."""
+    return {(found["kind"], found["metadata"]["name"]): found for found in render_all(values, *flags)}
 
 
 def pod_of(found):
@@ -46,8 +50,8 @@ def nodes_of(objects):
 def test_the_chart_passes_the_linter_and_every_pod_is_hardened(values):
     linted = helm("lint", "--strict", CHART, "--set", values)
     assert linted.returncode == 0, linted.stdout
-    pods = [pod for pod in map(pod_of, render(values).values()) if pod]
-    assert len(pods) == (5 if values == "replicas=1" else 8)
+    pods = [pod for pod in map(pod_of, render_all(values)) if pod]
+    assert len(pods) == (8 if values == "replicas=1" else 11)
     for pod in pods:
         (container,) = pod["containers"]
         assert pod["securityContext"]["runAsNonRoot"] and container["securityContext"]["readOnlyRootFilesystem"]

@@ -8,7 +8,7 @@ use starling_admin::units::age;
 
 use crate::output::{Page, Report};
 
-/// The ring has the members of the list, and no data moves any more.
+/// The members after the command. Without `--only-leave`, they match the list and all data has moved.
 #[derive(Serialize, JsonSchema)]
 pub struct ApplyReport {
     /// The names of the members.

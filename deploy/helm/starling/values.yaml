@@ -50,7 +50,7 @@ tls:
 
 backup:
   target: "" # Such as s3://bucket/path. Empty for no backups.
-  credentials: "" # A secret with variables such as AWS_ACCESS_KEY_ID.
+  credentials: "" # A secret with variables such as AWS_ACCESS_KEY_ID. Its entries are also files in /etc/starling/backup.
   schedule: "17 * * * *"
   continuous: false # Follows the changes. The schedule then only prunes.
   keep: 14d
@@ -95,7 +95,8 @@ podAnnotations: {}
 podLabels: {}
 priorityClassName: ""
 affinity: {}
-# Pods spread over zones and machines where they can. `DoNotSchedule` makes that a rule.
+# Pods spread over zones and machines where they can. `DoNotSchedule` makes the spread over zones a rule, and
+# needs a zone label on every machine.
 spread: ScheduleAnyway
 # It must exceed the setting shutdown_delay by 40 s.
 terminationGracePeriodSeconds: 60

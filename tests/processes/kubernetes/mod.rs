@@ -1,5 +1,6 @@
 //! The Helm chart on a real Kubernetes. `make kubernetes` starts one, and runs these tests in its network.
 
+mod backup;
 mod release;
 
 use std::path::Path;
@@ -11,13 +12,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use starling_checker::Assertion::{AcknowledgedWriteLost, ReplicasDiffer};
-use starling_tests::{Load, Recorder, eventually, list, text, texts};
+use starling_tests::{Load, Recorder, eventually, list, text};
 
-use self::release::{Release, attempt, run};
+use self::release::{Release, attempt, run, wait_for_success};
 
-const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/minio.yaml");
 const WITH_TLS: &str = "--set tls.enabled=true";
-const TARGET: &str = "s3://backups/shop";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
@@ -37,7 +36,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
         assert_eq!(release.pod_ids()[..3], first_pods, "scaling restarts no pod");
         load.wait_for_rounds(100).await;
     }
-    upgrade_without_a_failed_request(&release, &curl_as_root(certs));
+    upgrade_without_a_failed_request(&release, "--set image.tag=next", &curl_as_root(&release));
     load.wait_for_rounds(100).await;
 
     run(&format!("kubectl delete pods {} --grace-period 1", release.selector("node")));
@@ -52,13 +51,16 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
     load.wait_for_rounds(100).await;
     assert_eq!(release.starling("cluster status")["cluster"], status["cluster"]);
 
-    begin_backups(&release).await;
+    backup::begin(&release);
+    load.wait_for_rounds(100).await;
+    let second = backup::restore_under_load(&release, &recorder).await;
     load.wait_for_rounds(100).await;
     load.end().await;
     // The lost volume is not declared, so the checker excuses no loss.
     let verdict = recorder.judge_members(&release.client().await, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
     eprintln!("{verdict}");
-    restore_into_a_second_release(&release, &recorder).await;
+    backup::restore_the_final_state(&release, &second, &recorder).await;
+    second.uninstall();
     release.uninstall();
 }
 
@@ -67,7 +69,11 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
 async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lost_volumes_silently() {
     let release = Release::install("open-starling", "");
     run("helm test open-starling");
-    upgrade_without_a_failed_request(&release, "http://open-starling:7480/buckets/curl/keys/k");
+    upgrade_without_a_failed_request(
+        &release,
+        "--set settings.slow_request=2s",
+        "http://open-starling:7480/buckets/curl/keys/k",
+    );
 
     release.upgrade("--set replicas=4");
     run("helm rollback open-starling --wait");
@@ -90,6 +96,57 @@ async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lo
     release.uninstall();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make kubernetes`"]
+async fn an_unfinished_install_creates_no_second_cluster_and_an_uninstall_leaves_no_job() {
+    let release = Release::new("late-starling");
+    let fail_to_install = || String::from_utf8(attempt(&release.installation("--timeout 1s")).stderr).unwrap();
+    fail_to_install();
+    release.wait_ready();
+    release.starling("put carts alice figs");
+    release.uninstall();
+    let refusal = fail_to_install();
+    let (_, command) = refusal.split_once("If it has stored data:").expect(&refusal);
+    run(command.lines().next().unwrap());
+    run(&release.installation(""));
+    release.starling("get carts alice");
+
+    // The job that runs before an upgrade cannot start with this image.
+    let upgrade = release.upgrade_command("--timeout 15s --set image.tag=missing");
+    assert!(!attempt(&upgrade).status.success());
+    run("helm rollback late-starling --wait");
+    assert!(!attempt(&upgrade).status.success());
+    let names = "kubectl get jobs,configmaps --selector app.kubernetes.io/instance=late-starling --output name";
+    assert!(run(names).contains("late-starling-shrink"));
+    release.uninstall();
+    wait_for_success(&format!("[ \"$({names})\" = configmap/late-starling-initialised ]")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs `make kubernetes`"]
+async fn a_running_release_is_secured_with_existing_secrets() {
+    let release = Release::install("own-starling", "");
+    release.starling("put carts alice figs");
+    let certs = release.make_secrets().display();
+    let tls =
+        format!("{WITH_TLS},tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root");
+    let at_once = attempt(&release.upgrade_command(&tls));
+    assert!(String::from_utf8_lossy(&at_once.stderr).contains("settings.tls=prefer first"), "{at_once:?}");
+
+    let plain = "http://own-starling:7480/buckets/curl/keys/plain";
+    upgrade_without_a_failed_request(&release, &format!("{tls},settings.tls=prefer"), plain);
+    upgrade_without_a_failed_request(&release, "--set settings.tls=require", &curl_as_root(&release));
+    assert!(!attempt(&format!("curl --fail {plain}0")).status.success());
+    let read =
+        format!("curl --fail --cacert {certs}/nodes-authority.crt https://own-starling:7480/buckets/carts/keys/alice");
+    assert!(!attempt(&read).status.success());
+    assert_eq!(run(&format!("{read} --cert {certs}/client-root.crt --key {certs}/client-root.key")), "figs");
+    let without_values = attempt(&release.upgrade_command("--reset-values"));
+    assert!(String::from_utf8_lossy(&without_values.stderr).contains("would turn it off"), "{without_values:?}");
+    run("helm test own-starling");
+    release.uninstall();
+}
+
 async fn start_load(release: &Release, recorder: &Recorder) -> Load {
     let mut buckets = Vec::new();
     for _ in 0..4 {
@@ -98,11 +155,11 @@ async fn start_load(release: &Release, recorder: &Recorder) -> Load {
     Load::through_outages(buckets)
 }
 
-fn curl_as_root(certs: &Path) -> String {
-    let certs = certs.display();
+fn curl_as_root(release: &Release) -> String {
+    let (name, certs) = (release.name, release.certs().display());
     format!(
         "--cacert {certs}/nodes-authority.crt --cert {certs}/client-root.crt --key {certs}/client-root.key \
-         https://starling:7480/buckets/curl/keys/k"
+         https://{name}:7480/buckets/curl/keys/k"
     )
 }
 
@@ -118,7 +175,7 @@ fn log_in_with_a_service_account(release: &Release, certs: &Path) {
 }
 
 /// `curl` writes through the Service, and does not retry. Its arguments end with a key, which gets a new suffix each time.
-fn upgrade_without_a_failed_request(release: &Release, curl: &str) {
+fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl: &str) {
     let (is_over, curl, before) = (Arc::new(AtomicBool::new(false)), curl.to_owned(), release.pod_ids());
     let has_ended = Arc::clone(&is_over);
     let writer = thread::spawn(move || {
@@ -129,7 +186,7 @@ fn upgrade_without_a_failed_request(release: &Release, curl: &str) {
         };
         (0..).take_while(|_| !has_ended.load(Ordering::Relaxed)).map(put).collect::<Vec<_>>()
     });
-    release.upgrade("--set settings.slow_request=2s");
+    release.upgrade(flags);
     is_over.store(true, Ordering::Relaxed);
     let puts = writer.join().unwrap();
     let failed: Vec<_> = puts.iter().filter(|put| !put.status.success()).collect();
@@ -163,40 +220,4 @@ async fn renew_the_certificates(release: &Release) {
         wait_for_success(&format!("[ $({stored} | {serial}) = $({served} | {serial}) ]")).await;
     }
     assert_eq!(release.pod_ids(), pods, "a renewal restarts no pod");
-}
-
-async fn begin_backups(release: &Release) {
-    run(&format!("kubectl apply --filename {MINIO}; kubectl wait --for condition=Ready pod/minio --timeout 2m"));
-    release.upgrade(&format!("--set backup.target={TARGET},backup.credentials=s3,backup.continuous=true"));
-    wait_for_success("kubectl logs deployment/starling-backup | grep 'full'").await;
-}
-
-/// Ends the continuous backup with a scheduled one, and compares each key of the load in both releases.
-async fn restore_into_a_second_release(first: &Release, recorder: &Recorder) {
-    first.upgrade("--set backup.continuous=false");
-    run(
-        "kubectl create job --from cronjob/starling-backup now; kubectl wait --for condition=Complete job/now --timeout 2m",
-    );
-    let second = Release::install("second-starling", "--set backup.credentials=s3,cli.enabled=true");
-    run(&format!("kubectl exec deployment/second-starling-cli -- starling restore {TARGET}"));
-    let (original, restored) = (first.client().await, second.client().await);
-    for key in recorder.keys() {
-        let read = async |client: &starling_client::Client| {
-            texts(&client.bucket_named(key.bucket().clone()).get(key.key().clone()).await.unwrap())
-        };
-        assert_eq!(read(&restored).await, read(&original).await, "{key:?}");
-    }
-    second.uninstall();
-}
-
-async fn wait_for_success(line: &str) {
-    eventually(line, || async {
-        let output = attempt(line);
-        if output.status.success() {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        Err(format!("{output:?}"))
-    })
-    .await;
 }

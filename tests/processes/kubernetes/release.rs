@@ -3,12 +3,12 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use serde_json::Value;
 use starling_client::{Client, ClientTls};
-use starling_tests::{blocking, eventually};
+use starling_tests::{Starling, blocking, eventually};
 use tempfile::TempDir;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/starling");
@@ -35,6 +35,19 @@ pub fn run(line: &str) -> String {
     stdout.into_owned()
 }
 
+/// Repeats a line of the shell until it succeeds.
+pub async fn wait_for_success(line: &str) {
+    eventually(line, || async {
+        let output = attempt(line);
+        if output.status.success() {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Err(format!("{output:?}"))
+    })
+    .await;
+}
+
 fn state_of_pods() -> String {
     let logs = "kubectl get pods; kubectl logs --prefix --tail 12 --selector app.kubernetes.io/name=starling";
     String::from_utf8_lossy(&attempt(logs).stdout).into_owned()
@@ -47,8 +60,12 @@ pub struct Release {
 }
 
 impl Release {
+    pub fn new(name: &'static str) -> Release {
+        Release { name, certs: tempfile::tempdir().unwrap() }
+    }
+
     pub fn install(name: &'static str, flags: &str) -> Release {
-        let release = Release { name, certs: tempfile::tempdir().unwrap() };
+        let release = Release::new(name);
         run(&release.installation(flags));
         release
     }
@@ -58,7 +75,11 @@ impl Release {
     }
 
     pub fn upgrade(&self, flags: &str) {
-        run(&format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name));
+        run(&self.upgrade_command(flags));
+    }
+
+    pub fn upgrade_command(&self, flags: &str) -> String {
+        format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name)
     }
 
     pub fn uninstall(&self) {
@@ -83,6 +104,28 @@ impl Release {
 
     pub fn wait_ready(&self) {
         run(&format!("kubectl rollout status statefulset/{} --timeout 5m", self.name));
+    }
+
+    pub fn certs(&self) -> &Path {
+        self.certs.path()
+    }
+
+    /// Makes the secrets `nodes` and `root` and the config map `ca`, and returns the directory of their files.
+    pub fn make_secrets(&self) -> &Path {
+        let starling = Starling::without_cluster();
+        let hosts = format!("node --shared --host {}", self.name);
+        for command in ["authority", &hosts, "client root"] {
+            let arguments = format!("certs {command} --certs-dir {}", self.certs().display());
+            starling.json(0, &arguments.split(' ').collect::<Vec<_>>());
+        }
+        run(&format!(
+            "cd {}
+             kubectl create configmap ca --from-file nodes.crt=nodes-authority.crt --from-file clients.crt=clients-authority.crt
+             kubectl create secret tls nodes --cert nodes-shared.crt --key nodes-shared.key
+             kubectl create secret tls root --cert client-root.crt --key client-root.key",
+            self.certs().display()
+        ));
+        self.certs()
     }
 
     /// Copies the generated certificates of root, and returns their directory.

@@ -76,6 +76,7 @@ created the release's objects.
 */}}
 {{- define "starling.cliPod" -}}
 {{- $values := .root.Values -}}
+{{- $credentials := and .isBackup $values.backup.credentials -}}
 {{- $name := include "starling.name" .root -}}
 metadata:
   labels:
@@ -109,17 +110,23 @@ spec:
         {{- if $values.tls.enabled }}
         - { name: STARLING_CERTS_DIR, value: /etc/starling/certs }
         {{- end }}
-      {{- if and .isBackup $values.backup.credentials }}
+      {{- if $credentials }}
       envFrom:
-        - secretRef: { name: {{ quote $values.backup.credentials }} }
+        - secretRef: { name: {{ quote $credentials }} }
       {{- end }}
       volumeMounts:
         - { name: tmp, mountPath: /tmp }
+        {{- if $credentials }}
+        - { name: backup, mountPath: /etc/starling/backup, readOnly: true }
+        {{- end }}
         {{- if $values.tls.enabled }}
         - { name: certs, mountPath: /etc/starling/certs, readOnly: true }
         {{- end }}
   volumes:
     - { name: tmp, emptyDir: {} }
+    {{- if $credentials }}
+    - { name: backup, secret: { secretName: {{ quote $credentials }}, defaultMode: 0440 } }
+    {{- end }}
     {{- if $values.tls.enabled }}
     - {{ include "starling.certs" (dict "root" .root "optional" .isPreUpgrade) | indent 6 | trim }}
     {{- end }}

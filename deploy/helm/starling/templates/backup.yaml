@@ -23,7 +23,7 @@ kind: Deployment
 metadata:
   {{- include "starling.metadata" (list . "-backup") | nindent 2 }}
 spec:
-  # Only one backup may continue a generation at a time.
+  # Two backups at once would store the same changes twice.
   strategy: { type: Recreate }
   selector:
     matchLabels:

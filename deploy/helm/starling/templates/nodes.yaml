@@ -3,12 +3,15 @@
 {{- $settings := dict "advertise" $address "seeds" (include "starling.seeds" .) "http_hosts" (include "starling.hosts" .) }}
 {{- $_ := set $settings "cluster_name" (print $name "." .Release.Namespace) }}
 {{- $hasLogin := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
 {{- if .Values.tls.enabled }}
 {{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- if and $running (not (dig "spec" "template" "spec" "volumes" list $running)) (ne (get .Values.settings "tls") "prefer") }}
+{{- if and $running (not $runsWithTls) (ne (get .Values.settings "tls") "prefer") }}
 {{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
 {{- end }}
+{{- else if and $runsWithTls (ne (get .Values.settings "tls") "off") }}
+{{- fail "the nodes run with TLS, and these values would turn it off: add --reuse-values, or confirm with settings.tls=off" }}
 {{- end }}
 {{- if $hasLogin }}
 {{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}
@@ -46,16 +49,16 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      affinity: {{ toJson .Values.affinity }}
+      {{- /* The scheduler ignores all spread constraints on a machine without a zone label, so anti-affinity covers the machines. */}}
+      {{- $selector := dict "matchLabels" (include "starling.nodeLabels" . | fromYaml) }}
+      {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $machine)) }}
+      affinity: {{ merge (deepCopy .Values.affinity) (dict "podAntiAffinity" $apart) | toJson }}
       topologySpreadConstraints:
-        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-        - topologyKey: {{ . }}
+        - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: {{ $.Values.spread }}
-          labelSelector:
-            matchLabels:
-              {{- include "starling.nodeLabels" $ | nindent 14 }}
-        {{- end }}
+          whenUnsatisfiable: {{ .Values.spread }}
+          labelSelector: {{ toJson $selector }}
       containers:
         - name: node
           {{- include "starling.container" . | nindent 10 }}

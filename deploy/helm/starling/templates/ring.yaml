@@ -4,7 +4,7 @@ Three jobs make the ring follow `replicas`. Each runs `starling cluster apply`.
 1. Before an upgrade, `shrink` lets surplus nodes hand off their data. Helm stops their pods only afterwards.
 2. `ring` creates the cluster, or lets new nodes join. It is not a hook, because Helm runs post-install hooks only after all
    pods are ready, and a pod is ready only when it is a member.
-3. `wait` ends when all data has moved. Helm then sets the mark.
+3. `wait` ends when all data has moved. Helm then sets the mark (`mark.yaml`).
 
 `ring` may create a cluster only in an install, and only while there is no mark.
 */}}
@@ -18,12 +18,13 @@ podFailurePolicy:
 {{- $apply := printf "starling cluster apply %s --timeout 24h" (include "starling.members" .) }}
 
 {{- /*
-An upgrade has to be able to repair a cluster that cannot be asked (exit codes 2, 5 and 7). It may then go on if DNS works, and
-knows no surplus pod.
+An upgrade must be able to fix a cluster that does not answer (exit codes 2, 5 and 7). In that case the upgrade continues only if
+DNS works and has no record for the first surplus pod.
 */}}
 {{- $surplus := printf "%s-%d.%s" $name (int .Values.replicas) (include "starling.domain" .) }}
 {{- $shrink := printf `%s --only-leave --within 1m || case $? in
-2|5|7) getent hosts kubernetes.default && ! getent hosts %s ;;
+2|5|7) getent hosts kubernetes.default && ! getent hosts %s && exit
+  echo "the cluster does not answer, so no node can hand off its data: upgrade without lowering replicas first" >&2; exit 1 ;;
 *) exit 1 ;;
 esac` $apply $surplus }}
 apiVersion: batch/v1
@@ -40,16 +41,14 @@ spec:
 ---
 {{- $create := printf "--init --replicas %d --partitions %d" (int .Values.newCluster.replicationFactor) (int .Values.newCluster.partitions) }}
 {{- $script := .Release.IsInstall | ternary (printf `[ -n "$IS_INITIALISED" ] || set -- %s; %s "$@"` $create $apply) $apply }}
-{{- $pod := include "starling.cliPod" (dict "root" . "component" "ring" "restartPolicy" "Never" "script" $script) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- /* A job cannot be changed, so each revision has its own. */}}
-  {{- include "starling.metadata" (list . (print .Release.Revision $pod | sha256sum | trunc 6 | print "-ring-")) | nindent 2 }}
+  {{- include "starling.metadata" (list . "-ring") | nindent 2 }}
 spec:
   {{- include "starling.retries" 6 | nindent 2 }}
   template:
-    {{- $pod | nindent 4 }}
+    {{- include "starling.cliPod" (dict "root" . "component" "ring" "restartPolicy" "Never" "script" $script) | nindent 4 }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -63,14 +62,22 @@ spec:
   {{- include "starling.retries" 3 | nindent 2 }}
   template:
     {{- include "starling.cliPod" (dict "root" . "component" "wait" "restartPolicy" "Never" "script" $apply) | nindent 4 }}
+{{- /*
+Helm leaves the jobs of a failed upgrade running, and they could undo a later change of the ring. A job also cannot be changed or
+run again. These empty jobs have the same names, so Helm deletes the old jobs first. They start no pod.
+*/}}
+{{- range list "shrink" "ring" "wait" }}
 ---
-# The mark. `helm uninstall` deletes no hooks.
-apiVersion: v1
-kind: ConfigMap
+apiVersion: batch/v1
+kind: Job
 metadata:
-  {{- include "starling.metadata" (list . "-initialised") | nindent 2 }}
+  {{- include "starling.metadata" (list $ (print "-" .)) | nindent 2 }}
   annotations:
-    helm.sh/hook: post-install,post-upgrade
-    helm.sh/hook-weight: "1"
-data:
-  initialised: This release has had a cluster. Delete this ConfigMap only to let an install create a new, empty cluster.
+    helm.sh/hook: pre-upgrade,pre-rollback,pre-delete
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  completions: 0
+  template:
+    {{- include "starling.cliPod" (dict "root" $ "component" . "restartPolicy" "Never" "script" "true") | nindent 4 }}
+{{- end }}

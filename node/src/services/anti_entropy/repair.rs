@@ -18,7 +18,7 @@ use crate::services::disk_check::check_partition;
 
 /// Repairs whose progress is remembered.
 const MAX_REPAIRS: usize = 16;
-/// Attempts of a comparison while the epoch changes. One change of the ring takes three epochs.
+/// With the pause, a comparison retries for about 10 s while the two nodes are in different epochs.
 const MAX_ATTEMPTS: usize = 40;
 /// The pause in which the node that is behind fetches the layout log.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);

@@ -93,7 +93,7 @@ impl Goal {
     }
 }
 
-/// All joins and departures are one change, so that data moves once, and a misspelt name makes nobody leave.
+/// All joins and departures are one change, so that data moves once, and nobody leaves while a joining node is missing.
 fn with_ring(wanted: &BTreeSet<NodeName>, ring: Membership, running: &Running) -> Step {
     let mut former = ring.holders.difference(&ring.members).peekable();
     if former.peek().is_some() || !ring.is_settled {

@@ -1,0 +1,43 @@
+{{- /*
+The mark says that this release has had a cluster. It is a hook, because `helm uninstall` deletes no hooks.
+
+Helm sets the mark only when an install succeeds, but an install that times out may have created a cluster too. So a second
+ConfigMap exists from the start of the first install until the mark is set.
+*/}}
+{{- $name := include "starling.name" . }}
+{{- $namespace := .Release.Namespace }}
+{{- $isMarked := lookup "v1" "ConfigMap" $namespace (print $name "-initialised") }}
+{{- if and .Release.IsInstall (not $isMarked) (lookup "v1" "ConfigMap" $namespace (print $name "-installing")) }}
+{{- $kubectl := print "kubectl -n " $namespace }}
+{{- fail (printf `the last install of this release has not finished. Run one of these commands, and install again.
+If the release has never stored data:  %s delete configmap %s-installing
+If it has stored data:                 %s create configmap %s-initialised --from-literal initialised=yes` $kubectl $name $kubectl $name) }}
+{{- end }}
+{{- if not $isMarked }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "starling.metadata" (list . "-installing") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "starling.metadata" (list . "-initialised") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "1"
+data:
+  initialised: This release has had a cluster. Delete this ConfigMap only to let an install create a new, empty cluster.
+{{- end }}
+---
+# This hook deletes the ConfigMap of the same name.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "starling.metadata" (list . "-installing") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "2"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded

@@ -1,0 +1,63 @@
+//! Backups of the load to an object store in the cluster, and restores into a second release.
+
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+
+use serde_json::Value;
+use starling_admin::units::parse_moment;
+use starling_core::name::ObjectKey;
+use starling_tests::{Recorder, eventually, list, text, texts};
+
+use super::release::{Release, run};
+
+const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/minio.yaml");
+const TARGET: &str = "s3://backups/shop";
+const SECOND_CLI: &str = "kubectl exec deployment/second-starling-cli -- starling";
+
+/// Takes a scheduled backup, and continues it with a continuous backup.
+pub fn begin(release: &Release) {
+    run(&format!("kubectl apply --filename {MINIO}; kubectl wait --for condition=Ready pod/minio --timeout 2m"));
+    release.upgrade(&format!("--set backup.target={TARGET},backup.credentials=s3"));
+    run("kubectl create job --from cronjob/starling-backup now");
+    run("kubectl wait --for condition=Complete job/now --timeout 2m");
+    release.upgrade("--set backup.continuous=true");
+}
+
+/// Returns the second release. Each key has the value that it had before the restore in `first`, or a later value.
+pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release {
+    let second = Release::install("second-starling", "--set backup.credentials=s3,cli.enabled=true");
+    let before = values(first, recorder).await;
+    restore_up_to_now("").await;
+    let (restored, latest_round) = (values(&second, recorder).await, |values: &[String]| {
+        values.iter().map(|value| value[1..].parse::<u64>().unwrap()).max()
+    });
+    for (key, values) in before {
+        assert!(latest_round(&restored[&key]) >= latest_round(&values), "{key:?}: {:?} {values:?}", restored[&key]);
+    }
+    second
+}
+
+pub async fn restore_the_final_state(first: &Release, second: &Release, recorder: &Recorder) {
+    restore_up_to_now("--replace --yes").await;
+    assert_eq!(values(second, recorder).await, values(first, recorder).await);
+}
+
+async fn restore_up_to_now(flags: &str) {
+    let now = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    eventually("the continuous backup has the acknowledged writes", || async move {
+        let listed: Value = serde_json::from_str(&run(&format!("{SECOND_CLI} backup list {TARGET} -o json"))).unwrap();
+        let through = text(&list(&listed["generations"]).last().unwrap()["complete_through"]);
+        if u128::from(parse_moment(through).unwrap().0) > now { Ok(()) } else { Err(listed.to_string()) }
+    })
+    .await;
+    run(&format!("{SECOND_CLI} restore {TARGET} {flags}"));
+}
+
+async fn values(release: &Release, recorder: &Recorder) -> BTreeMap<ObjectKey, Vec<String>> {
+    let (client, mut values) = (release.client().await, BTreeMap::new());
+    for key in recorder.keys() {
+        let read = client.bucket_named(key.bucket().clone()).get(key.key().clone()).await.unwrap();
+        values.insert(key, texts(&read));
+    }
+    values
+}
