@@ -36,6 +36,8 @@ COPY Cargo.lock ./
 COPY scripts/rocksdb scripts/
 RUN mkdir .cargo && scripts/rocksdb
 COPY . .
+# For `--version`. The build context has no git history.
+ARG STARLING_COMMIT
 RUN cargo build --release --locked --package starling-cli --package starling-node \
     && install -D -s -t /out target/release/starling-node target/release/starling
 

@@ -1,4 +1,4 @@
-//! Bakes the git hash into an optimised build, if it is built from a git checkout.
+//! Bakes the git hash into an optimised build, from `STARLING_COMMIT` or from the git checkout.
 
 use std::env;
 use std::process::Command;
@@ -14,7 +14,9 @@ fn main() {
         let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
     };
-    let hash = git(&["rev-parse", "--short=12", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
+    println!("cargo:rerun-if-env-changed=STARLING_COMMIT");
+    let given = env::var("STARLING_COMMIT").ok().filter(|hash| !hash.is_empty());
+    let hash = given.or_else(|| git(&["rev-parse", "--short=12", "HEAD"])).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo:rustc-env=STARLING_GIT_HASH={hash}");
     // The reflog of HEAD changes with every commit and checkout.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {

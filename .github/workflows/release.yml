@@ -63,7 +63,7 @@ jobs:
       - name: Build the image, and a chart that names it
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}
-          docker build --tag "$image:${GITHUB_REF_NAME#v}" .
+          docker build --build-arg "STARLING_COMMIT=${GITHUB_SHA:0:12}" --tag "$image:${GITHUB_REF_NAME#v}" .
           sed -i "s|^  repository: starling$|  repository: $image|" deploy/helm/starling/values.yaml
           helm package --destination dist deploy/helm/starling
       - name: Push both
