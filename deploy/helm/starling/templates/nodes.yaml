@@ -5,13 +5,14 @@
 {{- $hasLogin := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
+{{- $hadTls := and .Release.IsInstall (lookup "v1" "Secret" .Release.Namespace (print $name "-root")) }}
 {{- if .Values.tls.enabled }}
 {{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
-{{- if and $running (not $runsWithTls) (ne (get .Values.settings "tls") "prefer") }}
+{{- if and (dig "status" "readyReplicas" 0 $running) (not $runsWithTls) (ne (get .Values.settings "tls") "prefer") }}
 {{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
 {{- end }}
-{{- else if and $runsWithTls (ne (get .Values.settings "tls") "off") }}
-{{- fail "the nodes run with TLS, and these values would turn it off: add --reuse-values, or confirm with settings.tls=off" }}
+{{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls") "off") }}
+{{- fail "this release has used TLS, and these values would turn it off: pass its former values, or confirm with settings.tls=off" }}
 {{- end }}
 {{- if $hasLogin }}
 {{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}
