@@ -29,6 +29,7 @@
 //! 1. The node deletes `db.old`, writes `STARLING.new` beside `STARLING`, and stops ([`DataDirectory::request_reset`]).
 //! 2. The next start builds `db.new`. If `STARLING.new` asks for it, the objects in `db` are copied.
 //! 3. It renames `db` to `db.old`, `db.new` to `db`, and `STARLING.new` to `STARLING`.
+//! 4. If the node had handed off all its data, the start deletes `db.old`.
 //!
 //! If a start after a crash finds `db.old`, then `db.new` was complete, and only the renames are left to do.
 
@@ -141,15 +142,19 @@ impl DataDirectory {
         if path.join(IDENTITY_NEW).exists() {
             rename(path, IDENTITY_NEW, IDENTITY).map_err(failed)?;
         }
-        let old = path.join(STORE_OLD);
-        if old.exists() {
-            tracing::info!(path = %old.display(), "the store from before the last reset is still there; it may be deleted");
-        }
         let file = IdentityFile::read(&identity_path)?;
         check_name(path, &file, name)?;
         let identity = Identity { name: name.clone(), ..file.identity.clone() };
-        if identity != file.identity {
+        let is_handed_off = file.inherits == Inheritance::HandedOff;
+        if is_handed_off {
+            remove_store(path, STORE_OLD).map_err(failed)?;
+        }
+        if identity != file.identity || is_handed_off {
             write_identity(path, &identity, Inheritance::Nothing, IDENTITY).map_err(failed)?;
+        }
+        let old = path.join(STORE_OLD);
+        if old.exists() {
+            tracing::info!(path = %old.display(), "the store from before the last reset is still there; it may be deleted");
         }
         access::tighten(path);
         let allows_new_name = AtomicBool::new(file.renamed_to.is_some_and(|renamed_to| renamed_to != *name));
@@ -548,6 +553,18 @@ mod tests {
         assert!(request.ends_with("inherits = \"objects\"\n"), "a format on disk: {request}");
         assert_is_reset(dir.path());
         assert!(dir.path().join(STORE).join("salvaged").exists());
+    }
+
+    #[test]
+    fn a_reset_deletes_a_store_that_was_handed_off() {
+        let dir = before_a_reset();
+        let identity = Identity { name: name("n1"), node: NodeId(5), directory: NEW_ID };
+        DataDirectory::request_reset(dir.path(), &identity, Inheritance::HandedOff).unwrap();
+        let read = |file| fs::read_to_string(dir.path().join(file)).unwrap();
+        assert!(read(IDENTITY_NEW).ends_with("inherits = \"handed_off\"\n"), "a format on disk");
+        assert_eq!(*open(dir.path(), "n1").unwrap().identity(), identity);
+        assert!(!has_earlier_store(dir.path()) && !dir.path().join(STORE).join("data").exists());
+        assert!(!read(IDENTITY).contains("inherits"), "earlier releases can read the identity");
     }
 
     #[test]

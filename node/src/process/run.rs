@@ -151,6 +151,7 @@ fn request_reset(path: &Path, restart: &RestartAs) -> Result<(), DirectoryError>
         RestartAs::SameDirectory(_) => Ok(()),
         RestartAs::EmptyDirectory(identity) => DataDirectory::request_reset(path, identity, Inheritance::Nothing),
         RestartAs::SalvagedDirectory(identity) => DataDirectory::request_reset(path, identity, Inheritance::Objects),
+        RestartAs::NewNode(identity) => DataDirectory::request_reset(path, identity, Inheritance::HandedOff),
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Inheritance {
     Nothing,
     /// All objects that can be read.
     Objects,
+    /// Nothing, and the old store is deleted, because the node has handed off all its data.
+    HandedOff,
 }
 
 impl Inheritance {

@@ -47,6 +47,8 @@ pub enum RestartAs {
     EmptyDirectory(Identity),
     /// A new directory that takes over what is readable in the old one.
     SalvagedDirectory(Identity),
+    /// An empty directory, for a node that has left and handed off all its data.
+    NewNode(Identity),
 }
 
 /// Why the directory cannot be replaced yet.

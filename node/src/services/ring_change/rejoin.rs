@@ -20,6 +20,6 @@ pub fn start_as_new_node(cluster: &Cluster, disks: &DiskReplacement) -> Result<(
     }
     tracing::warn!("restarting as a new node, in order to join again");
     let identity = Identity { name, node: NodeId(rand::random()), directory: DirectoryId(rand::random()) };
-    disks.restart_as(RestartAs::EmptyDirectory(identity));
+    disks.restart_as(RestartAs::NewNode(identity));
     Ok(())
 }

@@ -98,7 +98,7 @@ impl Simulation {
                 lock(&self.witness).set_identity(HostId(index), &identity);
                 self.servers[index].identity = identity;
             }
-            Some(RestartAs::EmptyDirectory(identity)) => {
+            Some(RestartAs::EmptyDirectory(identity) | RestartAs::NewNode(identity)) => {
                 self.names.add_directory(&identity);
                 self.replace_disk(index, identity);
             }
