@@ -82,8 +82,10 @@ impl Release {
         format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name)
     }
 
+    /// `helm uninstall --wait` sometimes stops waiting too early, and then reports an error.
     pub fn uninstall(&self) {
-        run(&format!("helm uninstall {} --wait --cascade foreground", self.name));
+        run(&format!("helm uninstall {}", self.name));
+        run(&format!("kubectl wait --for delete pod {} --timeout 2m", self.selector("node")));
     }
 
     /// The flag of `kubectl` that selects the release's objects of one component.

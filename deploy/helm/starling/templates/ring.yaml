@@ -73,7 +73,8 @@ kind: Job
 metadata:
   {{- include "starling.metadata" (list $ (print "-" .)) | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback,pre-delete
+    {{- /* Before an upgrade, `shrink` replaces itself. This hook would also delete a failed `shrink`, with its log. */}}
+    helm.sh/hook: {{ if ne . "shrink" }}pre-upgrade,pre-rollback,{{ end }}pre-delete
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
