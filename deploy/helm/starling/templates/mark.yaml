@@ -13,7 +13,8 @@ ConfigMap exists from the start of the first install until the mark is set.
 If the release has never stored data:  %s delete configmap %s-installing
 If it has stored data:                 %s create configmap %s-initialised --from-literal initialised=yes` $kubectl $name $kubectl $name) }}
 {{- end }}
-{{- if not $isMarked }}
+{{- /* Helm deletes a hook before it creates the hook again, so an existing mark stays. A mark without labels is handmade. */}}
+{{- if not (dig "metadata" "labels" dict $isMarked) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -32,7 +33,7 @@ data:
   initialised: This release has had a cluster. Delete this ConfigMap only to let an install create a new, empty cluster.
 {{- end }}
 ---
-# This hook deletes the ConfigMap of the same name.
+# Removes `-installing` once the mark is set: Helm replaces that ConfigMap with this hook, and then deletes the hook.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -8,10 +8,10 @@
 {{- $hadTls := and .Release.IsInstall (lookup "v1" "Secret" .Release.Namespace (print $name "-root")) }}
 {{- if .Values.tls.enabled }}
 {{- $_ := set $settings "certs_dir" "/etc/starling/certs" }}
-{{- if and (dig "status" "readyReplicas" 0 $running) (not $runsWithTls) (ne (get .Values.settings "tls") "prefer") }}
+{{- if and (dig "status" "readyReplicas" 0 $running) (not $runsWithTls) (ne (get .Values.settings "tls" | toString) "prefer") }}
 {{- fail "the nodes run without TLS: upgrade with settings.tls=prefer first, and then with settings.tls=require" }}
 {{- end }}
-{{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls") "off") }}
+{{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls" | toString) "off") }}
 {{- fail "this release has used TLS, and these values would turn it off: pass its former values, or confirm with settings.tls=off" }}
 {{- end }}
 {{- if $hasLogin }}

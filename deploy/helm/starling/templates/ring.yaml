@@ -24,7 +24,7 @@ DNS works and has no record for the first surplus pod.
 {{- $surplus := printf "%s-%d.%s" $name (int .Values.replicas) (include "starling.domain" .) }}
 {{- $shrink := printf `%s --only-leave --within 1m || case $? in
 2|5|7) getent hosts kubernetes.default && ! getent hosts %s && exit
-  echo "the cluster does not answer, so no node can hand off its data: upgrade without lowering replicas first" >&2; exit 1 ;;
+  echo "the cluster does not answer, and surplus nodes may have data to hand off: fix the cluster or DNS before you lower replicas" >&2; exit 1 ;;
 *) exit 1 ;;
 esac` $apply $surplus }}
 apiVersion: batch/v1
@@ -73,7 +73,7 @@ kind: Job
 metadata:
   {{- include "starling.metadata" (list $ (print "-" .)) | nindent 2 }}
   annotations:
-    {{- /* Before an upgrade, `shrink` replaces itself. This hook would also delete a failed `shrink`, with its log. */}}
+    {{- /* The real `shrink` hook deletes its predecessor. In an upgrade, the empty job would delete a failed `shrink` and its log. */}}
     helm.sh/hook: {{ if ne . "shrink" }}pre-upgrade,pre-rollback,{{ end }}pre-delete
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
