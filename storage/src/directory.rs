@@ -31,7 +31,7 @@
 //! 3. It renames `db` to `db.old`, `db.new` to `db`, and `STARLING.new` to `STARLING`.
 //! 4. If the node had handed off all its data, the start deletes `db.old`.
 //!
-//! If a start after a crash finds `db.old`, then `db.new` was complete, and only the renames are left to do.
+//! If a start finds both `STARLING.new` and `db.old`, then `db.new` was complete, and only steps 3 and 4 remain.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;

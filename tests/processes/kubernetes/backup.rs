@@ -23,7 +23,8 @@ pub fn begin(release: &Release) {
     release.upgrade("--set backup.continuous=true");
 }
 
-/// Returns the second release. Each key has the value that it had before the restore in `first`, or a later value.
+/// Restores into a second release, and returns it. Each restored value must be at least as new as the value that `first`
+/// had before the restore.
 pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release {
     let second = Release::install("second-starling", "--set backup.credentials=s3,cli.enabled=true");
     let before = values(first, recorder).await;
