@@ -50,7 +50,7 @@ jobs:
           name: clients
           path: dist/
 
-  # This job publishes at once, so it waits for the other builds. The image is for amd64 only.
+  # This job pushes the image and the chart, so it runs only after the other builds have succeeded. The image is for amd64 only.
   image-and-chart:
     needs: [packages, clients]
     runs-on: ubuntu-24.04

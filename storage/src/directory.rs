@@ -29,7 +29,7 @@
 //! 1. The node deletes `db.old`, writes `STARLING.new` beside `STARLING`, and stops ([`DataDirectory::request_reset`]).
 //! 2. The next start builds `db.new`. If `STARLING.new` asks for it, the objects in `db` are copied.
 //! 3. It renames `db` to `db.old`, `db.new` to `db`, and `STARLING.new` to `STARLING`.
-//! 4. If the node had handed off all its data, the start deletes `db.old`.
+//! 4. If the node had handed off all its data, the next start also deletes `db.old`.
 //!
 //! If a start finds both `STARLING.new` and `db.old`, then `db.new` was complete, and only steps 3 and 4 remain.
 

@@ -40,7 +40,7 @@ async fn members_leave_and_join_again_with_their_old_directories_under_load() {
     // The command begins at a node that is not a member.
     let again = apply(&starling, &["n1,n2,n3,n4,n5", "--node", cluster.address(5)]);
     assert_eq!((&again["changes"], &again["version"]), (&json!(["n4 joins", "n5 joins"]), &json!(4)));
-    assert!(!cluster.data_dir(5).join("db.old").exists(), "`doctor` would warn of lost data");
+    assert!(!cluster.data_dir(5).join("db.old").exists(), "`db.old` must be deleted, or `doctor` warns of lost data");
     load.end().await;
     (4..=5).for_each(|index| cluster.mark_joined(index));
     recorder.judge(&mut cluster, &[AcknowledgedWriteLost, ReplicasDiffer]).await;

@@ -31,7 +31,7 @@ pub enum Inheritance {
     Nothing,
     /// All objects that can be read.
     Objects,
-    /// Nothing, and the old store is deleted, because the node has handed off all its data.
+    /// The node has handed off all its data, so the new store gets nothing and the old store is deleted.
     HandedOff,
 }
 

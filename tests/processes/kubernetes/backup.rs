@@ -14,7 +14,7 @@ const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/minio.yaml"
 const TARGET: &str = "s3://backups/shop";
 const SECOND_CLI: &str = "kubectl exec deployment/second-starling-cli -- starling";
 
-/// Takes a scheduled backup, and continues it with a continuous backup.
+/// Runs the backup CronJob once, and then turns on continuous backup.
 pub fn begin(release: &Release) {
     run(&format!("kubectl apply --filename {MINIO}; kubectl wait --for condition=Ready pod/minio --timeout 2m"));
     release.upgrade(&format!("--set backup.target={TARGET},backup.credentials=s3"));
@@ -23,15 +23,14 @@ pub fn begin(release: &Release) {
     release.upgrade("--set backup.continuous=true");
 }
 
-/// Restores into a second release, and returns it. Each restored value must be at least as new as the value that `first`
-/// had before the restore.
+/// Installs a second release, restores the backup into it, and returns that release. Each restored value must be at least as
+/// new as the value that `first` had before the restore.
 pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release {
     let second = Release::install("second-starling", "--set backup.credentials=s3,cli.enabled=true");
-    let before = values(first, recorder).await;
+    let before = read_values(first, recorder).await;
     restore_up_to_now("").await;
-    let (restored, latest_round) = (values(&second, recorder).await, |values: &[String]| {
-        values.iter().map(|value| value[1..].parse::<u64>().unwrap()).max()
-    });
+    let restored = read_values(&second, recorder).await;
+    let latest_round = |siblings: &[String]| siblings.iter().map(|value| value[1..].parse::<u64>().unwrap()).max();
     for (key, values) in before {
         assert!(latest_round(&restored[&key]) >= latest_round(&values), "{key:?}: {:?} {values:?}", restored[&key]);
     }
@@ -40,7 +39,7 @@ pub async fn restore_under_load(first: &Release, recorder: &Recorder) -> Release
 
 pub async fn restore_the_final_state(first: &Release, second: &Release, recorder: &Recorder) {
     restore_up_to_now("--replace --yes").await;
-    assert_eq!(values(second, recorder).await, values(first, recorder).await);
+    assert_eq!(read_values(second, recorder).await, read_values(first, recorder).await);
 }
 
 async fn restore_up_to_now(flags: &str) {
@@ -54,7 +53,7 @@ async fn restore_up_to_now(flags: &str) {
     run(&format!("{SECOND_CLI} restore {TARGET} {flags}"));
 }
 
-async fn values(release: &Release, recorder: &Recorder) -> BTreeMap<ObjectKey, Vec<String>> {
+async fn read_values(release: &Release, recorder: &Recorder) -> BTreeMap<ObjectKey, Vec<String>> {
     let (client, mut values) = (release.client().await, BTreeMap::new());
     for key in recorder.keys() {
         let read = client.bucket_named(key.bucket().clone()).get(key.key().clone()).await.unwrap();

@@ -1,4 +1,4 @@
-//! The Helm chart on a real Kubernetes. `make kubernetes` starts one, and runs these tests in its network.
+//! The Helm chart on a real Kubernetes cluster. `make kubernetes` starts that cluster, and runs these tests in its network.
 
 mod backup;
 mod release;
@@ -47,7 +47,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
     renew_the_certificates(&release).await;
 
     release.uninstall();
-    run(&release.installation(&format!("{WITH_TLS} --set replicas=5,tls.generation=2")));
+    run(&release.install_command(&format!("{WITH_TLS} --set replicas=5,tls.generation=2")));
     load.wait_for_rounds(100).await;
     assert_eq!(release.starling("cluster status")["cluster"], status["cluster"]);
 
@@ -56,7 +56,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
     let second = backup::restore_under_load(&release, &recorder).await;
     load.wait_for_rounds(100).await;
     load.end().await;
-    // The lost volume is not declared, so the checker excuses no loss.
+    // The test does not tell the checker about the deleted volume, so any lost write fails the test.
     let verdict = recorder.judge_members(&release.client().await, &[AcknowledgedWriteLost, ReplicasDiffer]).await;
     eprintln!("{verdict}");
     backup::restore_the_final_state(&release, &second, &recorder).await;
@@ -66,7 +66,7 @@ async fn a_secure_release_loses_no_acknowledged_write_from_its_install_to_its_re
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs `make kubernetes`"]
-async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lost_volumes_silently() {
+async fn a_release_without_tls_upgrades_without_a_failed_request_and_never_replaces_lost_volumes_silently() {
     let release = Release::install("open-starling", "");
     run("helm test open-starling");
     upgrade_without_a_failed_request(
@@ -81,7 +81,7 @@ async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lo
 
     release.uninstall();
     run("kubectl delete pvc --selector app.kubernetes.io/instance=open-starling");
-    assert!(!attempt(&release.installation("--timeout 5s")).status.success());
+    assert!(!attempt(&release.install_command("--timeout 5s")).status.success());
     eventually("the job refuses to create a cluster", || async {
         let logs = run(&format!("kubectl logs {} || true", release.selector("ring")));
         if logs.contains("lost or not mounted") { Ok(()) } else { Err(logs) }
@@ -91,7 +91,7 @@ async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lo
 
     release.uninstall();
     run("kubectl delete configmap open-starling-initialised");
-    run(&release.installation(""));
+    run(&release.install_command(""));
     run("helm test open-starling");
     release.uninstall();
 }
@@ -100,7 +100,7 @@ async fn an_open_release_upgrades_without_a_failed_request_and_never_replaces_lo
 #[ignore = "needs `make kubernetes`"]
 async fn an_unfinished_install_creates_no_second_cluster_and_an_uninstall_leaves_no_job() {
     let release = Release::new("late-starling");
-    let fail_to_install = || String::from_utf8(attempt(&release.installation("--timeout 1s")).stderr).unwrap();
+    let fail_to_install = || String::from_utf8(attempt(&release.install_command("--timeout 1s")).stderr).unwrap();
     fail_to_install();
     release.wait_ready();
     release.starling("put carts alice figs");
@@ -108,7 +108,7 @@ async fn an_unfinished_install_creates_no_second_cluster_and_an_uninstall_leaves
     let refusal = fail_to_install();
     let (_, command) = refusal.split_once("If it has stored data:").expect(&refusal);
     run(command.lines().next().unwrap());
-    run(&release.installation(""));
+    run(&release.install_command(""));
     release.starling("get carts alice");
 
     // The job that runs before an upgrade cannot start with this image.
@@ -130,8 +130,11 @@ async fn a_running_release_is_secured_with_existing_secrets() {
     let certs = release.make_secrets().display();
     let tls =
         format!("{WITH_TLS},tls.source=existing,tls.existing.ca=ca,tls.existing.nodes=nodes,tls.existing.root=root");
-    let at_once = attempt(&release.upgrade_command(&tls));
-    assert!(String::from_utf8_lossy(&at_once.stderr).contains("settings.tls=prefer first"), "{at_once:?}");
+    let without_prefer = attempt(&release.upgrade_command(&tls));
+    assert!(
+        String::from_utf8_lossy(&without_prefer.stderr).contains("settings.tls=prefer first"),
+        "{without_prefer:?}"
+    );
 
     let plain = "http://own-starling:7480/buckets/curl/keys/plain";
     upgrade_without_a_failed_request(&release, &format!("{tls},settings.tls=prefer"), plain);
@@ -174,20 +177,22 @@ fn log_in_with_a_service_account(release: &Release, certs: &Path) {
     assert!(whoami.contains(r#""user":"default.cart""#), "{whoami}");
 }
 
-/// `curl` writes through the Service, and does not retry. Its arguments end with a key, which gets a new suffix each time.
-fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl: &str) {
-    let (is_over, curl, before) = (Arc::new(AtomicBool::new(false)), curl.to_owned(), release.pod_ids());
-    let has_ended = Arc::clone(&is_over);
+/// Upgrades while curl writes through the Service without retries. `curl_arguments` ends with the URL of a key, and each
+/// request appends a new number to that URL.
+fn upgrade_without_a_failed_request(release: &Release, flags: &str, curl_arguments: &str) {
+    let (upgrade_ended, curl, before) =
+        (Arc::new(AtomicBool::new(false)), curl_arguments.to_owned(), release.pod_ids());
+    let upgrade_ended_for_writer = Arc::clone(&upgrade_ended);
     let writer = thread::spawn(move || {
         let put = |number| {
             thread::sleep(Duration::from_millis(30));
             let arguments = format!("-sS --fail-with-body --max-time 20 -X PUT -d figs {curl}{number}");
             Command::new("curl").args(arguments.split(' ')).output().unwrap()
         };
-        (0..).take_while(|_| !has_ended.load(Ordering::Relaxed)).map(put).collect::<Vec<_>>()
+        (0..).take_while(|_| !upgrade_ended_for_writer.load(Ordering::Relaxed)).map(put).collect::<Vec<_>>()
     });
     release.upgrade(flags);
-    is_over.store(true, Ordering::Relaxed);
+    upgrade_ended.store(true, Ordering::Relaxed);
     let puts = writer.join().unwrap();
     let failed: Vec<_> = puts.iter().filter(|put| !put.status.success()).collect();
     eprintln!("{} of {} puts failed during the rolling upgrade", failed.len(), puts.len());

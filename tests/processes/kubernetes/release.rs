@@ -12,10 +12,10 @@ use starling_tests::{Starling, blocking, eventually};
 use tempfile::TempDir;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/starling");
-/// The image of `scripts/kubernetes`, and requests with which all pods fit on a small machine.
+/// The image of `scripts/kubernetes`, and a CPU request low enough for all pods to fit on a small machine.
 const SMALL: &str = "--set image.repository=localhost/starling,image.tag=test,resources.requests.cpu=50m";
 
-/// Runs a line of the shell, and prints it with its time.
+/// Runs a shell command, and prints it with its duration.
 pub fn attempt(line: &str) -> Output {
     assert!(
         env::var_os("IS_TEST_KUBERNETES").is_some(),
@@ -27,7 +27,7 @@ pub fn attempt(line: &str) -> Output {
     output
 }
 
-/// Runs a line of the shell that has to succeed, and returns its output.
+/// Runs a shell command that has to succeed, and returns its output.
 pub fn run(line: &str) -> String {
     let Output { status, stdout, stderr } = attempt(line);
     let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
@@ -35,13 +35,14 @@ pub fn run(line: &str) -> String {
     stdout.into_owned()
 }
 
-/// Repeats a line of the shell until it succeeds.
+/// Repeats a shell command until it succeeds.
 pub async fn wait_for_success(line: &str) {
     eventually(line, || async {
         let output = attempt(line);
         if output.status.success() {
             return Ok(());
         }
+        // Each attempt starts `kubectl`, which would take the CPUs from the pods without this pause.
         tokio::time::sleep(Duration::from_secs(1)).await;
         Err(format!("{output:?}"))
     })
@@ -54,7 +55,7 @@ fn state_of_pods() -> String {
 }
 
 pub struct Release {
-    /// It contains `starling`, so it is also the name of the Service.
+    /// The release name. It must contain `starling`, so that the chart gives the Service the same name.
     pub name: &'static str,
     certs: TempDir,
 }
@@ -66,11 +67,11 @@ impl Release {
 
     pub fn install(name: &'static str, flags: &str) -> Release {
         let release = Release::new(name);
-        run(&release.installation(flags));
+        run(&release.install_command(flags));
         release
     }
 
-    pub fn installation(&self, flags: &str) -> String {
+    pub fn install_command(&self, flags: &str) -> String {
         format!("helm install {} {CHART} --wait {SMALL} {flags}", self.name)
     }
 
@@ -82,7 +83,7 @@ impl Release {
         format!("helm upgrade {} {CHART} --wait --reuse-values {flags}", self.name)
     }
 
-    /// `helm uninstall --wait` sometimes stops waiting too early, and then reports an error.
+    /// Waits for the pods with `kubectl`, because `helm uninstall --wait` sometimes gives up too early and reports an error.
     pub fn uninstall(&self) {
         run(&format!("helm uninstall {}", self.name));
         run(&format!("kubectl wait --for delete pod {} --timeout 2m", self.selector("node")));
@@ -145,7 +146,7 @@ impl Release {
         directory
     }
 
-    /// A client that begins at the Service. It uses TLS once the certificates have been fetched.
+    /// A client whose seed address is the Service. It uses TLS once the certificates have been fetched.
     pub async fn client(&self) -> Client {
         let (service, tls) = ([format!("{}:7401", self.name)], ClientTls::from_folder(self.certs.path(), "root").ok());
         eventually("a client connects", || async {

@@ -1,20 +1,24 @@
 {{- /*
-The mark says that this release has had a cluster. It is a hook, because `helm uninstall` deletes no hooks.
+The mark is the ConfigMap `-initialised`. It records that this release has had a cluster. It must survive `helm uninstall`, so it
+is a hook: Helm does not delete hooks on uninstall.
 
 Helm sets the mark only when an install succeeds, but an install that times out may have created a cluster too. So a second
-ConfigMap exists from the start of the first install until the mark is set.
+ConfigMap, `-installing`, exists from the start of the first install until the mark is set.
 */}}
 {{- $name := include "starling.name" . }}
 {{- $namespace := .Release.Namespace }}
-{{- $isMarked := lookup "v1" "ConfigMap" $namespace (print $name "-initialised") }}
-{{- if and .Release.IsInstall (not $isMarked) (lookup "v1" "ConfigMap" $namespace (print $name "-installing")) }}
+{{- $mark := lookup "v1" "ConfigMap" $namespace (print $name "-initialised") }}
+{{- if and .Release.IsInstall (not $mark) (lookup "v1" "ConfigMap" $namespace (print $name "-installing")) }}
 {{- $kubectl := print "kubectl -n " $namespace }}
 {{- fail (printf `the last install of this release has not finished. Run one of these commands, and install again.
 If the release has never stored data:  %s delete configmap %s-installing
 If it has stored data:                 %s create configmap %s-initialised --from-literal initialised=yes` $kubectl $name $kubectl $name) }}
 {{- end }}
-{{- /* Helm deletes a hook before it creates the hook again, so an existing mark stays. A mark without labels is handmade. */}}
-{{- if not (dig "metadata" "labels" dict $isMarked) }}
+{{- /*
+An existing mark is not rendered again: Helm would delete it first, and a failure at that moment would lose it. A mark without
+labels comes from the `kubectl` command above, and is replaced so that it gets the release's labels.
+*/}}
+{{- if not (dig "metadata" "labels" dict $mark) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

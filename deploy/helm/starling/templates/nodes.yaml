@@ -2,7 +2,7 @@
 {{- $address := printf "$(STARLING_NAME).%s:7401" (include "starling.domain" .) }}
 {{- $settings := dict "advertise" $address "seeds" (include "starling.seeds" .) "http_hosts" (include "starling.hosts" .) }}
 {{- $_ := set $settings "cluster_name" (print $name "." .Release.Namespace) }}
-{{- $hasLogin := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
+{{- $usesOidc := and .Values.tls.enabled (not (empty .Values.tls.serviceAccountIssuer)) }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $runsWithTls := dig "spec" "template" "spec" "volumes" list $running }}
 {{- $hadTls := and .Release.IsInstall (lookup "v1" "Secret" .Release.Namespace (print $name "-root")) }}
@@ -14,7 +14,7 @@
 {{- else if and (or $runsWithTls $hadTls) (ne (get .Values.settings "tls" | toString) "off") }}
 {{- fail "this release has used TLS, and these values would turn it off: pass its former values, or confirm with settings.tls=off" }}
 {{- end }}
-{{- if $hasLogin }}
+{{- if $usesOidc }}
 {{- $_ := set $settings "oidc_issuer" .Values.tls.serviceAccountIssuer }}
 {{- $_ := set $settings "oidc_audience" "starling" }}
 {{- $_ := set $settings "oidc_user_map" "system:serviceaccount:*:* -> *.*" }}
@@ -45,16 +45,16 @@ spec:
       {{- include "starling.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
       # A node needs its token only to fetch the keys that sign the tokens of applications.
-      automountServiceAccountToken: {{ $hasLogin }}
+      automountServiceAccountToken: {{ $usesOidc }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      {{- /* The scheduler ignores all spread constraints on a machine without a zone label, so anti-affinity covers the machines. */}}
+      {{- /* Anti-affinity spreads the pods over machines, because the scheduler ignores spread constraints without zone labels. */}}
       {{- $selector := dict "matchLabels" (include "starling.nodeLabels" . | fromYaml) }}
       {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
-      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $machine)) }}
-      affinity: {{ merge (deepCopy .Values.affinity) (dict "podAntiAffinity" $apart) | toJson }}
+      {{- $antiAffinity := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $machine)) }}
+      affinity: {{ merge (deepCopy .Values.affinity) (dict "podAntiAffinity" $antiAffinity) | toJson }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

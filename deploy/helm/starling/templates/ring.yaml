@@ -10,7 +10,7 @@ Three jobs make the ring follow `replicas`. Each runs `starling cluster apply`.
 */}}
 {{- define "starling.retries" -}}
 backoffLimit: {{ . }}
-# Exit code 1 is a refusal. A repetition could undo a later change of the ring.
+# Exit code 1 means that the change was refused. The job must not retry then, because a retry could undo a later change.
 podFailurePolicy:
   rules: [{ action: FailJob, onExitCodes: { operator: In, values: [1] } }]
 {{- end }}
@@ -18,8 +18,8 @@ podFailurePolicy:
 {{- $apply := printf "starling cluster apply %s --timeout 24h" (include "starling.members" .) }}
 
 {{- /*
-An upgrade must be able to fix a cluster that does not answer (exit codes 2, 5 and 7). In that case the upgrade continues only if
-DNS works and has no record for the first surplus pod.
+An upgrade must be able to fix a cluster that does not answer (exit codes 2, 5 and 7). So `shrink` lets the upgrade continue if it
+would stop no node: DNS must work, and have no record for the first surplus pod.
 */}}
 {{- $surplus := printf "%s-%d.%s" $name (int .Values.replicas) (include "starling.domain" .) }}
 {{- $shrink := printf `%s --only-leave --within 1m || case $? in
@@ -58,13 +58,14 @@ metadata:
     helm.sh/hook: post-install,post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  # Without `--wait`, the first attempts may come before `ring` has created the cluster.
+  # This job retries, because without Helm's `--wait` it may start before `ring` has created the cluster.
   {{- include "starling.retries" 3 | nindent 2 }}
   template:
     {{- include "starling.cliPod" (dict "root" . "component" "wait" "restartPolicy" "Never" "script" $apply) | nindent 4 }}
 {{- /*
 Helm leaves the jobs of a failed upgrade running, and they could undo a later change of the ring. A job also cannot be changed or
-run again. These empty jobs have the same names, so Helm deletes the old jobs first. They start no pod.
+run again. So the old jobs must be deleted. The empty jobs below are hooks with the same names, and Helm deletes each old job
+before it creates the hook. The empty jobs start no pod.
 */}}
 {{- range list "shrink" "ring" "wait" }}
 ---
@@ -73,7 +74,7 @@ kind: Job
 metadata:
   {{- include "starling.metadata" (list $ (print "-" .)) | nindent 2 }}
   annotations:
-    {{- /* The real `shrink` hook deletes its predecessor. In an upgrade, the empty job would delete a failed `shrink` and its log. */}}
+    {{- /* The empty `shrink` job runs only on uninstall. In an upgrade it would delete a failed `shrink` and its log. */}}
     helm.sh/hook: {{ if ne . "shrink" }}pre-upgrade,pre-rollback,{{ end }}pre-delete
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded

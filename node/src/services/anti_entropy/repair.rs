@@ -18,7 +18,7 @@ use crate::services::disk_check::check_partition;
 
 /// Repairs whose progress is remembered.
 const MAX_REPAIRS: usize = 16;
-/// With the pause, a comparison retries for about 10 s while the two nodes are in different epochs.
+/// Attempts of a comparison while the two nodes are in different epochs. With their pauses, they take about 10 s.
 const MAX_ATTEMPTS: usize = 40;
 /// The pause in which the node that is behind fetches the layout log.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);

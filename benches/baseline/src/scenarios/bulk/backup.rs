@@ -16,7 +16,7 @@ use crate::systems::StarlingCluster;
 
 /// One of this many keys changes between the two backups.
 const CHANGE_ONE_IN: usize = 100;
-/// An export takes a few seconds, and two exports can differ by a third. So one pair decides nothing.
+/// How many times an export and a full backup are timed. One run is too noisy: two exports can differ by a third.
 const PAIRS: usize = 5;
 
 pub async fn measure(load: &LoadArgs, args: &ScenarioArgs, data: &Path) -> anyhow::Result<Outcome> {
