@@ -167,6 +167,32 @@ faults! {
     ForgetReset = "forget-reset",
     /// R3: an update that mints several dots is sent before it is synced.
     SendSeveralDotsEarly = "send-several-dots-early",
+    /// R23: a round needs a majority in the newest layout only.
+    MajorityInOneLayout = "majority-in-one-layout",
+    /// R23: a ballot of a new epoch can be lower than a ballot of an earlier epoch.
+    BallotWithoutEpoch = "ballot-without-epoch",
+    /// R23: a cluster that is restored from copies counts its epochs from 1 again.
+    RestartEpochs = "restart-epochs",
+    /// R24: an acceptor of strict keys forgets its promises when it restarts.
+    ForgetPromisesAtRestart = "forget-promises-at-restart",
+    /// R25: a strict read returns any state that a majority holds, even as copies.
+    CountCopyAsVote = "count-copy-as-vote",
+    /// R26: a retry of a strict write is applied again.
+    ForgetReceipts = "forget-receipts",
+    /// R27: tombstone GC removes a strict tombstone that may not be chosen.
+    CollectUnchosen = "collect-unchosen",
+    /// R27: after the removal of a tombstone, an acceptor takes a ballot below that tombstone.
+    ForgetCollectedBallot = "forget-collected-ballot",
+    /// R27: a proposer combines promises from before and after the removal of a tombstone.
+    PrepareAcrossGc = "prepare-across-gc",
+    /// R28: a node votes on strict keys while it rebuilds its disk.
+    VoteWhileRebuilding = "vote-while-rebuilding",
+    /// R28: an acceptor reports a damaged record as absent.
+    DamagedIsAbsent = "damaged-is-absent",
+    /// R28: a partition stays open although a majority of its primaries has lost its data.
+    NeverClose = "never-close",
+    /// R29: a rival gets a lock after half of the lease.
+    TakeLockEarly = "take-lock-early",
 }
 
 impl fmt::Display for Fault {

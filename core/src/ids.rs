@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fault::{self, Fault};
+use crate::wall::WallTime;
 
 /// Text that is not the hexadecimal form of an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -61,6 +62,22 @@ hex_id! {
 hex_id! {
     /// Identifies a write. The client generates it, and retries carry the same id.
     RequestId, u128, "32"
+}
+
+impl RequestId {
+    /// The first 32 bits of a dated id. The date and the random part follow, with 48 bits each.
+    const DATED: u128 = 0x57a1_d0c5;
+    const PART: u64 = (1 << 48) - 1;
+
+    /// An id that says when its request was made. A strict key can then tell a new request from one that it has forgotten.
+    pub fn dated(now: WallTime, random: u64) -> RequestId {
+        RequestId(Self::DATED << 96 | u128::from(now.0 & Self::PART) << 48 | u128::from(random & Self::PART))
+    }
+
+    /// None if the id is not [dated](RequestId::dated).
+    pub fn date(self) -> Option<WallTime> {
+        (self.0 >> 96 == Self::DATED).then_some(WallTime((self.0 >> 48) as u64 & Self::PART))
+    }
 }
 hex_id! {
     /// Identifies an access token. The id is not secret: listings show it, and a revocation names it.

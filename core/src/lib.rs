@@ -20,6 +20,7 @@
 //!   [`restoration`];
 //! - which values have expired: [`expiry`]; deletion of tombstones and expired values: [`tombstone_gc`], with the clocks
 //!   of [`wall`];
+//! - linearizable keys and locks: [`strict`];
 //! - the change feed: [`feed`];
 //! - how messages and records gain fields: [`options`](mod@options);
 //! - settings of buckets: [`settings`]; the rate of background work: [`pacing`];
@@ -65,6 +66,7 @@ pub mod restoration;
 pub mod ring;
 pub mod secret;
 pub mod settings;
+pub mod strict;
 pub mod token;
 pub mod tombstone_gc;
 pub mod transition;

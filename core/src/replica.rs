@@ -33,6 +33,7 @@ use crate::object::{GcReason, Object, Sibling, Value};
 use crate::options::Options as _;
 use crate::report::{Refusal, Role};
 use crate::ring::{Epoch, Ring};
+use crate::strict::{Ballot, Declined, Vote};
 use crate::token::Partition;
 use crate::tombstone_gc::{
     ExpiryCutoff, GcFence, GcFences, GcRole, RoundId, agrees, can_write, is_guarded, may_mark, takes_in,
@@ -63,7 +64,10 @@ crate::options! {
     ///
     /// A build that does not know an optional field drops it when it rewrites the record. A build that does not know a
     /// required field neither reads nor changes the record.
-    pub struct RecordOptions {}
+    pub struct RecordOptions {
+        /// The last proposal for a strict key that this node has accepted.
+        optional 1 => pub vote: Option<Vote>,
+    }
 }
 
 impl Record {
@@ -371,16 +375,28 @@ impl Replica {
     /// # Errors
     /// [`Rejected`], with nothing changed.
     pub fn copy(&mut self, batch: &mut BatchContext, object: &Object) -> Result<(), Rejected> {
-        if !self.owners.is_primary {
-            return Err(Refusal::OtherLayout.into());
+        self.store_unconfirmed(batch, object, || true)
+    }
+
+    /// Accepts a proposal for a strict key, unless this node has `promised` or holds a higher ballot. The record needs no
+    /// hints, because the proposal has its own majority in each layout.
+    ///
+    /// # Errors
+    /// [`Rejected`], with nothing changed.
+    pub fn accept(
+        &mut self,
+        batch: &mut BatchContext,
+        promised: Ballot,
+        proposal: &Object,
+        vote: Vote,
+    ) -> Result<Result<(), Declined>, Rejected> {
+        let highest = promised.max(Ballot::of(&self.record.object));
+        if vote.ballot < highest {
+            return Ok(Err(Declined::Overtaken(highest)));
         }
-        self.check_intake(batch, &BTreeSet::new(), || true)?;
-        if self.take_in(batch, object)? && self.record.hinted_in.is_some() {
-            // The record also holds a write that a quorum has counted. That copy has now changed, so it has to be
-            // confirmed again.
-            self.renew_hints(batch);
-        }
-        Ok(())
+        self.store_unconfirmed(batch, proposal, || !proposal.siblings().iter().all(Sibling::is_removal))?;
+        (self.record.options.vote, self.has_changed) = (Some(vote), true);
+        Ok(Ok(()))
     }
 
     /// Applies a request that changes only the hints or the GC mark of the record. Even such a request rewrites the
@@ -485,6 +501,25 @@ impl Replica {
         // `Record::default` allocates, so the usual case is tested first.
         let record = Some(self.record).filter(|record| !record.object.is_unwritten() || *record != Record::default());
         Some(Finished { record, before: self.before, after, moved_to: self.moved_to })
+    }
+
+    /// Merges an object into the copy of a primary, without making that copy a hint.
+    fn store_unconfirmed(
+        &mut self,
+        batch: &mut BatchContext,
+        object: &Object,
+        adds_values: impl FnOnce() -> bool,
+    ) -> Result<(), Rejected> {
+        if !self.owners.is_primary {
+            return Err(Refusal::OtherLayout.into());
+        }
+        self.check_intake(batch, &BTreeSet::new(), adds_values)?;
+        if self.take_in(batch, object)? && self.record.hinted_in.is_some() {
+            // The record also holds a write that a quorum has counted. That copy has now changed, so it has to be
+            // confirmed again.
+            self.renew_hints(batch);
+        }
+        Ok(())
     }
 
     /// Refuses a new copy if the disk or a hint quota is full. Copies that are already stored stay (R10).

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::change::{Change, ChangeError};
+use crate::fault::{self, Fault};
 use crate::ids::{ClusterId, DirectoryId, NodeId};
 use crate::layout::Member;
 use crate::name::NodeName;
@@ -106,8 +107,8 @@ pub fn log_of_copies(
     let first = ring.read().refounded(cluster, |node| ring.directory_of(node));
     let mut log = vec![Ring::first_entry(first.clone())];
     let mut restored = Ring::first(first)?;
-    for (node, directory) in directories {
-        let entry = restored.entry(LogDecree::Register { node: *node, directory: *directory });
+    for (node, directory) in padding(ring, directories).chain(directories.clone()) {
+        let entry = restored.entry(LogDecree::Register { node, directory });
         restored = restored.after(&entry)?;
         log.push(entry);
     }
@@ -117,4 +118,12 @@ pub fn log_of_copies(
         log.push(restored.entry(restored.decree_of(&removals, &BTreeMap::new())?));
     }
     Ok(log)
+}
+
+/// Registrations of directories that never exist. They make the new log longer than the copied log, because new ballots of
+/// strict keys have to be above the stored ballots (R23). Older releases can read such a log, unlike a new kind of entry.
+fn padding(ring: &Ring, directories: &BTreeMap<NodeId, DirectoryId>) -> impl Iterator<Item = (NodeId, DirectoryId)> {
+    let copied_epochs = if fault::is_on(Fault::RestartEpochs) { 0 } else { ring.epoch().0 };
+    let missing = directories.len() as u64..copied_epochs;
+    missing.zip(directories.iter().cycle()).map(|(epoch, (node, real))| (*node, DirectoryId(real.0 ^ epoch << 32)))
 }

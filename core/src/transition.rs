@@ -105,6 +105,13 @@ impl Ring {
         })
     }
 
+    /// Whether a node has to copy a partition for the buckets without rules of their own, even if no source is left.
+    pub fn is_copied_by(&self, node: NodeId, partition: Partition) -> bool {
+        self.coming().is_some_and(|coming| {
+            has_to_copy(node, &Placement::default_in(self.read()), &Placement::default_in(coming), partition)
+        })
+    }
+
     /// The members whose progress the current phase depends on.
     pub fn in_transition(&self) -> BTreeSet<NodeId> {
         match self.phase() {
@@ -195,6 +202,10 @@ struct Placement<'a> {
 }
 
 impl<'a> Placement<'a> {
+    fn default_in(layout: &'a Layout) -> Placement<'a> {
+        Placement { layout, replicas: layout.replicas().at_most(layout.members().len()) }
+    }
+
     fn pair_of(bucket: &BucketName, old: &'a Layout, new: &'a Layout) -> (Placement<'a>, Placement<'a>) {
         let of = |layout: &'a Layout| Placement { layout, replicas: layout.replicas_of(bucket) };
         (of(old), of(new))
@@ -208,14 +219,13 @@ impl<'a> Placement<'a> {
 /// The placements in the old and in the new layout. There is one pair for each combination of old and new replica count
 /// that some bucket has.
 fn placements<'a>(old: &'a Layout, new: &'a Layout) -> Vec<(Placement<'a>, Placement<'a>)> {
-    let all = |layout: &'a Layout| Placement { layout, replicas: layout.replicas().at_most(layout.members().len()) };
     let named: BTreeSet<&BucketName> = old.buckets().keys().chain(new.buckets().keys()).collect();
     let mut placements: BTreeMap<_, _> = named
         .into_iter()
         .map(|bucket| Placement::pair_of(bucket, old, new))
         .map(|pair| (replicas_of(&pair), pair))
         .collect();
-    let rest = (all(old), all(new));
+    let rest = (Placement::default_in(old), Placement::default_in(new));
     placements.insert(replicas_of(&rest), rest);
     placements.into_values().collect()
 }

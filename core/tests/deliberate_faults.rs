@@ -92,4 +92,26 @@ fn the_models_notice_deliberate_faults() {
     for fault in gc_faults {
         println!("{fault}: {}", violation(fault, gc_model::scenarios(), gc_model::Scenario::run));
     }
+    the_model_of_strict_keys_notices_its_faults();
+}
+
+fn the_model_of_strict_keys_notices_its_faults() {
+    use support::strict_model::scenarios;
+    let faults = [
+        (Fault::CountCopyAsVote, scenarios::copies()),
+        (Fault::ForgetPromisesAtRestart, scenarios::restart(2)),
+        (Fault::ForgetReceipts, scenarios::retry()),
+        (Fault::VoteWhileRebuilding, scenarios::lost_disk()),
+        (Fault::NeverClose, scenarios::two_lost_disks()),
+        (Fault::ForgetCollectedBallot, scenarios::gc(1)),
+        (Fault::CollectUnchosen, scenarios::gc(3)),
+        (Fault::PrepareAcrossGc, scenarios::gc(3)),
+        (Fault::MajorityInOneLayout, scenarios::ring_change_lost_disk_and_gc()),
+        (Fault::BallotWithoutEpoch, scenarios::ring_change_lost_disk_and_gc()),
+        (Fault::RestartEpochs, scenarios::restored_copies()),
+    ];
+    for (fault, scenario) in faults {
+        switch_on(fault);
+        println!("{fault}: {}", scenario.check().expect_err(fault.name()));
+    }
 }

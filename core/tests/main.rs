@@ -22,6 +22,7 @@ mod replica;
 mod restoration;
 mod ring;
 mod settings;
+mod strict;
 mod support;
 mod tombstone_gc;
 mod transition;

@@ -55,7 +55,7 @@ impl DataType {
     pub fn of(bucket_type: BucketType) -> Option<DataType> {
         match bucket_type {
             BucketType::Counters => Some(DataType::Counter),
-            BucketType::Default => None,
+            BucketType::Default | BucketType::Locks | BucketType::Strict => None,
             BucketType::Maps => Some(DataType::Map),
             BucketType::Sets => Some(DataType::Set),
         }

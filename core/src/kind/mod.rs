@@ -9,6 +9,7 @@
 mod last_write_wins;
 mod sibling_mode;
 mod siblings;
+mod strict;
 mod typed;
 
 pub use self::sibling_mode::SiblingMode;
@@ -28,6 +29,8 @@ pub enum ValueKind {
     LastWriteWins,
     /// Readers see one value, which Starling computes from all siblings.
     Typed(DataType),
+    /// Readers see the one value that Paxos has chosen.
+    Strict,
 }
 
 /// What each kind decides.
@@ -61,6 +64,9 @@ impl ValueKind {
     }
 
     pub fn of_bucket(layout: &Layout, bucket: &BucketName) -> ValueKind {
+        if bucket.is_strict() {
+            return ValueKind::Strict;
+        }
         DataType::of(bucket.bucket_type()).map_or_else(|| layout.rules(bucket).mode.into(), ValueKind::Typed)
     }
 
@@ -98,6 +104,7 @@ impl ValueKind {
             ValueKind::Siblings => &siblings::Siblings,
             ValueKind::LastWriteWins => &last_write_wins::LastWriteWins,
             ValueKind::Typed(data_type) => data_type,
+            ValueKind::Strict => &strict::Strict,
         }
     }
 }

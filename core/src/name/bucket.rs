@@ -29,13 +29,16 @@ pub enum BucketType {
     /// Values that Starling does not interpret.
     #[default]
     Default,
+    Locks,
     Maps,
     Sets,
+    /// Linearizable keys.
+    Strict,
 }
 
 /// The name of a bucket type that this build does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("there is no such bucket type; the types are `default`, `counters`, `sets` and `maps`")]
+#[error("there is no such bucket type; the types are `default`, `counters`, `sets`, `maps`, `strict` and `locks`")]
 pub struct UnknownBucketType;
 
 impl BucketName {
@@ -51,6 +54,16 @@ impl BucketName {
     /// Whether the bucket has another type than the default.
     pub fn is_typed(&self) -> bool {
         self.bucket_type != BucketType::Default
+    }
+
+    /// Whether the bucket holds counters, sets or maps.
+    pub fn is_mergeable(&self) -> bool {
+        self.is_typed() && !self.is_strict()
+    }
+
+    /// Whether the keys of the bucket are linearizable. Locks are strict keys too.
+    pub fn is_strict(&self) -> bool {
+        matches!(self.bucket_type, BucketType::Strict | BucketType::Locks)
     }
 
     /// The bucket of that type with the same name.
@@ -127,14 +140,23 @@ impl<'de> Deserialize<'de> for BucketName {
 }
 
 impl BucketType {
-    pub const ALL: &[BucketType] = &[BucketType::Default, BucketType::Counters, BucketType::Sets, BucketType::Maps];
+    pub const ALL: &[BucketType] = &[
+        BucketType::Default,
+        BucketType::Counters,
+        BucketType::Sets,
+        BucketType::Maps,
+        BucketType::Strict,
+        BucketType::Locks,
+    ];
 
     pub fn as_str(self) -> &'static str {
         match self {
             BucketType::Counters => "counters",
             BucketType::Default => "default",
+            BucketType::Locks => "locks",
             BucketType::Maps => "maps",
             BucketType::Sets => "sets",
+            BucketType::Strict => "strict",
         }
     }
 }

@@ -354,7 +354,7 @@ impl CausalityModel {
     /// coordinator holds.
     fn superseded_by(&self, at: usize, seen_by_writer: Known) -> Known {
         match self.kind {
-            ValueKind::Typed(_) => unreachable!("typed keys have a model of their own"),
+            ValueKind::Typed(_) | ValueKind::Strict => unreachable!("typed keys have a model of their own"),
             ValueKind::Siblings => seen_by_writer,
             ValueKind::LastWriteWins => seen_by_writer.union(self.known(at)).copied().collect(),
         }
@@ -520,7 +520,7 @@ impl CausalityModel {
             self.check_clock(at)?;
             self.check_siblings(at)?;
             match self.kind {
-                ValueKind::Typed(_) => unreachable!("typed keys have a model of their own"),
+                ValueKind::Typed(_) | ValueKind::Strict => unreachable!("typed keys have a model of their own"),
                 ValueKind::Siblings => self.check_shown(at)?,
                 ValueKind::LastWriteWins => self.check_winner(at)?,
             }

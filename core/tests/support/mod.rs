@@ -14,6 +14,7 @@ pub mod replica;
 pub mod ring_model;
 pub mod rings;
 pub mod routing_model;
+pub mod strict_model;
 pub mod transcript;
 pub mod versions;
 

@@ -1,0 +1,151 @@
+//! The acceptor: its promises, and what it tells a proposer. [`crate::replica::Replica::accept`] stores a proposal.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Ballot;
+use super::proposer::majority_of;
+use crate::fault::{self, Fault};
+use crate::object::Object;
+use crate::preference::Primaries;
+use crate::replica::Record;
+use crate::report::Failure;
+use crate::token::Token;
+use crate::tombstone_gc::GcFence;
+
+/// Keys share this many promises. A promise for another key can only refuse a ballot needlessly, which is safe.
+const SLOTS: u64 = 1 << 15;
+
+/// The promises of an acceptor. They are only in memory, so a prepare needs no sync, and leaves no record behind.
+///
+/// The caller keeps a durable *ceiling* at or above all these ballots. After a restart, the ceiling counts as promised for
+/// every key (R24).
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Promises {
+    floor: Ballot,
+    /// The highest promise of each slot, and the key whose proposer has asked for it.
+    slots: BTreeMap<u64, (Ballot, Option<Token>)>,
+}
+
+/// The first message of a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Prepare {
+    pub ballot: Ballot,
+    /// The GC fence that the proposer knew before the round began.
+    pub gc_fence: GcFence,
+}
+
+/// A record's note that this node has accepted a ballot. A copy from anti-entropy or a transfer is not a vote (R25).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Vote {
+    pub ballot: Ballot,
+    /// Any this many votes prove that the ballot is chosen, even after its layouts are gone.
+    pub needed: usize,
+}
+
+/// What an acceptor holds for a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    pub ballot: Ballot,
+    /// None if the proposer already has the object with this ballot.
+    pub object: Option<Object>,
+    pub vote: Option<Vote>,
+    /// See [`Promises::last_prepared`].
+    pub prepared: Ballot,
+}
+
+/// Why an acceptor has not done what a proposer asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Declined {
+    /// The acceptor has promised or holds this ballot.
+    Overtaken(Ballot),
+    /// The acceptor has no record, and knows this later GC fence.
+    Collected(GcFence),
+    /// The partition is closed on the acceptor ([`super::Losses`]).
+    Closed,
+    Failed(Failure),
+}
+
+impl Promises {
+    /// The promises after a start with this durable ceiling.
+    pub fn after_start(ceiling: Ballot) -> Promises {
+        let floor = if fault::is_on(Fault::ForgetPromisesAtRestart) { Ballot::default() } else { ceiling };
+        Promises { floor, slots: BTreeMap::new() }
+    }
+
+    /// No lower ballot may be accepted for this key.
+    pub fn promised(&self, key: Token) -> Ballot {
+        self.slots.get(&(key.0 % SLOTS)).map_or(self.floor, |(ballot, _)| *ballot)
+    }
+
+    /// The last ballot that was prepared for this very key. It is forgotten at a restart, and when another key takes the slot.
+    pub fn last_prepared(&self, key: Token) -> Ballot {
+        let own = self.slots.get(&(key.0 % SLOTS)).filter(|(_, owner)| *owner == Some(key));
+        own.map_or_else(Ballot::default, |(ballot, _)| *ballot)
+    }
+
+    /// Promises a ballot. Read the key's record afterwards, and pass it to [`Prepare::check`].
+    ///
+    /// # Errors
+    /// [`Declined::Overtaken`], with nothing changed.
+    pub fn promise(&mut self, key: Token, ballot: Ballot) -> Result<(), Declined> {
+        let promised = self.promised(key);
+        if ballot <= promised {
+            return Err(Declined::Overtaken(promised));
+        }
+        self.slots.insert(key.0 % SLOTS, (ballot, Some(key)));
+        Ok(())
+    }
+
+    /// Refuses all ballots up to that of a tombstone, even after tombstone GC has removed the record (R27). Returns the
+    /// promise, which the ceiling has to cover.
+    pub fn retire(&mut self, key: Token, tombstone: &Object) -> Ballot {
+        let above = Ballot::of(tombstone).plus(1);
+        if above > self.promised(key) && !fault::is_on(Fault::ForgetCollectedBallot) {
+            self.slots.insert(key.0 % SLOTS, (above, None));
+        }
+        above
+    }
+}
+
+impl Prepare {
+    /// Whether the promise counts. `gc_fence` is the acceptor's fence after it has read its record.
+    ///
+    /// If GC has removed a tombstone during the round, another acceptor may already have replied with the deleted value. That
+    /// value would outrank this acceptor's empty reply, so the proposer has to start again (R27).
+    ///
+    /// # Errors
+    /// [`Declined`].
+    pub fn check(self, held: &Held, gc_fence: GcFence) -> Result<(), Declined> {
+        if held.ballot >= self.ballot {
+            return Err(Declined::Overtaken(held.ballot));
+        }
+        if held.ballot == Ballot::default() && gc_fence > self.gc_fence && !fault::is_on(Fault::PrepareAcrossGc) {
+            return Err(Declined::Collected(gc_fence));
+        }
+        Ok(())
+    }
+}
+
+impl Vote {
+    /// While the ring changes, the votes must include a majority of each layout, whichever primaries they come from.
+    pub fn new(proposal: &Object, primaries: &Primaries) -> Vote {
+        let may_be_missing = primaries.written().iter().map(|layout| layout.len() - majority_of(layout)).min();
+        Vote { ballot: Ballot::of(proposal), needed: primaries.all().len() - may_be_missing.unwrap_or(0) }
+    }
+}
+
+impl Held {
+    /// `known` is the ballot of the object that the proposer has.
+    pub fn of(record: Record, prepared: Ballot, known: Ballot) -> Held {
+        let ballot = Ballot::of(&record.object);
+        Held { ballot, object: (ballot != known).then_some(record.object), vote: record.options.vote, prepared }
+    }
+}
+
+impl From<Failure> for Declined {
+    fn from(failure: Failure) -> Declined {
+        Declined::Failed(failure)
+    }
+}

@@ -1,0 +1,189 @@
+//! The state of a strict key, and how writes change it.
+//!
+//! As an object, the state has two siblings, whose dots both count the ballot. The first sibling is the value or a tombstone.
+//! The second sibling has a format byte and the receipts, and is never live.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ballot::{RECEIPTS, VALUE};
+use super::receipts::Receipts;
+use super::{Applied, Attempt, Ballot, Change, Lock, Operation, Outcome, Version, Write};
+use crate::clock::Dot;
+use crate::codec::{self, DecodeError};
+use crate::hlc::Hlc;
+use crate::ids::RequestId;
+use crate::metadata::Metadata;
+use crate::name::BucketType;
+use crate::object::{Object, Sibling, Value};
+use crate::wall::WallTime;
+
+const RECEIPTS_FORMAT: u8 = 1;
+
+/// What a proposer knows of the time when it applies writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Moment {
+    /// The cluster's common time ([`crate::expiry`]).
+    pub now: WallTime,
+    /// See [`super::retry_window`].
+    pub retry_window: Duration,
+    /// The version of a lock whose lease has ended ([`super::LeaseWatch`]).
+    pub lapsed: Option<Version>,
+}
+
+/// The state of a key while a proposer applies writes to it.
+#[derive(Debug, Clone)]
+pub struct Register {
+    bucket_type: BucketType,
+    moment: Moment,
+    current: Sibling,
+    receipts: Receipts,
+    has_changed: bool,
+}
+
+impl Register {
+    /// The state that an object holds. If its value has expired, the state has already changed to a tombstone.
+    ///
+    /// # Errors
+    /// The object is not a strict object that this build can read.
+    pub fn open(bucket_type: BucketType, object: &Object, moment: Moment) -> Result<Register, DecodeError> {
+        let (current, receipts) = match object.siblings() {
+            [] => (tombstone(moment.now), Receipts::default()),
+            [current, receipts] => (current.clone(), decode_receipts(receipts)?),
+            _ => return Err(DecodeError::invalid("a strict key", "it does not have two siblings")),
+        };
+        let mut register = Register { bucket_type, moment, current, receipts, has_changed: false };
+        register.expire();
+        Ok(register)
+    }
+
+    /// The value of a strict object, even if its expiry time has passed.
+    pub fn value_of(object: &Object) -> Option<&Sibling> {
+        object.siblings().first().filter(|sibling| !sibling.is_tombstone())
+    }
+
+    /// Whether a round has to delete the object's value before anybody reads the key. If readers hid the value by themselves,
+    /// a node with a slower clock could show it again.
+    pub fn has_expired(object: &Object, now: WallTime) -> bool {
+        Register::value_of(object).is_some_and(|value| !value.is_live(now))
+    }
+
+    pub fn apply(&mut self, write: &Write) -> Applied {
+        if let Some(outcome) = self.receipts.judge(write, &self.moment) {
+            return Applied { outcome, repeated: true, until: self.current.value.until() };
+        }
+        let outcome = match self.value_after(write) {
+            Ok((value, number)) => {
+                self.current = sibling(write.request, value, self.moment.now);
+                Outcome::Done { version: Version::of(&self.current), number }
+            }
+            Err(refusal) => refusal,
+        };
+        // A refused write leaves a receipt if another attempt could still take effect. Otherwise the refusal is only a read.
+        if matches!(outcome, Outcome::Done { .. }) || write.attempt != Attempt::First {
+            self.receipts.add(write, outcome);
+            self.has_changed = true;
+        }
+        let until = self.current.value.until();
+        self.expire();
+        Applied { outcome, repeated: false, until }
+    }
+
+    /// Whether the state differs from the object that it was opened from.
+    pub fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
+    /// Whether tombstone GC may remove the object, provided that it is chosen (R27).
+    pub fn may_be_collected(&self) -> bool {
+        self.current.is_tombstone() && !self.has_changed && self.receipts.are_obsolete(&self.moment)
+    }
+
+    /// The object to propose under a ballot.
+    pub fn into_object(mut self, ballot: Ballot) -> Object {
+        self.receipts.trim(&self.moment);
+        let dot = |history| Dot { history, counter: ballot.0 };
+        let encoded = Bytes::from(codec::encode(&(RECEIPTS_FORMAT, &self.receipts)));
+        let value = Value::live(encoded).expiring_at(Value::NEVER_LIVE);
+        let receipts = Sibling { dot: dot(RECEIPTS), value, ..tombstone(self.current.stamp.wall()) };
+        let mut object = Object::default();
+        object.replace(|_| false, [Sibling { dot: dot(VALUE), ..self.current }, receipts].into_iter());
+        object
+    }
+
+    fn expire(&mut self) {
+        if let Some(until) = self.current.value.until().filter(|until| *until <= self.moment.now) {
+            (self.current, self.has_changed) = (tombstone(until), true);
+        }
+    }
+
+    /// The new value and the number for the reply, or the reason to refuse the write.
+    fn value_after(&self, write: &Write) -> Result<(Value, Option<i64>), Outcome> {
+        if !write.precondition.allows(Version::of(&self.current)) {
+            return Err(Outcome::ConditionNotMet);
+        }
+        match &write.change {
+            Change::Set(_) if self.bucket_type == BucketType::Locks && self.is_locked() => Err(Outcome::LockHeld),
+            Change::Set(value) => Ok((value.clone(), None)),
+            Change::SetKeepingExpiry(value) => {
+                let (bytes, metadata) = (value.bytes().cloned(), value.metadata().cloned());
+                let until = self.expiry_or(value.until());
+                Ok((Value::new(bytes.unwrap_or_default(), until, metadata.unwrap_or_default()), None))
+            }
+            Change::Apply { operation, until } => self.operate(operation, *until),
+        }
+    }
+
+    fn operate(&self, operation: &Operation, until: Option<WallTime>) -> Result<(Value, Option<i64>), Outcome> {
+        let lock = match operation {
+            Operation::Add { by, min, max } => {
+                let bounds = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
+                let sum = self.number().ok_or(Outcome::NotANumber)?.checked_add(*by);
+                let sum = sum.filter(|sum| bounds.contains(sum)).ok_or(Outcome::OutOfBounds)?;
+                return Ok((text_value("text/plain", sum.to_string(), self.expiry_or(until)), Some(sum)));
+            }
+            Operation::Acquire { .. } if self.is_locked() => return Err(Outcome::LockHeld),
+            Operation::Acquire { holder, duration } => {
+                Lock::of(&self.current).grant(holder, *duration, self.moment.now)
+            }
+            Operation::Renew { token } => Lock::of(&self.current).renew(*token).ok_or(Outcome::LockLost)?,
+            Operation::Release { token } => Lock::of(&self.current).release(*token).ok_or(Outcome::LockLost)?,
+        };
+        let json = serde_json::to_string(&lock).expect("a lock has only text and numbers");
+        Ok((text_value("application/json", json, None), Some(lock.token.cast_signed())))
+    }
+
+    fn number(&self) -> Option<i64> {
+        self.current.value.bytes().map_or(Some(0), |bytes| str::from_utf8(bytes.trim_ascii()).ok()?.parse().ok())
+    }
+
+    fn is_locked(&self) -> bool {
+        Lock::of(&self.current).holder.is_some() && self.moment.lapsed != Some(Version::of(&self.current))
+    }
+
+    fn expiry_or(&self, of_new_key: Option<WallTime>) -> Option<WallTime> {
+        if self.current.is_tombstone() { of_new_key } else { self.current.value.until() }
+    }
+}
+
+/// The sibling gets its dot with the ballot.
+fn sibling(request: RequestId, value: Value, written: WallTime) -> Sibling {
+    let dot = Dot { history: VALUE, counter: 0 };
+    Sibling { dot, stamp: Hlc::from_millis(written.0), request, value_hash: value.hash(), value }
+}
+
+fn tombstone(since: WallTime) -> Sibling {
+    sibling(RequestId(0), Value::Tombstone, since)
+}
+
+fn text_value(content_type: &str, text: String, until: Option<WallTime>) -> Value {
+    Value::new(text.into(), until, Metadata::new([("content-type", content_type)]).expect("this metadata is valid"))
+}
+
+fn decode_receipts(sibling: &Sibling) -> Result<Receipts, DecodeError> {
+    match sibling.value.bytes().and_then(|bytes| bytes.split_first()) {
+        Some((&RECEIPTS_FORMAT, body)) => codec::decode(body, body.len(), "the receipts of a strict key"),
+        Some(_) | None => Err(DecodeError::invalid("the receipts of a strict key", "their format is unknown")),
+    }
+}
