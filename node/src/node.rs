@@ -137,7 +137,7 @@ impl Node {
             feed: Feed::new(cluster.clone(), coordinator.clone(), admission.clone()),
             repairs: Repairs::new(cluster.clone(), anti_entropy.clone()),
             disk_check: DiskCheck::new(cluster.clone(), admission.clone(), counters.clone()),
-            tombstone_gc: TombstoneGc::new(cluster.clone(), proposer.clone(), counters.clone()),
+            tombstone_gc: TombstoneGc::new(cluster.clone(), coordinator.clone(), proposer.clone(), counters.clone()),
             ring_changes: RingChanges::new(cluster.clone(), proposer.clone(), phases.clone(), streaming.clone()),
             forced_removal: ForcedRemoval::new(cluster.clone(), proposer.clone()),
             init: ClusterInit::new(cluster.clone(), reservation.clone()),

@@ -21,6 +21,7 @@ use starling_core::options::NoOptions;
 use starling_core::preference::PreferenceList;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::{Refusal, ReplicaReport};
+use starling_core::strict::{Operation, Precondition};
 use starling_core::token::Token;
 use starling_core::wall::WallTime;
 
@@ -177,6 +178,12 @@ starling_core::options! {
         optional 1 => pub read_expiry: Option<WallTime>,
         /// The value is an encoded [`Update`](starling_core::datatype::Update) of a typed key.
         required 2 => pub update: Option<UpdateAttempt>,
+        /// Changes a strict key or a lock. The value of the put is empty.
+        required 3 => pub operation: Option<Box<Operation>>,
+        /// A further condition on a strict key.
+        required 4 => pub precondition: Option<Box<Precondition>>,
+        /// No earlier attempt with this [dated](RequestId::dated) request id can have reached a node.
+        optional 5 => pub first_attempt: bool,
     }
 }
 
@@ -237,6 +244,8 @@ starling_core::options! {
     pub struct PutReplyOptions {
         /// The JSON of the coordinator's copy after an update, if the writer may read the key. The context covers this value.
         optional 1 => pub updated: Option<Bytes>,
+        /// The result of an [`Operation`]: the sum, or the token of the lock.
+        optional 2 => pub number: Option<i64>,
     }
 }
 

@@ -68,9 +68,16 @@ impl Features {
     pub const FEED: Features = Features(1 << 23);
     /// The node has the bucket types `counters`, `sets` and `maps`.
     pub const DATA_TYPES: Features = Features(1 << 24);
+    /// The node has the bucket types `strict` and `locks`.
+    pub const STRICT: Features = Features(1 << 25);
     /// All features of this build.
-    pub const ALL: Features =
-        Features(compat::releases::PREVIOUS_FEATURES.0 | Features::BULK.0 | Features::FEED.0 | Features::DATA_TYPES.0);
+    pub const ALL: Features = Features(
+        compat::releases::PREVIOUS_FEATURES.0
+            | Features::BULK.0
+            | Features::FEED.0
+            | Features::DATA_TYPES.0
+            | Features::STRICT.0,
+    );
 
     pub fn include(self, others: Features) -> bool {
         self.0 & others.0 == others.0

@@ -17,6 +17,7 @@ use starling_core::options::NoOptions;
 use starling_core::paxos::Ballot;
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::{Epoch, LogDecree};
+use starling_core::strict::{Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, Round, RoundId};
 use starling_core::transition::Progress;
@@ -28,6 +29,7 @@ use crate::data::{PutReply, PutRequest, RequestError, WithOptions};
 use crate::feed::{LogEnd, LogEndReply, ReadLog};
 use crate::hello::Class;
 use crate::network::ByteStream;
+use crate::strict::{Decided, Propose, StrictAccept, StrictRead};
 
 #[tarpc::service]
 pub trait PeerService {
@@ -74,6 +76,14 @@ pub trait PeerService {
     async fn read_log(request: WithOptions<ReadLog>) -> Reply<Result<LogPage, LogGap>>;
     /// Returns as soon as that page would not be empty. Without a change, the call runs into its deadline.
     async fn await_log(request: WithOptions<ReadLog>) -> Reply<()>;
+    /// What the node holds for a strict key, after a promise if the request asks for one.
+    async fn strict_read(request: WithOptions<StrictRead>) -> Reply<Result<Held, Declined>>;
+    /// Accepts a proposal for a strict key. The node answers after the sync.
+    async fn strict_accept(request: WithOptions<StrictAccept>) -> Reply<Result<(), Declined>>;
+    /// Acts as the proposer, in place of the node that received a strict request.
+    async fn strict_propose(request: WithOptions<Propose>) -> Reply<Decided, RequestError>;
+    /// Whether the node has no vote on the strict keys of a partition, because it may lack chosen states.
+    async fn abstains(request: WithOptions<(Epoch, Partition)>) -> Reply<bool>;
 }
 
 /// The result of a call, followed by the options of the reply.

@@ -11,6 +11,7 @@
 //! | `staged`, `copied`, `pull/` + partition + source, `breadths` | how far this node is with a change of the ring |
 //! | `filling/` + partition | the rebuild of a partition, and with which primaries it was compared |
 //! | `bound/`, `rounds-over/`, `last-round/` + partition | tombstone GC |
+//! | `ballot-ceiling`, `losses` | strict keys: the upper limit of all promises, and the closed partitions |
 //! | `settings/` + bucket | the settings of a bucket; the name of a typed bucket follows its type and a zero byte |
 //! | `feeds`, `change-ledger`, `change/` + position | the change log (`change_log.rs`) |
 //! | `trees` | format 1 if the saved sums of the hash trees are current, and 2 if they are outdated |
@@ -32,6 +33,7 @@ use starling_core::paxos::Vote;
 use starling_core::rebuild::Rebuild;
 use starling_core::ring::{Epoch, LogDecree, LogEntry, Ring};
 use starling_core::settings::{Registers, Settings};
+use starling_core::strict::{Ballot, Losses};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::{GcFence, GcPromise, RoundId};
 use starling_core::transition::Pull;
@@ -65,6 +67,8 @@ const REBUILD: &[u8] = b"filling/";
 const GC_PROMISE: &[u8] = b"bound/";
 const ROUNDS_OVER: &[u8] = b"rounds-over/";
 const ENDED_ROUND: &[u8] = b"last-round/";
+const BALLOT_CEILING: &[u8] = b"ballot-ceiling";
+const LOSSES: &[u8] = b"losses";
 const SETTINGS: &[u8] = b"settings/";
 const TREES: &[u8] = b"trees";
 
@@ -338,6 +342,22 @@ pub(crate) fn read_rounds_over(engine: &dyn Engine) -> Result<Vec<(Epoch, Partit
 
 pub(crate) fn write_rounds_over(batch: &mut Batch, epoch: Epoch, partition: Partition, over: GcFence) {
     write(batch, &of_partition(ROUNDS_OVER, partition), &(epoch, partition, over));
+}
+
+pub(crate) fn read_ballot_ceiling(engine: &dyn Engine) -> Result<Ballot, EngineError> {
+    Ok(read(engine, BALLOT_CEILING)?.unwrap_or_default())
+}
+
+pub(crate) fn write_ballot_ceiling(batch: &mut Batch, ceiling: Ballot) {
+    write(batch, BALLOT_CEILING, &ceiling);
+}
+
+pub(crate) fn read_losses(engine: &dyn Engine) -> Result<Losses, EngineError> {
+    Ok(read(engine, LOSSES)?.unwrap_or_default())
+}
+
+pub(crate) fn write_losses(batch: &mut Batch, losses: &Losses) {
+    write(batch, LOSSES, losses);
 }
 
 pub(crate) fn read_settings(engine: &dyn Engine) -> Result<Settings, EngineError> {

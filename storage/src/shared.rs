@@ -14,6 +14,7 @@ use starling_core::rebuild::Rebuild;
 use starling_core::replica::DiskRoom;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, Ring};
+use starling_core::token::Partition;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -26,6 +27,7 @@ use crate::hint_index::HintBacklogs;
 use crate::meta::{self, OwnRun};
 use crate::metrics::StoreMetrics;
 use crate::stall_watch::{STALL, StallWatch};
+use crate::store::strict::AcceptorState;
 use crate::store::{CurrentSettings, GcState, Health, StoreLimits};
 use crate::trees::SumCache;
 use crate::writer::EndedHistories;
@@ -65,6 +67,7 @@ pub(crate) struct Shared {
     pub copied: Mutex<Option<LayoutVersion>>,
     /// What this directory still lacks, if it has replaced a lost directory (R8).
     pub rebuild: Mutex<Rebuild>,
+    pub acceptor: AcceptorState,
     pub gc: ArcSwap<GcState>,
     /// Changes when this node learns that a round of tombstone GC is over.
     pub rounds_over: watch::Sender<()>,
@@ -89,6 +92,11 @@ impl Shared {
         self.ring.load_full()
     }
 
+    /// The writer of a partition.
+    pub fn shard_of(&self, partition: Partition) -> usize {
+        usize::from(partition.0) % self.batches.len()
+    }
+
     /// Announces a batch of this writer, and returns the ring that applies to it until [`Shared::end_batch`].
     pub fn begin_batch(&self, shard: usize) -> Option<Arc<Ring>> {
         loop {
@@ -103,6 +111,7 @@ impl Shared {
     }
 
     pub fn end_batch(&self, shard: usize) {
+        lock(&self.acceptor.shards[shard]).end_batch();
         self.batches[shard].send_replace(None);
     }
 

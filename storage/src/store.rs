@@ -59,6 +59,7 @@ mod requests;
 mod ring_change;
 pub mod scans;
 mod settings;
+pub(crate) mod strict;
 mod tombstone_gc;
 mod verify;
 

@@ -154,8 +154,9 @@ impl Writer {
         let (mut records, slots) = RecordBatch::load(&self.shared, ring, &gc, context, &keys);
         let limits_of = |bucket: &BucketName| settings.settings.of(bucket).limits_or(limits.object);
         let mut early_sends = EarlySends::default();
-        let jobs = jobs.into_iter().zip(slots);
-        let outcomes = jobs.map(|(job, at)| job.apply(at, &mut records, &mut early_sends, limits_of)).collect();
+        let (jobs, acceptor) = (jobs.into_iter().zip(slots), &self.shared.acceptor.shards[self.shard]);
+        let outcomes =
+            jobs.map(|(job, at)| job.apply(at, &mut records, &mut early_sends, acceptor, limits_of)).collect();
         let mut prepared = Prepared::of(records, outcomes);
         if prepared.batch().is_some() && !self.shared.ended_histories.is_full() {
             prepared.sent = early_sends.births();

@@ -5,6 +5,7 @@
 
 mod bulk_calls;
 mod feed_calls;
+mod strict_calls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -293,7 +294,7 @@ fn is_served<T>(reply: &Result<T, PeerError>) -> bool {
 }
 
 /// A second for each MiB.
-fn time_to_send(bytes: usize) -> Duration {
+pub fn time_to_send(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 >> 20)
 }
 

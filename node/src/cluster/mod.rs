@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use starling_core::expiry::{ExpiryTime, KnownClocks};
 use starling_core::ids::NodeId;
-use starling_core::name::NodeName;
+use starling_core::name::{BucketName, NodeName};
 use starling_core::ring::Ring;
 use starling_core::wall::ClockSkew;
 use starling_gossip::{Peer, Standing, View};
@@ -179,6 +179,17 @@ impl Cluster {
         gossiped.or_else(|| self.links.connected_without(features))
     }
 
+    /// The reason to refuse a bucket whose type some member lacks.
+    pub fn upgrade_needed_for(&self, bucket: &BucketName) -> Option<String> {
+        let (features, what) = if bucket.is_strict() {
+            (Features::STRICT, "strict buckets and locks")
+        } else {
+            (Features::DATA_TYPES, "counters, sets and maps")
+        };
+        let member = bucket.is_typed().then(|| self.member_without(features))??;
+        Some(format!("{member} runs a release without {what}: upgrade all nodes first"))
+    }
+
     /// The nodes that hold hints for a node.
     pub fn holders_of_hints_for(&self, node: NodeId) -> Vec<NodeId> {
         let mut holders = self.view().holders_of_hints_for(node);
@@ -202,7 +213,7 @@ impl Cluster {
     }
 
     /// The time since the start of this node, by a clock that nobody can set.
-    fn uptime(&self) -> Duration {
+    pub fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 

@@ -79,7 +79,7 @@ pub fn list_partitions<Now: Fn() -> Instant>(
     let limit = request.limit.clamp(1, MAX_LISTED);
     let share = (limit / request.partitions.len().max(1)).clamp(4, limit.max(4));
     // A few large sets can fill the answer, and all further records would be read in vain.
-    let read_ahead = if request.bucket.is_typed() { 1 } else { share };
+    let read_ahead = if request.bucket.is_mergeable() { 1 } else { share };
     let left_out = usize::from(fault::is_on(Fault::ListTooLittle));
     let cursors: Result<Vec<Cursor>, StoreError> = request
         .partitions

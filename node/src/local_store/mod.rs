@@ -1,5 +1,6 @@
 //! Async access to the node's own store. Reads and changes that block run on blocking threads.
 
+mod acceptor;
 mod change_log;
 pub(crate) mod listing;
 mod read_batches;
@@ -14,6 +15,7 @@ use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
+use starling_core::replica::Record;
 use starling_core::report::{Failure, Refusal};
 use starling_core::ring::{Epoch, Ring};
 use starling_core::settings::BucketSettings;
@@ -140,15 +142,7 @@ impl LocalStore {
     /// As for [`LocalStore::read_in`].
     pub async fn read_copy(&self, epoch: Epoch, key: ObjectKey) -> Result<ReplicaCopy, StoreError> {
         let standing = self.state_of_copy(self.store.ring().as_deref(), &key);
-        let object = match self.store.get_in_memory(&key)? {
-            Some(object) => object,
-            None => {
-                let began = Instant::now();
-                let object = Box::pin(self.batches.get(self, key.clone())).await?;
-                self.pace.note_request(LocalWork::Read, began);
-                object
-            }
-        };
+        let object = self.read_record(&key).await?.map(|record| record.object);
         let object = object.filter(|object| !self.store.will_delete(epoch, &key, object));
         self.check_epoch(epoch)?;
         Ok((standing, object))
@@ -176,6 +170,16 @@ impl LocalStore {
         let copies = self.read_objects(read).await?;
         self.check_epoch(epoch)?;
         Ok(copies)
+    }
+
+    async fn read_record(&self, key: &ObjectKey) -> Result<Option<Record>, StoreError> {
+        if let Some(record) = self.store.get_in_memory(key)? {
+            return Ok(record);
+        }
+        let began = Instant::now();
+        let record = Box::pin(self.batches.get(self, key.clone())).await?;
+        self.pace.note_request(LocalWork::Read, began);
+        Ok(record)
     }
 
     fn state_of_copy(&self, ring: Option<&Ring>, key: &ObjectKey) -> ReplicaState {

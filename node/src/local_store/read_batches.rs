@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use starling_core::name::ObjectKey;
-use starling_core::object::Object;
+use starling_core::replica::Record;
 use starling_storage::{Store, StoreError};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -27,7 +27,7 @@ const BATCH_TIME: Duration = Duration::from_micros(500);
 const MAX_BATCH_TIME: Duration = Duration::from_millis(2);
 const MAX_BATCH_KEYS: usize = 32;
 
-type Found = Result<Option<Object>, StoreError>;
+type Found = Result<Option<Record>, StoreError>;
 /// The reads of a batch. `None` once they have started.
 type Batch = Mutex<Option<Vec<Read>>>;
 
@@ -52,7 +52,7 @@ impl ReadBatches {
         let _task = begun.map(|batch| AbortOnDropHandle::new(tokio::spawn(answer(store.clone(), batch))));
         match found.await {
             Ok(found) => found,
-            Err(_left_out) => store.read_objects(move |store| store.get(&key)).await,
+            Err(_left_out) => store.read_objects(move |store| store.record(&key)).await,
         }
     }
 
@@ -99,7 +99,7 @@ async fn answer(store: LocalStore, batch: Arc<Batch>) {
     let batches = Arc::clone(&store.batches);
     let read = move |store: &Store| {
         let reads = lock(&batch).take().unwrap_or_default();
-        Ok(batches.read_some(reads, |key| store.get(key)))
+        Ok(batches.read_some(reads, |key| store.record(key)))
     };
     for (reply, found) in store.read_objects(read).await.unwrap_or_default() {
         // The caller may have gone.

@@ -89,6 +89,12 @@ counters! {
     records_scrubbed,
     /// Read repairs sent to stale replicas.
     read_repairs,
+    /// Paxos rounds that this node has begun for strict keys. A round can carry many writes.
+    strict_rounds,
+    /// Paxos rounds that were repeated, because another proposer, a GC round or a new epoch came in between.
+    strict_rounds_overtaken,
+    /// Paxos rounds that changed nothing, and only made sure that a state is chosen.
+    strict_write_backs,
     /// Tombstones deleted here by tombstone GC.
     tombstones_reaped,
     /// Entries in the longest clock of any object that was read or written here.

@@ -34,6 +34,7 @@ use starling_proto::{BUILD, ServerError};
 
 use crate::node::Node;
 use crate::runtime::chaos::Chaos;
+use crate::services::closed_partitions;
 use crate::services::ring_change::rejoin::start_as_new_node;
 use crate::services::stats;
 use crate::support::security::Caller;
@@ -283,6 +284,14 @@ impl ControlService for Control {
     async fn collected_since(self, epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> {
         let collected = self.node.cluster.store.read(move |store| store.partitions_collected_since(epoch)).await;
         collected.map_err(|error| ControlError::Internal(error.to_string()))
+    }
+
+    async fn closed_partitions(self) -> Vec<Partition> {
+        self.node.cluster.store.closed_partitions().into_iter().collect()
+    }
+
+    async fn reopen_partitions(self) -> Result<Vec<Partition>, ControlError> {
+        closed_partitions::reopen(&self.node.cluster).await
     }
 
     async fn restore_copies(self, request: RestoreCopies) -> Result<RestoredCopies, ControlError> {

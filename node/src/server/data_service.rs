@@ -278,6 +278,7 @@ impl DataService for Data {
     async fn put(self, context: CallContext, put: PutRequest) -> Result<PutReply, RequestError> {
         let verb = match put.options.update {
             Some(_) => Verb::Update,
+            None if put.options.operation.is_some() => Verb::Update,
             None if put.is_delete() => Verb::Delete,
             None => Verb::Put,
         };

@@ -17,6 +17,7 @@ use starling_core::object::Object;
 use starling_core::paxos::Ballot;
 use starling_core::report::Refusal;
 use starling_core::ring::{Epoch, LogDecree, Ring};
+use starling_core::strict::{self, Declined, Held};
 use starling_core::token::Partition;
 use starling_core::tombstone_gc::GcFence;
 use starling_core::transition::Progress;
@@ -34,6 +35,7 @@ use starling_proto::peer::{
     PeerServiceRequest as Request, PeerServiceResponse as Response, Prepare, PullPage, PulledPage, Read, ReadReply,
     Store, VoteRefused,
 };
+use starling_proto::strict::{Decided, Propose, StrictAccept, StrictRead};
 use starling_proto::trace::{SpanKind, Trace};
 use starling_proto::{CallContext, ServerError};
 use starling_storage::StoreError;
@@ -113,6 +115,12 @@ impl Peer {
             Request::LogEnd { request } => respond(Response::LogEnd, self.log_end(request.body)),
             Request::ReadLog { request } => respond(Response::ReadLog, self.read_log(request.body)),
             Request::AwaitLog { request } => respond(Response::AwaitLog, self.await_log(request.body)),
+            Request::StrictRead { request } => respond(Response::StrictRead, self.strict_read(request.body)),
+            Request::StrictAccept { request } => respond(Response::StrictAccept, self.strict_accept(request.body)),
+            Request::StrictPropose { request } => {
+                respond(Response::StrictPropose, self.strict_propose(context, request.body))
+            }
+            Request::Abstains { request } => respond(Response::Abstains, self.abstains(request.body)),
         }
     }
 
@@ -315,6 +323,32 @@ impl Peer {
     async fn await_log(self, request: ReadLog) -> Result<(), PeerError> {
         self.ring(request.epoch).await?;
         self.node.cluster.store.await_log(request).await.map_err(peer_error)
+    }
+
+    async fn strict_read(self, read: StrictRead) -> Result<Result<Held, Declined>, PeerError> {
+        let ring = self.ring(read.epoch).await?;
+        let held = self.node.cluster.store.strict_read(&ring, read).await;
+        self.check_room(0, held.iter().flat_map(|held| &held.object).map(Object::weight).sum()).map(|()| held)
+    }
+
+    async fn strict_accept(self, accept: StrictAccept) -> Result<Result<(), Declined>, PeerError> {
+        let ring = self.ring(accept.epoch).await?;
+        self.node.coordinator.proposer.note_ballot(accept.epoch, strict::Ballot::of(&accept.object));
+        Ok(self.node.replica.accept(&ring, accept).await)
+    }
+
+    async fn strict_propose(self, context: CallContext, propose: Propose) -> Result<Decided, RequestError> {
+        self.check_cluster().map_err(RequestError::Refused)?;
+        let step = self.step("coordinate", &context);
+        let request = self.node.coordinator.request(step.trace(), context.deadline)?;
+        let decided = self.node.coordinator.propose(request, propose).instrument(self.span("propose", &context)).await;
+        step.end_with(&decided);
+        decided
+    }
+
+    async fn abstains(self, (epoch, partition): (Epoch, Partition)) -> Result<bool, PeerError> {
+        self.ring(epoch).await?;
+        Ok(self.node.cluster.store.abstention(partition).is_some())
     }
 
     /// The ring, if this node serves in the caller's epoch. If this node is behind, it first fetches the newer entries from

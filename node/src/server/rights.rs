@@ -18,8 +18,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
     let list = |bucket: &BucketName| check(Need::List(bucket.clone()), "list keys");
     let write = |put: &PutRequest| {
         check(Need::Write(put.key.bucket().clone()), "write")?;
-        // The outcome of a condition reveals what the key holds.
-        put.condition.map_or(Ok(()), |_| read(put.key.bucket()))
+        if reveals_content(put) { read(put.key.bucket()) } else { Ok(()) }
     };
     match request {
         Data::Get { request } => read(request.key.bucket()),
@@ -31,7 +30,7 @@ pub fn authorize_data(security: &Security, caller: &Caller, request: &Data) -> R
         Data::Put { request } => write(request),
         Data::PutMany { request } => {
             let needs_the_same = |one: &PutRequest, next: &PutRequest| {
-                one.key.bucket() == next.key.bucket() && one.condition == next.condition
+                one.key.bucket() == next.key.bucket() && reveals_content(one) == reveals_content(next)
             };
             request.body.chunk_by(needs_the_same).try_for_each(|run| write(&run[0]))
         }
@@ -52,4 +51,9 @@ pub fn authorize_feed(security: &Security, caller: &Caller, bucket: &BucketName)
     }
     security.authorize(caller, &Need::List(bucket.clone()), "watch")?;
     security.authorize(caller, &Need::Read(bucket.clone()), "watch")
+}
+
+/// Whether the outcome of a write tells the writer what the key holds.
+fn reveals_content(put: &PutRequest) -> bool {
+    put.condition.is_some() || put.options.precondition.is_some() || put.options.operation.is_some()
 }

@@ -64,10 +64,8 @@ impl SettingsSync {
     /// they may not be durable.
     pub async fn set(&self, SettingsChange { bucket, mut changes }: SettingsChange) -> Result<Registers, ControlError> {
         self.cluster.serving_ring().map_err(|not| ControlError::Invalid(not.reason))?;
-        if let Some(member) = self.cluster.member_without(Features::DATA_TYPES).filter(|_| bucket.is_typed()) {
-            return Err(ControlError::Invalid(format!(
-                "{member} runs a release without counters, sets and maps: upgrade all nodes first"
-            )));
+        if let Some(message) = self.cluster.upgrade_needed_for(&bucket) {
+            return Err(ControlError::Invalid(message));
         }
         let turns_feed_on = changes.get(AnySetting::FEED).is_some_and(|text| text.as_deref() == Some("on"));
         if let Some(member) = self.cluster.member_without(Features::FEED).filter(|_| turns_feed_on) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod bucket_settings;
+pub mod closed_partitions;
 pub mod coordinator;
 pub(crate) mod disk_check;
 pub mod disk_recovery;

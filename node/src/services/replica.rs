@@ -6,10 +6,12 @@ use std::time::Instant;
 use starling_core::name::ObjectKey;
 use starling_core::object::Object;
 use starling_core::pacing::LocalWork;
-use starling_core::report::{Refusal, Role};
-use starling_core::ring::Epoch;
+use starling_core::report::{Failure, Refusal, Role};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::strict::Declined;
 use starling_core::tombstone_gc::GcFence;
 use starling_proto::peer::{self, Offer};
+use starling_proto::strict::StrictAccept;
 use starling_storage::store::Merge;
 use starling_storage::{Store, StoreError};
 
@@ -66,6 +68,18 @@ impl Replica {
         let hints = stored.iter().zip(is_hint).filter(|(stored, is_hint)| *is_hint && stored.is_ok());
         self.counters.hints_taken.add(hints.count() as u64);
         Ok(stored)
+    }
+
+    /// Accepts a proposal for a strict key. Returns when it is durable.
+    ///
+    /// # Errors
+    /// [`Declined`], also if too many bytes are waiting to be stored.
+    pub async fn accept(&self, ring: &Ring, accept: StrictAccept) -> Result<(), Declined> {
+        let _share = self.waiting.try_take(accept.object.weight()).ok_or(Failure::Refused(Refusal::Overloaded))?;
+        let began = Instant::now();
+        self.store.strict_accept(ring, accept).await?;
+        self.store.pace.note_request(LocalWork::Write, began);
+        Ok(())
     }
 
     /// For each offered hint, whether this node lacks any of the writes in the hinted copy.

@@ -130,6 +130,18 @@ impl PartitionCopy {
         self.note_source(&*to.ring().map_err(SyncError::Local)?, pull).await
     }
 
+    /// Records if the source may itself have lacked strict writes (R28). Call this after a copy, and before the copy counts.
+    pub async fn check_source(&self, to: &impl Destination, pull: Pull) -> Result<(), SyncError> {
+        let ask = (to.ring().map_err(SyncError::Local)?.epoch(), pull.partition);
+        let call = |client: Arc<PeerClient>, context| async move { client.abstains(context, ask.into()).await };
+        let abstains = self.link_to(pull)?.call(Trace::random(), CALL_TIMEOUT, call).await;
+        if !abstains.and_then(|abstains| abstains.map_err(peer_failure)).map_err(SyncError::Remote)? {
+            return Ok(());
+        }
+        let noted = self.cluster.store.change(move |store| store.note_abstained(pull)).await;
+        noted.map_err(|error| SyncError::Local(store_failure(error)))
+    }
+
     /// # Errors
     /// The source is not a member.
     pub fn link_to(&self, pull: Pull) -> Result<Arc<Link>, SyncError> {

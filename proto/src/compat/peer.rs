@@ -141,6 +141,11 @@ async fn call_translated(node: &OldClient, context: CallContext, request: Reques
         Request::LogEnd { .. } | Request::ReadLog { .. } | Request::AwaitLog { .. } => {
             return Err(refusal("release 5c3b54d", "it has no change feed").into());
         }
+        Request::StrictRead { .. } | Request::StrictAccept { .. } | Request::StrictPropose { .. } => {
+            return Err(refusal("release 5c3b54d", "it has no strict buckets").into());
+        }
+        // Such a node has no strict keys that it could have lost.
+        Request::Abstains { .. } => Response::Abstains(Ok(false).into()),
         Request::ReadMany { .. } | Request::StoreMany { .. } | Request::ForwardMany { .. } => {
             return Err(refusal("release 5c3b54d", "it has no bulk calls").into());
         }

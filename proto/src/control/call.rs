@@ -153,6 +153,12 @@ calls! {
     29 => fn collected_since(epoch: Epoch) -> Result<BTreeSet<Partition>, ControlError> { needs: Peer }
     /// The progress of this node's rebuild (R8). Empty if the node lacks nothing.
     17 => fn rebuild_progress() -> RebuildProgress { needs: Metrics }
+    /// The partitions in which this node does not vote on strict keys, because they may have lost writes (R28).
+    52 => fn closed_partitions() -> Vec<Partition> { needs: Metrics }
+    /// Reopens the closed partitions of this node, and returns them. Refused during a rebuild or a ring change.
+    53 => fn reopen_partitions() -> Result<Vec<Partition>, ControlError> {
+        needs: Operate, audit: "reopen partitions for strict keys"
+    }
     /// The plan for removing these members by force. Changes nothing.
     21 => fn force_plan(dead: BTreeSet<NodeName>) -> Result<Plan, ControlError> { needs: Operate }
     /// Removes members that are permanently lost, although no majority is left without them. All remaining members have to

@@ -43,6 +43,8 @@ fn the_control_calls_have_not_changed() {
     calls.add(&call::change_rules(bucket(), BucketRules::default()), &Ok(Some(LayoutVersion(2))));
     calls.add(&call::ensure_overwriting(bucket(), Some(first)), &Ok(true));
     calls.add(&call::start_as_new_node(), &Ok(()));
+    calls.add(&call::closed_partitions(), &vec![Partition(3)]);
+    calls.add(&call::reopen_partitions(), &Ok(vec![Partition(3)]));
 
     let mut table = calls.into_table();
     table.heading("Impact");

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use starling_core::ids::{ClusterId, DirectoryId, NodeId};
 use starling_core::layout::{Layout, LayoutVersion};
 use starling_core::paxos::{Ballot, Exclusion, Overtaken, Vote};
+use starling_core::rebuild::Rebuild;
 use starling_core::ring::{Epoch, InvalidDecree, LogDecree, LogEntry, Ring};
+use starling_core::strict::Losses;
 
 use super::Store;
 use super::rebuild::rebuild_after;
@@ -101,9 +103,21 @@ impl Store {
         if let Some(ours) = self.ring() {
             return Err(AdoptError::OtherCluster { ours: ours.cluster(), theirs: beginning.cluster() });
         }
-        let ring = rest.iter().try_fold(beginning, |ring, entry| ring.after(entry))?;
-        let rebuild = rebuild_after(self.identity(), rest, &ring);
-        self.write_meta(|batch| meta::write_log(batch, layout, rest, &rebuild))?;
+        let (own, mut ring, mut losses) = (self.identity(), beginning, Losses::default());
+        for entry in rest {
+            ring = ring.after(entry)?;
+            // A ring change does not wait for a new primary that has no source left, so the change may already have ended.
+            if ring.directory_of(own.node) == Some(own.directory) {
+                losses.review(&ring, own.node, &Rebuild::default());
+            }
+        }
+        let rebuild = rebuild_after(own, rest, &ring);
+        losses.review(&ring, own.node, &rebuild);
+        self.write_meta(|batch| {
+            meta::write_log(batch, layout, rest, &rebuild);
+            meta::write_losses(batch, &losses);
+        })?;
+        *lock(&self.shared.acceptor.losses) = losses;
         *lock(&self.shared.rebuild) = rebuild;
         self.use_ring(ring);
         Ok(())
@@ -132,10 +146,19 @@ impl Store {
         if !vote.may_adopt(&entry.decree, adopted_by.map(|(node, _)| node)) {
             return Err(AdoptError::BoundByForce(entry.epoch));
         }
+        let losses = self.reviewed_losses(&next, |_| {});
         self.write_meta(|batch| {
             meta::write_entry(batch, entry);
             meta::delete_vote(batch, entry.epoch);
+            if let Some(losses) = &losses {
+                meta::write_losses(batch, losses);
+            }
         })?;
+        // The ring and the closed partitions change in one step, so that no vote sees only one of the two changes.
+        let mut current = lock(&self.shared.acceptor.losses);
+        if let Some(losses) = losses {
+            *current = losses;
+        }
         self.use_ring(next);
         Ok(())
     }

@@ -12,6 +12,7 @@ use starling_core::ids::{DirectoryId, NodeId};
 use starling_core::ring::Ring;
 use tokio::sync::watch;
 
+use super::strict::AcceptorState;
 use super::{CurrentSettings, GcState, Health, Store, StoreLimits, read_ring};
 use crate::change_log::{ChangeLog, Feeds};
 use crate::damage_detector::DamageDetector;
@@ -128,6 +129,7 @@ impl Store {
             batches: (0..writers).map(|_| watch::Sender::new(None)).collect(),
             copied: Mutex::new(meta::read_copied(&*engine)?),
             rebuild: Mutex::new(meta::read_rebuild(&*engine)?),
+            acceptor: AcceptorState::read(&*engine, writers)?,
             settings: ArcSwap::from_pointee(CurrentSettings::new(meta::read_settings(&*engine)?)),
             change_log,
             peer_runs: Mutex::new(PeerRuns {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Object;
+use starling_core::replica::Record;
 use starling_core::token::Partition;
 use starling_core::tree::ReplicationClass;
 
@@ -57,21 +58,29 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the store does not serve, or the record is damaged.
     pub fn get(&self, key: &ObjectKey) -> Result<Option<Object>, StoreError> {
-        let layout = self.serving_layout()?;
-        let at = RecordKey::new(layout.partition_of(key), key);
-        let found = self.shared.engine.get(Space::Objects, at.as_bytes())?;
-        found.map(|bytes| Ok(record::read(&bytes)?.object)).transpose()
+        Ok(self.record(key)?.map(|record| record.object))
     }
 
-    /// Like [`Store::get`], but never reads the disk. Returns none if the answer is not in memory.
+    /// Like [`Store::get`], for the whole record.
     ///
     /// # Errors
     /// As for [`Store::get`].
-    pub fn get_in_memory(&self, key: &ObjectKey) -> Result<Option<Option<Object>>, StoreError> {
+    pub fn record(&self, key: &ObjectKey) -> Result<Option<Record>, StoreError> {
+        let layout = self.serving_layout()?;
+        let at = RecordKey::new(layout.partition_of(key), key);
+        let found = self.shared.engine.get(Space::Objects, at.as_bytes())?;
+        found.map(|bytes| record::read(&bytes)).transpose()
+    }
+
+    /// Like [`Store::record`], but never reads the disk. Returns none if the answer is not in memory.
+    ///
+    /// # Errors
+    /// As for [`Store::get`].
+    pub fn get_in_memory(&self, key: &ObjectKey) -> Result<Option<Option<Record>>, StoreError> {
         let layout = self.serving_layout()?;
         let at = RecordKey::new(layout.partition_of(key), key);
         Ok(match self.shared.engine.get_in_memory(Space::Objects, at.as_bytes())? {
-            InMemory::Present(bytes) => Some(Some(record::read(&bytes)?.object)),
+            InMemory::Present(bytes) => Some(Some(record::read(&bytes)?)),
             InMemory::Absent => Some(None),
             InMemory::Unknown => None,
         })
@@ -106,7 +115,7 @@ impl Store {
         let entries = range.entries_up_to(&*self.shared.engine, Space::Objects, limit);
         let listed = entries.map(|entry| {
             let (key, value) = entry?;
-            if bucket.is_typed() && value.len() > MAX_DECODED {
+            if bucket.is_mergeable() && value.len() > MAX_DECODED {
                 let name = keys::object_of(&key).ok_or_else(misplaced)?;
                 return Ok(ListedKey { key: name.key().clone(), outline: Outline::Unread(name) });
             }

@@ -133,6 +133,7 @@ impl Store {
                 changed.iter().for_each(|at| meta::write_rebuild(batch, *at, after.compared(*at)))
             })?;
             *lock(&self.shared.rebuild) = after;
+            self.review_losses(&ring, |_| {})?;
         }
         Ok(())
     }

@@ -226,7 +226,7 @@ impl Store {
     }
 
     fn shard_of(&self, layout: &Layout, key: &ObjectKey) -> usize {
-        usize::from(layout.partition_of(key).0) % self.shared.batches.len()
+        self.shared.shard_of(layout.partition_of(key))
     }
 }
 

@@ -188,6 +188,7 @@ impl Store {
         if gc.promises.contains_key(&id.partition) || gc.promises.len() >= MAX_PROMISES {
             return Err(StoreError::Refused(Refusal::Overloaded));
         }
+        self.retire_ballots(round)?;
         self.put_promise(GcPromise::by(round.clone()))
     }
 

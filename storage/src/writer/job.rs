@@ -1,5 +1,6 @@
 //! The changes that a writer carries out, and their answers.
 
+use std::sync::Mutex;
 use std::time::Instant;
 
 use starling_core::clock::Clock;
@@ -10,12 +11,16 @@ use starling_core::object::Object;
 use starling_core::replica::{BatchContext, Confirmed, GcStep, Minted, Replica};
 use starling_core::report::{Refusal, Role};
 use starling_core::ring::Epoch;
+use starling_core::strict::{Declined, Vote};
+use starling_core::token::Token;
 use starling_core::tombstone_gc::GcFence;
 use tokio::sync::oneshot;
 
 use super::early_sends::EarlySends;
 use crate::error::StoreError;
 use crate::record_batch::{RecordBatch, Slot};
+use crate::shared::lock;
+use crate::store::strict::AcceptorShard;
 
 type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
 
@@ -56,6 +61,11 @@ pub(crate) enum Change {
         step: GcStep,
         reply: Reply<bool>,
     },
+    Accept {
+        object: Object,
+        vote: Vote,
+        reply: Reply<Result<(), Declined>>,
+    },
 }
 
 /// How an object has come to this node.
@@ -73,6 +83,7 @@ impl Job {
             Change::Coordinate { reply, .. } => reply.is_closed(),
             Change::Merge { reply, .. } | Change::Copy { reply, .. } => reply.is_closed(),
             Change::Confirm { reply, .. } => reply.is_closed(),
+            Change::Accept { reply, .. } => reply.is_closed(),
             Change::RetargetHints { reply } | Change::Collect { reply, .. } => reply.is_closed(),
         }
     }
@@ -80,7 +91,9 @@ impl Job {
     pub(super) fn bytes(&self) -> usize {
         match &self.change {
             Change::Coordinate { write, .. } => write.value.size(),
-            Change::Merge { object, .. } | Change::Copy { object, .. } => object.weight(),
+            Change::Merge { object, .. } | Change::Copy { object, .. } | Change::Accept { object, .. } => {
+                object.weight()
+            }
             Change::Confirm { .. } | Change::RetargetHints { .. } | Change::Collect { .. } => 0,
         }
     }
@@ -96,6 +109,7 @@ impl Job {
             Change::Coordinate { reply, .. } => drop(reply.send(Err(error))),
             Change::Merge { reply, .. } | Change::Copy { reply, .. } => drop(reply.send(Err(error))),
             Change::Confirm { reply, .. } => drop(reply.send(Err(error))),
+            Change::Accept { reply, .. } => drop(reply.send(Err(error))),
             Change::RetargetHints { reply } | Change::Collect { reply, .. } => drop(reply.send(Err(error))),
         }
     }
@@ -106,6 +120,7 @@ impl Job {
         at: Slot,
         records: &mut RecordBatch,
         early_sends: &mut EarlySends,
+        acceptor: &Mutex<AcceptorShard>,
         limits: impl Fn(&BucketName) -> ObjectLimits,
     ) -> Outcome {
         match self.change {
@@ -138,6 +153,13 @@ impl Job {
             Change::Copy { object, reply } => {
                 Outcome::Merged(records.apply(at, |replica, batch| replica.copy(batch, &object)), reply)
             }
+            Change::Accept { object, vote, reply } => {
+                let promised = lock(acceptor).begin_accept(Token::of(&self.key));
+                Outcome::Accepted(
+                    records.write(at, |replica, batch| replica.accept(batch, promised, &object, vote)),
+                    reply,
+                )
+            }
             Change::Collect { step, reply } => {
                 Outcome::Done(records.maintain(at, |replica, _batch| replica.collect(&step)), reply)
             }
@@ -151,6 +173,7 @@ pub(super) enum Outcome {
     Merged(Result<(), StoreError>, Reply<()>),
     Confirmed(Result<Confirmed, StoreError>, Reply<Confirmed>),
     Done(Result<bool, StoreError>, Reply<bool>),
+    Accepted(Result<Result<(), Declined>, StoreError>, Reply<Result<(), Declined>>),
 }
 
 impl Outcome {
@@ -161,6 +184,7 @@ impl Outcome {
             Outcome::Merged(result, _) => result.as_ref().err(),
             Outcome::Confirmed(result, _) => result.as_ref().err(),
             Outcome::Done(result, _) => result.as_ref().err(),
+            Outcome::Accepted(result, _) => result.as_ref().err(),
         };
         match error {
             Some(StoreError::Write(refused @ WriteRefused::DirectoryCopied(_))) => Some(refused),
@@ -180,6 +204,7 @@ impl Outcome {
             Outcome::Merged(result, reply) => send(result, reply, batch_error),
             Outcome::Confirmed(result, reply) => send(result, reply, batch_error),
             Outcome::Done(result, reply) => send(result, reply, batch_error),
+            Outcome::Accepted(result, reply) => send(result, reply, batch_error),
         }
     }
 }

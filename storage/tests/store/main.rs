@@ -22,6 +22,7 @@ mod runs;
 #[cfg(feature = "rocksdb")]
 mod salvage;
 mod settings;
+mod strict;
 mod tombstone_gc;
 mod trees;
 mod typed_buckets;

@@ -15,7 +15,7 @@ use starling_storage::{Batch, Engine, EngineError, MemoryDisk, MemoryEngine, Spa
 
 use crate::support::{EPOCH, block_on, open, our_keys, put, record_key, set, stored};
 
-fn fixture(name: &str) -> Vec<u8> {
+pub fn fixture(name: &str) -> Vec<u8> {
     let mut lines = include_str!("../fixtures/records.txt").lines().filter_map(|line| line.split_once(' '));
     let hex = lines.find(|(first, _)| *first == name).unwrap().1.trim();
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()

@@ -139,7 +139,7 @@ impl Coordinator {
                     quorum,
                     acknowledged,
                     replicas,
-                    options: PutReplyOptions { updated },
+                    options: PutReplyOptions { updated, number: None },
                 })
             }
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use starling_core::expiry::ExpiryTime;
 use starling_core::get::Answer;
 use starling_core::name::ObjectKey;
@@ -66,13 +67,25 @@ impl Coordinator {
         }
     }
 
-    /// Reads a key, for a get or as a step of a write. Repeats the read when a newer ring is in effect.
+    /// Reads a key, for a get or as a step of a write.
     ///
     /// # Errors
     /// [`RequestError`].
-    pub async fn read(self: Arc<Self>, mut request: Request, get: GetRequest) -> Result<Found, RequestError> {
+    pub async fn read(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
+        if get.key.bucket().is_strict() {
+            return self.strict_get(request, get).boxed().await;
+        }
+        self.read_quorum_of_replicas(request, &get).await
+    }
+
+    /// Repeats the read when a newer ring is in effect.
+    pub(super) async fn read_quorum_of_replicas(
+        self: &Arc<Self>,
+        mut request: Request,
+        get: &GetRequest,
+    ) -> Result<Found, RequestError> {
         loop {
-            let read = self.coordinate_read(&request, &get).await;
+            let read = self.coordinate_read(&request, get).await;
             match self.retry_by_newer_ring(&request, read.as_ref().err()).await {
                 Some(newer) => request = newer,
                 None => return read,

@@ -82,6 +82,7 @@ impl Coordinator {
             let copies = request.ring.read().replicas_of(&keys.bucket);
             let holders = self.hint_holders(request.ring.read(), copies);
             let failed = match Arc::clone(&self).list_records_once(request, keys, records, copies, &holders).await {
+                Ok(page) if keys.bucket.is_strict() => return self.list_chosen(request, &keys.bucket, page).await,
                 Ok(page) => return Ok(page),
                 Err(failed) => failed,
             };
@@ -342,8 +343,11 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
     let truncated = listed.iter().filter(|reply| reply.more).filter_map(|reply| reply.keys.last());
     let horizon: Option<Bytes> = truncated.map(|(key, _)| key.clone()).min();
     let is_merged = |key: &Bytes| horizon.as_ref().is_none_or(|horizon| key <= horizon);
+    // All strict keys stay in the page, because a tombstone that is not chosen can hide a value.
+    let is_strict = request.bucket.is_strict();
     // Merge only keys that may be live on some node. A key that is dead on every node is dead.
-    let may_live = listed.iter().flat_map(|reply| &reply.keys).filter(|(_, outline)| outline.may_be_present(now));
+    let may_live =
+        listed.iter().flat_map(|reply| &reply.keys).filter(|(_, outline)| is_strict || outline.may_be_present(now));
     let may_live = may_live.map(|(key, _)| key).filter(|key| is_merged(key));
     let mut merged: BTreeMap<Bytes, Object> = may_live.map(|key| (key.clone(), Object::default())).collect();
     for (key, outline) in listed.iter().flat_map(|reply| &reply.keys) {
@@ -352,8 +356,11 @@ fn merge_pages(layout: &Layout, request: &KeysRequest, listed: &[ListReply], now
         }
     }
     let kind = ValueKind::of_bucket(layout, &request.bucket);
-    let live: Vec<Bytes> =
-        merged.into_iter().filter(|(_, object)| !object.present(kind, now).is_empty()).map(|(key, _)| key).collect();
+    let live: Vec<Bytes> = merged
+        .into_iter()
+        .filter(|(_, object)| is_strict || !object.present(kind, now).is_empty())
+        .map(|(key, _)| key)
+        .collect();
     let next = if live.len() > request.limit { live.get(request.limit - 1).cloned() } else { horizon };
     KeysPage { keys: live.into_iter().take(request.limit).collect(), next }
 }

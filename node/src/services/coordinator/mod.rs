@@ -5,6 +5,8 @@
 //! [`starling_core::write_routing`], [`starling_core::put`] and [`starling_core::get`]. A request continues after the
 //! client's answer until every replica has answered or timed out.
 //!
+//! Strict keys and locks have steps of their own, in `strict/`.
+//!
 //! Rare steps are boxed, because the future of each request is as large as its largest step, and is copied several times.
 
 mod bulk;
@@ -25,6 +27,7 @@ pub mod response;
 mod response_times;
 mod route;
 mod scan;
+mod strict;
 mod typed;
 mod validate;
 
@@ -66,6 +69,7 @@ pub struct Coordinator {
     counters: Arc<Counters>,
     telemetry: Arc<Telemetry>,
     signer: ContextSigner,
+    pub proposer: strict::Proposer,
     hedges: HedgeBudget,
     full_reads: ReadSampler,
     /// The read latencies that this node's clients saw.
@@ -102,6 +106,7 @@ impl Coordinator {
         signer: ContextSigner,
     ) -> Arc<Coordinator> {
         Arc::new(Coordinator {
+            proposer: strict::Proposer::new(cluster.config.max_request_bytes),
             cluster,
             admission,
             counters,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use starling_core::condition::{Condition, RequestIdentity};
 use starling_core::expiry::ExpiryTime;
 use starling_core::kind::ValueKind;
@@ -88,6 +89,9 @@ impl Coordinator {
         put: PutRequest,
         present: Option<PresentExpiry>,
     ) -> Result<PutReply, RequestError> {
+        if put.key.bucket().is_strict() {
+            return self.strict_put(request, put).boxed().await;
+        }
         let had_context = put.context.is_some();
         let put = self.read_before_write(&request, put, present).await?;
         let mut route = self.begin_route(Origin::Client, request, put)?;

@@ -45,7 +45,7 @@ pub(super) enum Forwarded {
 }
 
 /// How an attempt has ended: the event for the routing, and what the coordinator said.
-pub(super) type Attempt = (Event, Result<PutReply, RequestError>);
+pub(super) type Attempt<T = PutReply> = (Event, Result<T, RequestError>);
 
 impl Coordinator {
     /// Chooses the first coordinator of a write.
@@ -116,7 +116,7 @@ impl Coordinator {
         if plan.may_forward() { RoutingPlan { primaries: self.other_primaries(&primaries), ..plan } } else { plan }
     }
 
-    fn other_primaries(&self, primaries: &[NodeId]) -> Vec<Primary> {
+    pub(super) fn other_primaries(&self, primaries: &[NodeId]) -> Vec<Primary> {
         let others = primaries.iter().copied().filter(|node| *node != self.cluster.id());
         let seen = |node: NodeId| {
             let link = self.cluster.links.get(node, Class::Peer);
@@ -179,7 +179,7 @@ impl Coordinator {
 }
 
 /// What the answer to a forwarded write means.
-pub(super) fn attempt_of_primary(node: NodeId, answer: Result<Result<PutReply, RequestError>, Failure>) -> Attempt {
+pub(super) fn attempt_of_primary<T>(node: NodeId, answer: Result<Result<T, RequestError>, Failure>) -> Attempt<T> {
     let no_answer = |failure: Failure| Err(RequestError::Internal(format!("node {node} {failure}")));
     match answer {
         Ok(Err(RequestError::Refused(Refusal::Overloaded))) | Err(Failure::Refused(Refusal::Overloaded)) => {
@@ -195,11 +195,11 @@ pub(super) fn attempt_of_primary(node: NodeId, answer: Result<Result<PutReply, R
     }
 }
 
-pub(super) fn attempt_of(written: Result<PutReply, RequestError>) -> Attempt {
+pub(super) fn attempt_of<T>(written: Result<T, RequestError>) -> Attempt<T> {
     (event_of(&written), written)
 }
 
-fn event_of(written: &Result<PutReply, RequestError>) -> Event {
+fn event_of<T>(written: &Result<T, RequestError>) -> Event {
     match written {
         Ok(_) => Event::Acknowledged,
         Err(RequestError::WriteOutcomeUnknown { .. }) => Event::Unknown,

@@ -12,7 +12,6 @@ use starling_core::report::{Refusal, Role};
 use starling_proto::data::{
     Effect, GetRequest, PutRequest, RequestError, STALE_CONTEXT, UNSEEN_CONTEXT, UPGRADE_NEEDED,
 };
-use starling_proto::hello::Features;
 
 use crate::services::coordinator::route::{Attempt, attempt_of};
 use crate::services::coordinator::{Coordinator, Request, invalid};
@@ -21,9 +20,7 @@ impl Coordinator {
     /// # Errors
     /// The bucket is typed, and a member could not decode its name.
     pub fn check_members_have_type(&self, bucket: &BucketName) -> Result<(), RequestError> {
-        let lacking = bucket.is_typed().then(|| self.cluster.member_without(Features::DATA_TYPES));
-        let Some(member) = lacking.flatten() else { return Ok(()) };
-        let message = format!("{member} runs a release without counters, sets and maps: upgrade all nodes first");
+        let Some(message) = self.cluster.upgrade_needed_for(bucket) else { return Ok(()) };
         Err(RequestError::other(UPGRADE_NEEDED, Effect::NothingDone, message))
     }
 

@@ -18,6 +18,7 @@ impl Coordinator {
     pub fn validate(&self, put: PutRequest) -> Result<PutRequest, RequestError> {
         self.check_members_have_type(put.key.bucket())?;
         check_ttl(&put)?;
+        check_strict_options(&put)?;
         let mut put = match put.ttl {
             Ttl::BucketDefault => self.expire_by_default(put)?,
             Ttl::For(ttl) => self.expire_after(put, ttl.try_into().map_err(invalid)?)?,
@@ -74,6 +75,13 @@ fn check_ttl(put: &PutRequest) -> Result<(), RequestError> {
     }
     if put.is_delete() && put.ttl != Ttl::BucketDefault {
         return Err(invalid("only a value that is put can have a lifetime"));
+    }
+    Ok(())
+}
+
+fn check_strict_options(put: &PutRequest) -> Result<(), RequestError> {
+    if !put.key.bucket().is_strict() && (put.options.operation.is_some() || put.options.precondition.is_some()) {
+        return Err(invalid("this operation needs a bucket of the type `strict` or `locks`"));
     }
     Ok(())
 }

@@ -142,7 +142,8 @@ impl Rebuild {
             }
             lock(&self.cursors).remove(&pull.partition);
         }
-        self.copy.copy_differences(self, pull).await
+        self.copy.copy_differences(self, pull).await?;
+        self.copy.check_source(self, pull).await
     }
 
     /// Whether the peer can send pages, and this node lacks most of the keys that both should hold.

@@ -128,7 +128,8 @@ impl Restoration {
         let asked = others.map(|node| async move {
             let (control, _) = self.cluster.control_of(node).await?;
             let status = control.ask(call_within(CALL_TIMEOUT), &call::status()).await.ok()?;
-            let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.unwrap_or_default();
+            // The new log has to be longer than the log of every copy (R23).
+            let log = self.cluster.fetch_log(&status.address, Epoch(0)).await.ok()?;
             Some((node, copy_state(&status.standing), log))
         });
         let own_state = copy_state(&self.cluster.standing());

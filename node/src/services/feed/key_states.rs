@@ -57,7 +57,7 @@ impl Feed {
         if keys.is_empty() {
             return;
         }
-        let gets = keys.iter().cloned().map(strict_get).collect();
+        let gets = keys.iter().cloned().map(majority_get).collect();
         match Arc::clone(&self.coordinator).get_many(request.clone(), gets).await {
             Ok(found) => {
                 keys.into_iter().zip(found).for_each(|(key, found)| self.note_state(key, found, round, states))
@@ -91,10 +91,14 @@ impl Feed {
     /// A full read asks every replica, and repairs the others. Even if its answer misses the write, the next round finds it.
     async fn read_fully(&self, request: &Request, keys: Vec<ObjectKey>, round: &mut Round<'_>, states: &mut KeyStates) {
         let read = |key: ObjectKey| {
-            Arc::clone(&self.coordinator)
-                .read(request.clone(), strict_get(key.clone()))
-                .map(|found| (key, found))
-                .boxed()
+            let (coordinator, request) = (Arc::clone(&self.coordinator), request.clone());
+            // The logged proposal of a strict key may never be chosen. A write-back gets past its ballot either way.
+            let found = if key.bucket().is_strict() {
+                coordinator.write_back(request, key.clone()).boxed()
+            } else {
+                coordinator.read(request, majority_get(key.clone())).boxed()
+            };
+            found.map(|found| (key, found)).boxed()
         };
         let (mut reads, mut bytes) = (stream::iter(keys).map(read).buffered(FULL_READS_AT_ONCE), 0);
         while bytes < MAX_BULK_BYTES
@@ -130,6 +134,6 @@ impl Feed {
     }
 }
 
-fn strict_get(key: ObjectKey) -> GetRequest {
+fn majority_get(key: ObjectKey) -> GetRequest {
     GetRequest { r: Level::Quorum, pr: Level::Quorum, wait_for_repair: true, ..GetRequest::new(key) }
 }

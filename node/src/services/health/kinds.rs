@@ -44,6 +44,8 @@ kinds! {
     DiskLow = "disk_low", Store, Critical, "add disk space or nodes, or delete data, before it refuses writes";
     WritesStalled = "writes_stalled", Store, Critical,
         "check its disk with `iostat -x`; if compactions cannot keep up, write less or add nodes";
+    PartitionsClosed = "partitions_closed", Store, Critical,
+        "run `starling cluster reopen-strict` to continue with the data that is left, and check or restore the strict buckets";
     ClockSkew = "clock_skew", Clocks, Critical, "synchronise it (chrony, or systemd-timesyncd)";
     DescriptorsLow = "descriptors_low", Limits, Critical,
         "raise the limit (`ulimit -n`, or LimitNOFILE= of its systemd unit), or have fewer clients connect";

@@ -81,7 +81,10 @@ impl Health {
     pub fn problems(&self) -> Vec<Problem> {
         let drained = self.coordinator.is_drained().then(|| Kind::Drained.because("it is being drained"));
         let mut problems: Vec<Problem> =
-            [self.membership(), drained, self.disk(), self.stall(), self.clock()].into_iter().flatten().collect();
+            [self.membership(), drained, self.disk(), self.stall(), self.closed_partitions(), self.clock()]
+                .into_iter()
+                .flatten()
+                .collect();
         problems.extend(security::problems(&self.security, self.environment.wall.now()));
         problems.extend(lock(&self.inspected).iter().cloned());
         problems.extend(lock(&self.of_feed).iter().cloned());
@@ -163,6 +166,15 @@ impl Health {
         let stalled = self.cluster.store.stalled_for();
         (stalled >= DISK_PATIENCE).then(|| {
             Kind::WritesStalled.because(format!("its store has finished no write for {} s", stalled.as_secs()))
+        })
+    }
+
+    fn closed_partitions(&self) -> Option<Problem> {
+        let closed = self.cluster.store.closed_partitions().len();
+        (closed > 0 && self.cluster.store.has_seen_strict_keys()).then(|| {
+            Kind::PartitionsClosed.because(format!(
+                "it has closed {closed} partitions for strict keys, because a majority of their primaries has lost data"
+            ))
         })
     }
 

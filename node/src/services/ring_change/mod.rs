@@ -233,7 +233,7 @@ pub(super) fn check_may_have_rules(bucket: &BucketName) -> Result<(), ControlErr
         return Ok(());
     }
     Err(invalid(format!(
-        "bucket {} has no sibling mode and no replica count of its own: its values merge by themselves, and it has as many \
+        "bucket {} has no sibling mode and no replica count of its own: its keys have no siblings, and it has as many \
          replicas as the cluster keeps",
         bucket.label()
     )))

@@ -177,11 +177,14 @@ impl Streaming {
             if failed.contains(pull.source) {
                 continue;
             }
-            let copied = match after {
-                None if has_one => self.copy.copy_differences(&to, pull).await,
-                after => self.copy.copy_pages(&to, pull, after).await,
+            let copy = async {
+                match after {
+                    None if has_one => self.copy.copy_differences(&to, pull).await?,
+                    after => self.copy.copy_pages(&to, pull, after).await?,
+                }
+                self.copy.check_source(&to, pull).await
             };
-            match copied {
+            match copy.await {
                 Ok(()) => {
                     self.record_pull(version, pull, Pulled::All).await?;
                     has_one = true;

@@ -38,6 +38,7 @@ use crate::cluster::link::peer_failure;
 use crate::local_store::store_failure;
 use crate::runtime::counters::Counters;
 use crate::runtime::lock;
+use crate::services::coordinator::Coordinator;
 use crate::services::internal;
 use crate::support::proposer::{LayoutProposer, PROPOSAL_TIMEOUT};
 
@@ -104,6 +105,7 @@ impl LedRounds {
 
 pub struct TombstoneGc {
     cluster: Arc<Cluster>,
+    coordinator: Arc<Coordinator>,
     proposer: Arc<LayoutProposer>,
     counters: Arc<Counters>,
     rounds: LedRounds,
@@ -113,10 +115,16 @@ pub struct TombstoneGc {
 }
 
 impl TombstoneGc {
-    pub fn new(cluster: Arc<Cluster>, proposer: Arc<LayoutProposer>, counters: Arc<Counters>) -> Arc<TombstoneGc> {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        coordinator: Arc<Coordinator>,
+        proposer: Arc<LayoutProposer>,
+        counters: Arc<Counters>,
+    ) -> Arc<TombstoneGc> {
         Arc::new(TombstoneGc {
             wall_watch: Mutex::new(ClockStepDetector::new(cluster.config.expiry_margin)),
             cluster,
+            coordinator,
             proposer,
             counters,
             rounds: LedRounds::default(),
@@ -287,6 +295,7 @@ impl TombstoneGc {
         let collect = move |store: &Store| Ok((collect_due(store, partition, &mut place, due)?, place));
         let (tombstones, place) = self.cluster.store.read(collect).await.map_err(store_failure)?;
         places.insert(partition, place);
+        let tombstones = self.without_unchosen(tombstones).await;
         if tombstones.is_empty() {
             return Ok(None);
         }
@@ -294,6 +303,22 @@ impl TombstoneGc {
         let promised = round.clone();
         self.cluster.store.change(move |store| store.promise_gc(&promised)).await.map_err(store_failure)?;
         Ok(Some(round))
+    }
+
+    /// Leaves out the strict keys that may not be removed yet (R27).
+    async fn without_unchosen(&self, tombstones: BTreeMap<ObjectKey, Object>) -> BTreeMap<ObjectKey, Object> {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let check = |(key, outline): (ObjectKey, Object)| async move {
+            let may_go =
+                !key.bucket().is_strict() || Box::pin(self.coordinator.may_collect(&key, &outline, deadline)).await;
+            may_go.then_some((key, outline))
+        };
+        stream::iter(tombstones)
+            .map(check)
+            .buffer_unordered(PARALLEL_KEYS)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
     }
 
     /// Leads a round until it ends, or a member does not answer.

@@ -3,6 +3,7 @@
 use starling_core::quorum::Level;
 use starling_core::report::{Failure, Refusal};
 use starling_proto::data::{Effect, RequestError};
+use starling_proto::strict::{LOCK_HELD, LOCK_LOST, OUT_OF_BOUNDS, PARTITION_CLOSED};
 
 macro_rules! label {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident => $text:literal),+ $(,)? }) => {
@@ -105,7 +106,11 @@ impl Outcome {
             RequestError::WriteOutcomeUnknown { .. } => Outcome::Unknown,
             RequestError::Internal(_) => Outcome::Internal,
             RequestError::Other(other) => match other.effect {
-                Effect::NothingDone => Outcome::Invalid,
+                Effect::NothingDone => match other.kind.as_str() {
+                    OUT_OF_BOUNDS | LOCK_HELD | LOCK_LOST => Outcome::ConditionNotMet,
+                    PARTITION_CLOSED => Outcome::Unavailable,
+                    _ => Outcome::Invalid,
+                },
                 Effect::TryElsewhere => Outcome::Unavailable,
                 Effect::OutcomeUnknown => Outcome::Unknown,
             },

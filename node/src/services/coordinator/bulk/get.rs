@@ -110,6 +110,9 @@ impl Coordinator {
             if get.options.own_copy {
                 return Err(invalid("a bulk get cannot read a node's own copy; use a single get"));
             }
+            if get.key.bucket().is_strict() {
+                return Ok(None);
+            }
             let (_, _, quorum) = self.read_quorum(request, get)?;
             // A read that waits for its repair takes this path too: a quorum that agrees already holds the result.
             if !takes_bulks || request.ring.phase() != Phase::Settled {

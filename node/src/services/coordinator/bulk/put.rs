@@ -1,5 +1,5 @@
 //! A bulk write: validates and routes each key, and makes the first attempts of all keys with the same coordinator
-//! together. Writes that read first, and attempts after the first, continue as single writes.
+//! together. Strict writes, writes that read first, and attempts after the first, continue as single writes.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -102,7 +102,10 @@ impl Coordinator {
                 Origin::Peer => self.check_forwarded(request, &put).map(|()| put),
             };
             let routed = match accepted {
-                Ok(put) if origin == Origin::Client && (needs_read(&put) || !takes_bulks) => {
+                Ok(put)
+                    if origin == Origin::Client
+                        && (needs_read(&put) || put.key.bucket().is_strict() || !takes_bulks) =>
+                {
                     sorted.singles.push((position, Single::Validated(put)));
                     continue;
                 }
@@ -210,7 +213,7 @@ fn check_puts(puts: &[PutRequest]) -> Result<(), RequestError> {
 
 fn memory_of(put: &PutRequest) -> usize {
     // Each element and each field in the JSON of a typed value becomes a sibling.
-    let json = put.value.bytes().filter(|_| put.key.bucket().is_typed());
+    let json = put.value.bytes().filter(|_| put.key.bucket().is_mergeable());
     let siblings = json.map_or(0, |json| json.split(|byte| *byte == b',').take(2 * MAX_ENTRIES).count());
     let overhead = KEY_OVERHEAD + siblings * SIBLING_OVERHEAD;
     overhead + put.key.key().len() + put.value.size() + put.context.as_ref().map_or(0, Bytes::len)

@@ -7,6 +7,8 @@
 //! 2. **Merge** (`replicas.rs`, `merge.rs`). Otherwise the other replicas send outlines, by the rules of a listing. This node
 //!    merges the outlines with its own records, and fetches only the values that it lacks.
 //!
+//! In a strict bucket, these steps only find the keys. Each key is then read like a get.
+//!
 //! A scan repairs nothing, and so it needs no GC fence.
 
 mod equal_trees;
@@ -43,7 +45,10 @@ impl Coordinator {
         let until = request.deadline.min(Instant::now() + PAGE_TIME);
         let (mut trees, mut is_first) = (EqualTrees::up_to(page.last()), true);
         while let Some(step) = page.next_step().filter(|_| is_first || Instant::now() < until) {
-            let read = self.read_step(&mut request, &step, &mut trees, &mut admitted);
+            let read = async {
+                let scanned = self.read_step(&mut request, &step, &mut trees, &mut admitted).await?;
+                if step.bucket.is_strict() { self.scan_chosen(&request, &step, scanned).await } else { Ok(scanned) }
+            };
             let scanned = if std::mem::take(&mut is_first) {
                 read.await?
             } else {

@@ -1,0 +1,33 @@
+//! The calls to an acceptor of strict keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use starling_core::strict::{Declined, Held};
+use starling_proto::peer::PeerClient;
+use starling_proto::strict::{StrictAccept, StrictRead};
+use starling_proto::trace::Trace;
+
+use super::{Link, peer_failure};
+
+impl Link {
+    pub(crate) async fn strict_read(
+        &self,
+        read: StrictRead,
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<Held, Declined> {
+        let call = |client: Arc<PeerClient>, context| async move { client.strict_read(context, read.into()).await };
+        self.timed(&self.reads, trace, timeout, call).await?.map_err(peer_failure)?
+    }
+
+    pub(crate) async fn strict_accept(
+        &self,
+        accept: StrictAccept,
+        trace: Trace,
+        timeout: Duration,
+    ) -> Result<(), Declined> {
+        let call = |client: Arc<PeerClient>, context| async move { client.strict_accept(context, accept.into()).await };
+        self.timed(&self.writes, trace, timeout, call).await?.map_err(peer_failure)?
+    }
+}

@@ -1,0 +1,228 @@
+//! Sends the messages of one read or one round to the primaries of a key.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::preference::Primaries;
+use starling_core::report::{Failure, Outcome, Refusal, Repair, ReplicaReport, Role};
+use starling_core::strict::{Ballot, Declined, Held, Poll, Prepare, Register, Survey};
+use starling_proto::hello::Class;
+use starling_proto::strict::{StrictAccept, StrictRead};
+use tokio::time::timeout;
+
+use crate::cluster::link::time_to_send;
+use crate::runtime::latency::Latency;
+use crate::services::coordinator::{Coordinator, Request};
+use crate::support::telemetry::labels::LegCall;
+
+/// A proposer that was overtaken skips this many ballots, because its rival has moved on in the meantime.
+const HEAD_START: u64 = 64;
+
+const NO_ANSWER: Declined = Declined::Failed(Failure::NoAnswer);
+
+pub(super) struct Acceptors<'a> {
+    node: &'a Arc<Coordinator>,
+    request: &'a Request,
+    key: &'a ObjectKey,
+    primaries: Primaries,
+    began: Instant,
+    /// This node's reply to a read, unless it is not a primary or its disk is slow.
+    own: Option<Result<Held, Declined>>,
+    /// This node's copy. Acceptors with the same ballot do not send their copies.
+    pub known: Object,
+    /// The replies to the last message.
+    pub replicas: Vec<ReplicaReport>,
+    /// Why acceptors have declined the last message.
+    pub declined: Vec<Declined>,
+}
+
+impl<'a> Acceptors<'a> {
+    /// Reads this node's copy.
+    pub async fn of(node: &'a Arc<Coordinator>, request: &'a Request, key: &'a ObjectKey) -> Acceptors<'a> {
+        let (primaries, began, mut own) = (request.ring.primaries(key), Instant::now(), None);
+        if primaries.read().contains(&node.cluster.id()) {
+            let read =
+                StrictRead { epoch: request.ring.epoch(), key: key.clone(), prepare: None, known: Ballot::default() };
+            own = timeout(Latency::LEAST, node.cluster.store.strict_read(&request.ring, read)).await.ok();
+        }
+        let known = own.iter_mut().flatten().find_map(|held| held.object.take()).unwrap_or_default();
+        Acceptors { node, request, key, primaries, began, own, known, replicas: Vec::new(), declined: Vec::new() }
+    }
+
+    /// The chosen state. None if only a round can tell.
+    pub async fn read(&mut self) -> Option<Object> {
+        let mut survey = Survey::of_read(&self.primaries);
+        if let Some(own) = self.own.take() {
+            self.note_held(&mut survey, self.node.cluster.id(), own);
+        }
+        self.survey(survey, self.primaries.read().to_vec(), None, Survey::chosen).await
+    }
+
+    /// Gets a new ballot promised. Returns it with the state to build on, or none without a majority.
+    pub async fn prepare(&mut self) -> Option<(Ballot, Object)> {
+        self.begin_message();
+        let Request { ring, fences, .. } = self.request;
+        self.node.proposer.note_ballot(ring.epoch(), Ballot::of(&self.known));
+        let Some(ballot) = self.node.proposer.next_ballot(ring.epoch()) else {
+            self.declined.push(Failure::Refused(Refusal::OtherLayout).into());
+            return None;
+        };
+        let prepare = Prepare { ballot, gc_fence: fences.over(ring.epoch(), ring.read().partition_of(self.key)) };
+        let survey = Poll::of_round(&self.primaries);
+        Some((ballot, self.survey(survey, self.primaries.all(), Some(prepare), Survey::highest).await?))
+    }
+
+    /// Sends a proposal to all primaries, and returns whether it is chosen. The slower calls continue in the background.
+    pub async fn accept(&mut self, object: &Object) -> bool {
+        self.begin_message();
+        let accept = StrictAccept { epoch: self.request.ring.epoch(), key: self.key.clone(), object: object.clone() };
+        let call = |to| {
+            Arc::clone(self.node).accept_at(to, self.request.clone(), accept.clone()).map(move |reply| (to, reply))
+        };
+        let mut calls: FuturesUnordered<_> = self.primaries.all().into_iter().map(call).collect();
+        let mut poll = Poll::of_round(&self.primaries);
+        while !poll.is_won()
+            && !poll.is_lost()
+            && let Some((by, reply)) = calls.next().await
+        {
+            self.report(by, reply.map(|()| Outcome::Stored));
+            poll.note(by, reply);
+        }
+        if let Some(share) = self.node.proposer.stragglers.try_take(object.weight()).filter(|_| !calls.is_empty()) {
+            self.node.cluster.tasks.spawn_for_request(calls.count().map(|_| drop(share)));
+        }
+        poll.is_won()
+    }
+
+    /// Asks only as many acceptors as a majority needs. The others are asked if a reply fails, is late or gives no result.
+    async fn survey(
+        &mut self,
+        mut survey: Survey,
+        mut unasked: Vec<NodeId>,
+        prepare: Option<Prepare>,
+        result: for<'s> fn(&'s Survey, &'s Object) -> Option<&'s Object>,
+    ) -> Option<Object> {
+        let (node, request) = (self.node, self.request);
+        let read =
+            StrictRead { epoch: request.ring.epoch(), key: self.key.clone(), prepare, known: Ballot::of(&self.known) };
+        unasked.retain(|acceptor| survey.replies().iter().all(|(by, _)| by != acceptor));
+        unasked.sort_by_key(|acceptor| (!node.is_responsive(*acceptor), *acceptor != node.cluster.id()));
+        let links = unasked.iter().filter_map(|acceptor| node.cluster.links.get(*acceptor, Class::Peer));
+        let patience = links.map(|link| link.reads.slow_after()).min().unwrap_or(Latency::LEAST);
+        let (mut calls, mut pending, mut is_late) = (FuturesUnordered::new(), Vec::new(), false);
+        while result(&survey, &self.known).is_none() && !survey.is_lost() {
+            while !unasked.is_empty() && (is_late || pending.is_empty() || !survey.would_be_won_with(&pending)) {
+                let to = unasked.remove(0);
+                pending.push(to);
+                calls.push(node.read_at(to, request, read.clone()).map(move |reply| (to, reply)));
+            }
+            match timeout(patience, calls.next()).await {
+                Ok(Some((by, reply))) => {
+                    pending.retain(|acceptor| *acceptor != by);
+                    self.note_held(&mut survey, by, reply);
+                }
+                Err(_elapsed) if !survey.is_won() => {
+                    pending.iter().for_each(|acceptor| node.proposer.note_late(*acceptor));
+                    is_late = true;
+                }
+                Ok(None) | Err(_) => break,
+            }
+        }
+        result(&survey, &self.known).cloned()
+    }
+
+    fn begin_message(&mut self) {
+        self.replicas.clear();
+        self.declined.clear();
+    }
+
+    fn note_held(&mut self, survey: &mut Survey, by: NodeId, reply: Result<Held, Declined>) {
+        let outcome = |held: &Held| match held.object.as_ref().unwrap_or(&self.known) {
+            object if object.is_unwritten() => Outcome::NotFound,
+            object => Outcome::Found { siblings: usize::from(Register::value_of(object).is_some()) },
+        };
+        self.report(by, reply.as_ref().map(outcome).map_err(|declined| *declined));
+        survey.note(by, reply);
+    }
+
+    /// Released clients know no reasons of strict keys, so the report has the nearest reason that they know.
+    fn report(&mut self, node: NodeId, reply: Result<Outcome, Declined>) {
+        self.declined.extend(reply.err());
+        let outcome = reply.unwrap_or_else(|declined| {
+            Outcome::Failed(match declined {
+                Declined::Overtaken(_) => Failure::Refused(Refusal::Overloaded),
+                Declined::Collected(_) => Failure::Refused(Refusal::Reaped),
+                Declined::Closed => Failure::Refused(Refusal::Filling),
+                Declined::Failed(failure) => failure,
+            })
+        });
+        let (role, took) = (Role::Primary, self.began.elapsed());
+        self.replicas.push(ReplicaReport { node, role, hedge: false, outcome, took, repair: Repair::NotNeeded });
+    }
+}
+
+impl Coordinator {
+    pub(super) fn is_responsive(&self, node: NodeId) -> bool {
+        self.cluster.is_available(node) && !self.proposer.was_late(node)
+    }
+
+    async fn read_at(&self, to: NodeId, request: &Request, read: StrictRead) -> Result<Held, Declined> {
+        let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Read, to), read.key.clone());
+        let limit = self.time_for_call(request, 0);
+        let reply = if to == self.cluster.id() {
+            timeout(limit, self.cluster.store.strict_read(&request.ring, read)).await.unwrap_or(Err(NO_ANSWER))
+        } else {
+            self.cluster
+                .links
+                .get(to, Class::Peer)
+                .ok_or(Failure::Unreachable)?
+                .strict_read(read, leg.trace(), limit)
+                .await
+        };
+        leg.end(reply.as_ref().err().and_then(|declined| self.learn_from(to, *declined, request, &key)));
+        reply
+    }
+
+    async fn accept_at(self: Arc<Self>, to: NodeId, request: Request, accept: StrictAccept) -> Result<(), Declined> {
+        let (leg, key) = (self.telemetry.leg(request.trace, LegCall::Store, to), accept.key.clone());
+        let limit = self.time_for_call(&request, accept.object.weight());
+        let reply = if to == self.cluster.id() {
+            timeout(limit, self.cluster.store.strict_accept(&request.ring, accept)).await.unwrap_or(Err(NO_ANSWER))
+        } else {
+            self.cluster
+                .links
+                .get(to, Class::Peer)
+                .ok_or(Failure::Unreachable)?
+                .strict_accept(accept, leg.trace(), limit)
+                .await
+        };
+        leg.end(reply.err().and_then(|declined| self.learn_from(to, declined, &request, &key)));
+        reply
+    }
+
+    fn time_for_call(&self, request: &Request, bytes: usize) -> Duration {
+        request.time_left().min(self.cluster.config.replica_timeout + time_to_send(bytes))
+    }
+
+    /// Catches up with an acceptor that is ahead of this node. Returns the failure, if the acceptor has failed.
+    fn learn_from(&self, acceptor: NodeId, declined: Declined, request: &Request, key: &ObjectKey) -> Option<Failure> {
+        let epoch = request.ring.epoch();
+        match declined {
+            Declined::Overtaken(ballot) => self.proposer.note_ballot(epoch, ballot.plus(HEAD_START)),
+            Declined::Collected(fence) => {
+                self.cluster.store.learn_rounds_over(epoch, &[(request.ring.read().partition_of(key), fence)].into());
+            }
+            Declined::Closed => {}
+            Declined::Failed(failure) => {
+                self.cluster.note_failure(acceptor, failure);
+                return Some(failure);
+            }
+        }
+        None
+    }
+}

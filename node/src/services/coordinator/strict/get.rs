@@ -1,0 +1,171 @@
+//! Linearizable reads: for a get, for the keys of a listing or a scan, and before tombstone GC.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use starling_core::fault::{self, Fault};
+use starling_core::get::Answer;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Object;
+use starling_core::quorum::Level;
+use starling_core::report::ReplicaReport;
+use starling_core::strict::{Ballot, Register};
+use starling_proto::data::{GetRequest, KeysPage, PAGE_TIME, RequestError};
+use starling_proto::strict::{Command, Decided, Decision, Propose};
+use starling_proto::trace::Trace;
+use starling_storage::store::scans::{ScanStep, Scanned};
+
+use super::acceptors::Acceptors;
+use super::{majority, tally};
+use crate::services::coordinator::get::Found;
+use crate::services::coordinator::{Coordinator, Request, invalid};
+
+/// The keys of a page that are read at the same time.
+const READS_AT_ONCE: usize = 16;
+
+impl Coordinator {
+    /// # Errors
+    /// [`RequestError`].
+    pub(crate) async fn strict_get(self: Arc<Self>, request: Request, get: GetRequest) -> Result<Found, RequestError> {
+        self.check_members_have_type(get.key.bucket())?;
+        if matches!(get.r, Level::One | Level::Count(1)) {
+            return Box::pin(self.stale_get(request, get.key)).await;
+        }
+        let read = self.read_chosen(&request, &get.key).await?;
+        self.found_chosen(&request, &get.key, read)
+    }
+
+    /// A read whose result has a higher ballot than every earlier proposal, chosen or not.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub(crate) async fn write_back(self: Arc<Self>, request: Request, key: ObjectKey) -> Result<Found, RequestError> {
+        let read = self.read_at_proposer(&request, &key, Command::WriteBack).await?;
+        self.found_chosen(&request, &key, read)
+    }
+
+    /// Reduces a page of all keys that some replica has to the keys whose chosen state has a value.
+    pub(crate) async fn list_chosen(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        page: KeysPage,
+    ) -> Result<KeysPage, RequestError> {
+        let read = self.read_first_keys(request, bucket, page.keys.clone(), Object::outline).await?;
+        let next = if read.len() < page.keys.len() { read.last().map(|(key, _)| key.clone()) } else { page.next };
+        let live = read.into_iter().filter(|(_, object)| Register::value_of(object).is_some());
+        Ok(KeysPage { keys: live.map(|(key, _)| key).collect(), next })
+    }
+
+    /// Replaces the records of a scan with their chosen states.
+    pub(crate) async fn scan_chosen(
+        self: &Arc<Self>,
+        request: &Request,
+        step: &ScanStep,
+        scanned: Scanned,
+    ) -> Result<Scanned, RequestError> {
+        let keys: Vec<Bytes> = scanned.records.into_iter().map(|(key, _)| key).collect();
+        let keep = if step.values { Object::clone } else { Object::outline };
+        let records = self.read_first_keys(request, &step.bucket, keys.clone(), keep).await?;
+        Ok(Scanned { next: keys.get(records.len()).cloned().or(scanned.next), records, is_full: scanned.is_full })
+    }
+
+    /// Whether tombstone GC may remove this object (R27). The read also turns an expired value into a tombstone, which a
+    /// later GC round removes.
+    pub(crate) async fn may_collect(self: &Arc<Self>, key: &ObjectKey, outline: &Object, deadline: Instant) -> bool {
+        let Ok(request) = self.request(Trace::random(), deadline) else { return false };
+        let chosen = if fault::is_on(Fault::CollectUnchosen) && Register::value_of(outline).is_none() {
+            Some(Acceptors::of(self, &request, key).await.known)
+        } else {
+            self.read_chosen(&request, key).await.ok().map(|(object, _)| object)
+        };
+        let chosen = chosen.filter(|chosen| Ballot::of(chosen) == Ballot::of(outline));
+        chosen.is_some_and(|chosen| self.open_register(key, &chosen).is_ok_and(|register| register.may_be_collected()))
+    }
+
+    /// One primary's copy.
+    async fn stale_get(self: Arc<Self>, request: Request, key: ObjectKey) -> Result<Found, RequestError> {
+        let get = GetRequest { r: Level::One, pr: Level::One, ..GetRequest::new(key) };
+        let mut found = self.read_quorum_of_replicas(request, &get).await?;
+        if Register::has_expired(&found.answer.object, self.cluster.expiry_time().now) {
+            found.answer.object = Object::default();
+        }
+        Ok(found)
+    }
+
+    async fn read_chosen(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+    ) -> Result<(Object, Vec<ReplicaReport>), RequestError> {
+        let mut admitted = self.admission.admit(0)?;
+        self.counters.reads_coordinated.add(1);
+        let mut acceptors = Acceptors::of(self, request, key).await;
+        self.admission.enlarge(&mut admitted, acceptors.known.weight())?;
+        let chosen = acceptors.read().await;
+        if let Some(object) = chosen.filter(|object| !Register::has_expired(object, self.cluster.expiry_time().now)) {
+            return Ok((object, acceptors.replicas));
+        }
+        drop((acceptors, admitted));
+        self.read_at_proposer(request, key, Command::Read).boxed().await
+    }
+
+    async fn read_at_proposer(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+        command: Command,
+    ) -> Result<(Object, Vec<ReplicaReport>), RequestError> {
+        let Decided { decision, replicas } = self.route_command(request, Propose { key: key.clone(), command }).await?;
+        match decision {
+            Decision::Read(object) => Ok((object, replicas)),
+            Decision::Write(_) => Err(RequestError::Internal("a peer has answered a read like a write".to_owned())),
+        }
+    }
+
+    /// Reads at least one key, and further keys for half of the time of a page.
+    async fn read_first_keys(
+        self: &Arc<Self>,
+        request: &Request,
+        bucket: &BucketName,
+        keys: Vec<Bytes>,
+        keep: fn(&Object) -> Object,
+    ) -> Result<Vec<(Bytes, Object)>, RequestError> {
+        let read = |key: Bytes| {
+            async move {
+                let _turn = self.admission.wait_for_turn(request.deadline).await;
+                let name = ObjectKey::new(bucket.clone(), key.clone()).map_err(invalid)?;
+                self.read_chosen(request, &name).await.map(|(object, _)| (key, keep(&object)))
+            }
+            .boxed()
+        };
+        let (mut reads, mut found, began) =
+            (stream::iter(keys).map(read).buffered(READS_AT_ONCE), Vec::new(), Instant::now());
+        while let Some(read) = reads.next().await {
+            match read {
+                Ok(read) => found.push(read),
+                Err(error) if found.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+            if began.elapsed() > PAGE_TIME / 2 {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn found_chosen(
+        &self,
+        request: &Request,
+        key: &ObjectKey,
+        (object, replicas): (Object, Vec<ReplicaReport>),
+    ) -> Result<Found, RequestError> {
+        self.found(
+            request,
+            majority(&request.ring, key),
+            Answer { met: true, object, counted: tally(&replicas), replicas },
+        )
+    }
+}

@@ -1,0 +1,93 @@
+//! The steps of a request for a strict key or a lock. [`starling_core::strict`] explains the protocol.
+//!
+//! 1. **Translate** (`put.rs`, `get.rs`) the request into a command. Most reads end here, after one round trip.
+//! 2. **Route** (`route.rs`) the command to the first primary that answers.
+//! 3. **Queue** (`queue.rs`) the command behind the key's current round. Repeat rounds that are overtaken.
+//! 4. **Decide** (`round.rs`) all waiting commands in one round, with the key's primaries (`acceptors.rs`).
+//!
+//! Steps 2 and 3 only keep proposers from overtaking each other. Any number of nodes can safely propose at once.
+
+mod acceptors;
+mod get;
+mod put;
+mod queue;
+mod round;
+mod route;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use starling_core::ids::NodeId;
+use starling_core::name::ObjectKey;
+use starling_core::quorum::{Level, Quorum, Tally};
+use starling_core::report::{Outcome, ReplicaReport};
+use starling_core::ring::{Epoch, Ring};
+use starling_core::strict::{Ballot, LeaseWatch};
+
+use self::queue::Queues;
+use crate::runtime::lock;
+use crate::runtime::memory::ByteBudget;
+
+/// A node that was late is passed over for this long. Gossip needs longer to notice a node that has stopped.
+const AVOID_FOR: Duration = Duration::from_secs(1);
+
+/// What this node remembers as a proposer. None of it has to survive a restart.
+pub struct Proposer {
+    /// The highest ballot that this node has seen, for any key.
+    highest: AtomicU64,
+    queues: Queues,
+    leases: Mutex<LeaseWatch>,
+    /// When each node was last late.
+    late: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Limits the chosen states that are still on their way to a slow acceptor. Anti-entropy delivers those beyond the limit.
+    stragglers: ByteBudget,
+}
+
+impl Proposer {
+    pub(super) fn new(max_request_bytes: u64) -> Proposer {
+        Proposer {
+            highest: AtomicU64::default(),
+            queues: Queues::default(),
+            leases: Mutex::default(),
+            late: Mutex::default(),
+            stragglers: ByteBudget::new(usize::try_from(max_request_bytes / 4).unwrap_or(usize::MAX)),
+        }
+    }
+
+    /// Makes this node's next ballot higher than this ballot, unless this ballot is from a later epoch.
+    pub fn note_ballot(&self, epoch: Epoch, ballot: Ballot) {
+        if ballot.epoch() <= epoch {
+            self.highest.fetch_max(ballot.0, Ordering::Relaxed);
+        }
+    }
+
+    /// None if the epoch has ended.
+    fn next_ballot(&self, epoch: Epoch) -> Option<Ballot> {
+        let next = Ballot(self.highest.load(Ordering::Relaxed)).next_in(epoch)?;
+        self.note_ballot(epoch, next);
+        Some(next)
+    }
+
+    fn note_late(&self, node: NodeId) {
+        let mut late = lock(&self.late);
+        late.retain(|_, since| since.elapsed() < AVOID_FOR);
+        late.insert(node, Instant::now());
+    }
+
+    fn was_late(&self, node: NodeId) -> bool {
+        lock(&self.late).get(&node).is_some_and(|since| since.elapsed() < AVOID_FOR)
+    }
+}
+
+/// The quorum that replies and errors show.
+fn majority(ring: &Ring, key: &ObjectKey) -> Quorum {
+    let copies = ring.read().replicas_of(key.bucket());
+    Quorum::of_write(Level::Quorum, Level::Quorum, copies).expect("a majority is always possible")
+}
+
+fn tally(replicas: &[ReplicaReport]) -> Tally {
+    let counts = |replica: &&ReplicaReport| !matches!(replica.outcome, Outcome::Pending | Outcome::Failed(_));
+    Tally { primaries: replicas.iter().filter(counts).count(), fallbacks: 0 }
+}

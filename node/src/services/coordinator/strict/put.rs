@@ -1,0 +1,127 @@
+//! Translates a client's put into a strict write, and the outcome into the reply.
+
+use std::sync::Arc;
+
+use starling_core::condition::{Condition, ConditionNotMet};
+use starling_core::coordinate::WriteRefused;
+use starling_core::strict::{
+    Applied, Attempt, Change, MAX_VERSIONS, Outcome, Precondition, Version, Write, retry_window,
+};
+use starling_proto::data::{Effect, Expiry, PutReply, PutReplyOptions, PutRequest, RequestError, Ttl};
+use starling_proto::strict::{
+    Command, Decided, Decision, LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, Propose, REQUEST_FORGOTTEN,
+    REQUEST_MISDATED,
+};
+
+use super::{majority, tally};
+use crate::services::coordinator::put::PresentExpiry;
+use crate::services::coordinator::response::{context_of, seen_by_writer};
+use crate::services::coordinator::{Coordinator, Request, invalid};
+
+/// A value and its receipts have to fit into one message between nodes, whatever `max_value_size` allows.
+const MAX_VALUE_BYTES: usize = 16 << 20;
+
+impl Coordinator {
+    /// Carries out a validated put.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub(crate) async fn strict_put(
+        self: &Arc<Self>,
+        request: Request,
+        mut put: PutRequest,
+    ) -> Result<PutReply, RequestError> {
+        if put.ttl == Ttl::Keep {
+            put = self.keep_expiry(put, PresentExpiry::NoValue)?;
+        }
+        let write = self.strict_write(&request, &put)?;
+        let propose = Propose { key: put.key.clone(), command: Command::Write(Box::new(write)) };
+        let Decided { decision, replicas } = self.route_command(&request, propose).await?;
+        let Decision::Write(Applied { outcome, repeated, until }) = decision else {
+            return Err(RequestError::Internal("a peer has answered a write like a read".to_owned()));
+        };
+        let (version, number) = self.result_of(outcome, &put)?;
+        Ok(PutReply {
+            siblings: usize::from(version != Version::ABSENT),
+            context: Some(self.signer.sign(&put.key, context_of(&request.ring, &put.key, version.context()))),
+            // The receipt of a first attempt comes from an earlier round of the same attempt.
+            repeated: repeated && !put.options.first_attempt,
+            expiry: if repeated { Expiry::Unknown } else { until.map_or(Expiry::Never, Expiry::At) },
+            quorum: majority(&request.ring, &put.key),
+            acknowledged: tally(&replicas),
+            replicas,
+            options: PutReplyOptions { number, ..PutReplyOptions::default() },
+        })
+    }
+
+    fn strict_write(&self, request: &Request, put: &PutRequest) -> Result<Write, RequestError> {
+        let of_bucket = self.cluster.store.bucket_settings(&put.key).max_object_size;
+        let (bytes, limit) = (put.value.size(), of_bucket.unwrap_or(usize::MAX).min(MAX_VALUE_BYTES));
+        if bytes > limit {
+            return Err(invalid(format!("the value has {bytes} bytes, over this strict bucket's limit of {limit}")));
+        }
+        let (date, attempt) = match put.request_id.date() {
+            Some(date) => (date, if put.options.first_attempt { Attempt::First } else { Attempt::Retry }),
+            None => (self.cluster.expiry_time().now, Attempt::First),
+        };
+        Ok(Write {
+            request: put.request_id,
+            date,
+            attempt,
+            precondition: precondition(request, put)?,
+            change: change(put)?,
+        })
+    }
+
+    fn result_of(&self, outcome: Outcome, put: &PutRequest) -> Result<(Version, Option<i64>), RequestError> {
+        let refused = |kind, message: &str| RequestError::other(kind, Effect::NothingDone, message.to_owned());
+        let window = retry_window(self.cluster.config.reap_after).as_secs();
+        Err(match outcome {
+            Outcome::Done { version, number } => return Ok((version, number)),
+            Outcome::ConditionNotMet => RequestError::ConditionNotMet(ConditionNotMet {
+                condition: put.condition.unwrap_or(Condition::Unchanged),
+            }),
+            Outcome::OutOfBounds => refused(OUT_OF_BOUNDS, "the sum would be out of bounds"),
+            Outcome::NotANumber => refused(NOT_A_NUMBER, "the key's value is not a decimal integer of 64 bits"),
+            Outcome::LockHeld => refused(LOCK_HELD, "the lock is held"),
+            Outcome::LockLost => refused(LOCK_LOST, "this token does not hold the lock"),
+            Outcome::Reused => invalid(WriteRefused::RequestReused(put.request_id)),
+            Outcome::Misdated => refused(
+                REQUEST_MISDATED,
+                &format!(
+                    "the date in the request id is too far from the cluster's time (the limit is {window} s): check the client's clock"
+                ),
+            ),
+            Outcome::Forgotten => RequestError::other(
+                REQUEST_FORGOTTEN,
+                Effect::OutcomeUnknown,
+                "the key does not remember whether an earlier attempt of this write was applied: read the key"
+                    .to_owned(),
+            ),
+        })
+    }
+}
+
+/// A context is always a condition. Otherwise a write could replace a value that its writer has not seen.
+fn precondition(request: &Request, put: &PutRequest) -> Result<Precondition, RequestError> {
+    let mut precondition = put.options.precondition.as_deref().cloned().unwrap_or_default();
+    if precondition.versions() > MAX_VERSIONS {
+        return Err(invalid(format!("the condition names more than {MAX_VERSIONS} versions")));
+    }
+    if put.condition == Some(Condition::Absent) {
+        precondition.require(Version::ABSENT);
+    } else if put.condition.is_some() || put.context.is_some() {
+        precondition.require(Version::seen_in(&seen_by_writer(&request.ring, put)?));
+    }
+    Ok(precondition)
+}
+
+fn change(put: &PutRequest) -> Result<Change, RequestError> {
+    let change = match put.options.operation.as_deref() {
+        _ if put.options.update.is_some() => return Err(invalid("a strict bucket has no counters, sets or maps")),
+        Some(operation) => Change::Apply { operation: operation.clone(), until: put.value.until() },
+        None if put.ttl == Ttl::Keep => Change::SetKeepingExpiry(put.value.clone()),
+        None => Change::Set(put.value.clone()),
+    };
+    change.check(put.key.bucket().bucket_type()).map(|()| change).map_err(invalid)
+}

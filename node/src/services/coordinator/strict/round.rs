@@ -1,0 +1,121 @@
+//! One attempt to decide a batch of commands for a key.
+
+use std::sync::Arc;
+
+use starling_core::name::{BucketType, ObjectKey};
+use starling_core::object::Object;
+use starling_core::report::{Failure, Refusal, ReplicaReport};
+use starling_core::strict::{Applied, Declined, Moment, Register, Version, retry_window};
+use starling_core::token::Token;
+use starling_proto::data::{Effect, RequestError};
+use starling_proto::strict::{Command, PARTITION_CLOSED};
+
+use super::acceptors::Acceptors;
+use super::queue::Batch;
+use super::{majority, tally};
+use crate::runtime::lock;
+use crate::services::coordinator::{Coordinator, Request};
+
+pub(super) struct Chosen {
+    pub object: Object,
+    /// For each command of the batch; none for a read.
+    pub applied: Vec<Option<Applied>>,
+    pub replicas: Vec<ReplicaReport>,
+}
+
+pub(super) struct NotChosen {
+    /// The error for the commands that were never proposed.
+    pub error: RequestError,
+    /// Whether another proposer, a GC round or a new epoch came in between. Another round may then succeed.
+    pub was_overtaken: bool,
+}
+
+impl From<RequestError> for NotChosen {
+    fn from(error: RequestError) -> NotChosen {
+        NotChosen { error, was_overtaken: false }
+    }
+}
+
+impl Coordinator {
+    pub(super) async fn decide(
+        self: &Arc<Self>,
+        request: &Request,
+        key: &ObjectKey,
+        batch: &mut Batch,
+    ) -> Result<Chosen, NotChosen> {
+        let mut acceptors = Acceptors::of(self, request, key).await;
+        // This node's copy predicts whether the commands change anything. If they do not, a read can decide them.
+        if self.apply_if_unchanged(key, &acceptors.known, batch).is_some()
+            && let Some(object) = acceptors.read().await
+            && let Some(applied) = self.apply_if_unchanged(key, &object, batch)
+        {
+            return Ok(Chosen { object, applied, replicas: acceptors.replicas });
+        }
+        self.counters.strict_rounds.add(1);
+        let Some((ballot, highest)) = acceptors.prepare().await else {
+            return Err(not_chosen(request, key, acceptors));
+        };
+        let mut register = self.open_register(key, &highest)?;
+        // Commands that have arrived during the prepare may join, because the state is chosen only after their arrival.
+        batch.fill();
+        let applied = batch.commands().map(|command| command.as_write().map(|write| register.apply(write))).collect();
+        self.counters.strict_write_backs.add(u64::from(!register.has_changed()));
+        let object = register.into_object(ballot);
+        batch.note_proposed();
+        if !acceptors.accept(&object).await {
+            return Err(not_chosen(request, key, acceptors));
+        }
+        self.watch_lease(key, &object);
+        Ok(Chosen { object, applied, replicas: acceptors.replicas })
+    }
+
+    /// # Errors
+    /// The object is damaged, or its value has expired only by a clock that was never compared (R12).
+    pub(super) fn open_register(&self, key: &ObjectKey, object: &Object) -> Result<Register, RequestError> {
+        let time = self.cluster.expiry_time();
+        if Register::value_of(object).is_some_and(|value| time.doubts(value)) {
+            return Err(RequestError::Refused(Refusal::ClockDrift));
+        }
+        let retry_window = retry_window(self.cluster.config.reap_after);
+        let moment = Moment { now: time.now, retry_window, lapsed: self.watch_lease(key, object) };
+        Register::open(key.bucket().bucket_type(), object, moment)
+            .map_err(|error| RequestError::Internal(error.to_string()))
+    }
+
+    /// The results of the commands on this state. None if the commands need a round.
+    fn apply_if_unchanged(&self, key: &ObjectKey, object: &Object, batch: &Batch) -> Option<Vec<Option<Applied>>> {
+        let mut register = self.open_register(key, object).ok()?;
+        let apply = |command: &Command| {
+            let applied = command.as_write().map(|write| register.apply(write));
+            (!register.has_changed() && *command != Command::WriteBack).then_some(applied)
+        };
+        batch.commands().map(apply).collect()
+    }
+
+    /// The version of a lock whose lease has ended.
+    fn watch_lease(&self, key: &ObjectKey, object: &Object) -> Option<Version> {
+        if key.bucket().bucket_type() != BucketType::Locks {
+            return None;
+        }
+        lock(&self.proposer.leases).observe(Token::of(key), object, self.cluster.uptime())
+    }
+}
+
+fn not_chosen(request: &Request, key: &ObjectKey, Acceptors { declined, replicas, .. }: Acceptors) -> NotChosen {
+    let was_overtaken = declined.iter().any(|declined| match declined {
+        Declined::Overtaken(_) | Declined::Collected(_) => true,
+        Declined::Failed(failure) => *failure == Failure::Refused(Refusal::OtherLayout),
+        Declined::Closed => false,
+    });
+    let error = if declined.contains(&Declined::Closed) {
+        let message = format!(
+            "partition {} is closed for strict keys, because a majority of its primaries has lost data: \
+             `starling cluster reopen-strict` continues with the data that is left",
+            request.ring.read().partition_of(key)
+        );
+        RequestError::other(PARTITION_CLOSED, Effect::NothingDone, message)
+    } else {
+        RequestError::ReadQuorumNotMet { quorum: majority(&request.ring, key), counted: tally(&replicas), replicas }
+    };
+    NotChosen { error, was_overtaken }
+}
