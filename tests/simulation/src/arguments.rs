@@ -41,6 +41,10 @@ pub struct SingleRun {
     /// half of the seeds]
     #[arg(long, value_name = "BOOL")]
     pub data_types: Option<bool>,
+    /// Whether the clients mainly use strict keys and locks [default: if the deliberate fault needs them; without a fault, in
+    /// one seed of eight]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub strict: Option<bool>,
     #[command(flatten)]
     pub reduction: Reduction,
     /// Print a summary as one line of JSON
@@ -80,6 +84,9 @@ pub struct Campaign {
     /// Switch on a deliberate fault of the product
     #[arg(long, value_name = "FAULT")]
     pub fault: Option<Fault>,
+    /// Use strict keys and locks in every seed
+    #[arg(long)]
+    pub strict: bool,
     /// Number of parallel runs [default: number of cores]
     #[arg(long)]
     pub jobs: Option<usize>,

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use starling_checker::StrictOperation;
 use starling_core::quorum::Level;
 
 use crate::kernel::network::{HostId, Link};
@@ -67,6 +68,23 @@ impl Expectation {
                     .then_some(Expectation::SuccessWithout(node))
             }
             (Some(_), Some(_)) => None,
+        }
+    }
+
+    /// Like [`Expectation::of`], for a strict key. `failover` is the time that the request had for trying other nodes.
+    pub fn of_strict(
+        scenario: &Scenario,
+        session: usize,
+        operation: &StrictOperation,
+        failover: Duration,
+    ) -> Option<Expectation> {
+        let faulty = Vec::from_iter(faulty_nodes(scenario, session, operation.invoked..=operation.ended)?);
+        let has_majority = *scenario.replica_counts(&operation.key).start() == 3;
+        match faulty[..] {
+            _ if scenario.link_quality.loss > 0.0 => None,
+            [] => Some(Expectation::Success),
+            [node] if has_majority && failover >= FAILOVER => Some(Expectation::SuccessWithout(node)),
+            _ => None,
         }
     }
 
@@ -143,7 +161,7 @@ fn affected_nodes(scenario: &Scenario, fault: &InjectedFault) -> Option<BTreeSet
         | InjectedFault::DiskWipe { node }
         | InjectedFault::DamagedRecord { node, .. }
         | InjectedFault::DiskRollback { node, .. } => Some(BTreeSet::from([*node])),
-        InjectedFault::PowerLoss { nodes, .. } => Some(nodes.clone()),
+        InjectedFault::PowerLoss { nodes, .. } | InjectedFault::WriteStall { nodes } => Some(nodes.clone()),
         InjectedFault::Partition { cuts: links, .. } | InjectedFault::DegradedLinks { links, .. } => {
             common_node(scenario, links).map(|node| BTreeSet::from([node]))
         }
@@ -248,6 +266,7 @@ mod tests {
             active_clients: 2,
             active_operations: 10,
             keys: Vec::new(),
+            strict: None,
             max_siblings: 100,
             expiring_puts: 0.2,
             has_names: false,

@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use starling_core::fault::Fault;
-
 use crate::arguments::{Campaign, Reduction, SingleRun, Twice};
 use crate::shrink::shrink;
 use crate::summary::{Summary, TestCount};
@@ -27,18 +25,20 @@ pub fn run(arguments: &Campaign) -> anyhow::Result<bool> {
     let seeds: Vec<u64> =
         (arguments.first..arguments.first + arguments.seeds).filter(|seed| !known.contains(seed)).collect();
     let began = Instant::now();
-    let new = run_seeds(&seeds, arguments.fault, jobs(arguments.jobs), false, |summary| log.add(summary))?;
+    let template = SingleRun { strict: arguments.strict.then_some(true), ..SingleRun::of(0, arguments.fault) };
+    let new = run_seeds(&seeds, &template, jobs(arguments.jobs), false, |summary| log.add(summary))?;
     print!("{}", Report { done: &log.done, new_runs: new.len(), took: began.elapsed() });
     let failed = log.done.iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
     if let Some(failed) = failed {
-        show_failure(failed, arguments.fault)?;
+        show_failure(failed, template)?;
         return Ok(false);
     }
     if let Some(fault) = arguments.fault {
         println!("\nno seed has found the fault {fault}");
     }
+    let is_required = |name: &str| !arguments.strict || name.contains("strict key");
     let is_untested = |count: &TestCount| count.tested == count.excused;
-    let untested = total_tests(&log.done).into_iter().find(|(_, count)| is_untested(count));
+    let untested = total_tests(&log.done).into_iter().find(|(name, count)| is_required(name) && is_untested(count));
     match untested {
         Some((name, _)) if log.done.len() >= TESTS_EVERYTHING => {
             println!("\nno seed has tested this: {name}");
@@ -56,7 +56,7 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
     let seeds: Vec<u64> = (arguments.first..arguments.first + arguments.seeds).collect();
     let twice: Vec<u64> = seeds.iter().flat_map(|seed| [*seed, *seed]).collect();
     let mut runs: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
-    for summary in run_seeds(&twice, None, jobs(None), false, |_| Ok(()))? {
+    for summary in run_seeds(&twice, &SingleRun::of(0, None), jobs(None), false, |_| Ok(()))? {
         runs.entry(summary.seed).or_default().push(summary);
     }
     let is_same = |twice: &[Summary]| matches!(twice, [first, second] if first == second && !first.crashed);
@@ -70,12 +70,12 @@ pub fn run_twice(arguments: &Twice) -> anyhow::Result<bool> {
 }
 
 /// Reduces a failed run, and prints the command that reproduces it.
-fn show_failure(failed: &Summary, fault: Option<Fault>) -> anyhow::Result<()> {
+fn show_failure(failed: &Summary, template: SingleRun) -> anyhow::Result<()> {
     println!("\nseed {} fails: {}", failed.seed, failed.caught_by.join(", "));
     println!("looking for a smaller run that fails …");
-    let shrunk = shrink(failed, &SingleRun::of(failed.seed, fault))?;
+    let shrunk = shrink(failed, &SingleRun { seed: failed.seed, ..template })?;
     let Summary { clients, operations, injected_faults, key, .. } = &shrunk.summary;
-    let SingleRun { seed, reduction, .. } = &shrunk.single;
+    let SingleRun { seed, reduction, fault, strict, .. } = &shrunk.single;
     if *reduction == Reduction::default() {
         println!("no smaller run fails");
     } else {
@@ -86,7 +86,8 @@ fn show_failure(failed: &Summary, fault: Option<Fault>) -> anyhow::Result<()> {
     }
     let key = key.as_ref().map(|key| format!(" KEY={key}")).unwrap_or_default();
     let fault = fault.map(|fault| format!(" FAULT={fault}")).unwrap_or_default();
-    let smaller = reduction.flags().join(" ");
+    let smaller =
+        strict.map(|_| "--strict".to_owned()).into_iter().chain(reduction.flags()).collect::<Vec<_>>().join(" ");
     println!("to print its transcript:\n\n  make simulate SEED={seed} TRACE=1{key}{fault} SMALLER=\"{smaller}\"\n");
     Ok(())
 }
@@ -98,7 +99,7 @@ fn show_failure(failed: &Summary, fault: Option<Fault>) -> anyhow::Result<()> {
 /// If runs cannot be started, or `report` fails.
 pub fn run_seeds(
     seeds: &[u64],
-    fault: Option<Fault>,
+    template: &SingleRun,
     jobs: usize,
     until_failure: bool,
     report: impl FnMut(&Summary) -> anyhow::Result<()> + Send,
@@ -108,7 +109,7 @@ pub fn run_seeds(
         loop {
             let index = usize::try_from(next.fetch_add(1, Ordering::SeqCst)).unwrap_or(usize::MAX);
             let Some(seed) = seeds.get(index) else { return Ok(()) };
-            let summary = SingleRun::of(*seed, fault).run_in_subprocess()?;
+            let summary = SingleRun { seed: *seed, ..template.clone() }.run_in_subprocess()?;
             if until_failure && !summary.passed {
                 next.store(seeds.len() as u64, Ordering::SeqCst);
             }

@@ -4,10 +4,12 @@ use starling_core::condition::Condition;
 use starling_core::datatype::UpdateAttempt;
 use starling_core::name::ObjectKey;
 use starling_core::report::Role;
+use starling_core::strict::{Ballot, Declined};
 use starling_proto::data::{DataServiceRequest, DataServiceResponse, GetReply, PutReply, PutRequest, SiblingView, Ttl};
 use starling_proto::hello::{Hello, HelloRefused};
-use starling_proto::peer::{Content, GcStep, PeerServiceRequest, PeerServiceResponse, Store};
+use starling_proto::peer::{Content, GcStep, PeerError, PeerServiceRequest, PeerServiceResponse, Store};
 use starling_proto::scan::{ScanEntry, ScanPage, ScanPosition};
+use starling_proto::strict::{Command, Decision};
 use starling_storage::{engine::Change, inspect};
 
 use crate::message_decoder::Body;
@@ -22,7 +24,9 @@ pub fn synced(names: &Names, change: &Change) -> String {
     let record = inspect::record(&change.key, value).expect("nodes write valid records");
     let targets: Vec<String> = record.hints_for.iter().map(|node| names.node(*node)).collect();
     let hint = if targets.is_empty() { String::new() } else { format!(", to be confirmed by {}", targets.join(" ")) };
-    format!("synced {} = {}{hint}", names::key(&record.place.key), names.object(&record.object))
+    let is_vote = record.options.vote.is_some_and(|vote| vote.ballot == Ballot::of(&record.object));
+    let vote = if is_vote { ", as a vote" } else { "" };
+    format!("synced {} = {}{vote}{hint}", names::key(&record.place.key), names.object(&record.object))
 }
 
 pub enum Detail {
@@ -80,7 +84,22 @@ impl MessageDescriber<'_> {
                 Some(format!("offers {}", hints.collect::<Vec<String>>().join(", ")))
             }
             PeerServiceRequest::Fetch { request } => Some(format!("fetches {}", list(&request.body.keys))),
+            PeerServiceRequest::StrictRead { request } => Some(match request.body.prepare {
+                Some(prepare) => format!("prepare {} for {}", self.keys(), names::ballot(prepare.ballot)),
+                None => format!("read {}", self.keys()),
+            }),
+            PeerServiceRequest::StrictAccept { request } => {
+                Some(format!("accept {} = {}", self.keys(), self.names.object(&request.body.object)))
+            }
+            PeerServiceRequest::StrictPropose { request } => Some(match &request.body.command {
+                Command::Read => format!("forwards: get {}", self.keys()),
+                Command::WriteBack => format!("forwards: write back {}", self.keys()),
+                Command::Write(write) => {
+                    format!("forwards: put {}, request {}", self.keys(), names::request(write.request))
+                }
+            }),
             PeerServiceRequest::List { .. }
+            | PeerServiceRequest::Abstains { .. }
             | PeerServiceRequest::Buckets { .. }
             | PeerServiceRequest::Clock { .. }
             | PeerServiceRequest::Prepare { .. }
@@ -135,7 +154,17 @@ impl MessageDescriber<'_> {
                 Ok(_) => format!("sends its copies of {keys}"),
                 Err(error) => format!("does not send {keys}: {error}"),
             },
+            PeerServiceResponse::StrictRead(reply) => {
+                self.vote(&reply.body, |held| format!("has {keys} at {}", names::ballot(held.ballot)))
+            }
+            PeerServiceResponse::StrictAccept(reply) => self.vote(&reply.body, |()| format!("accepted {keys}")),
+            PeerServiceResponse::StrictPropose(reply) => match reply.body.as_ref().map(|decided| &decided.decision) {
+                Ok(Decision::Read(object)) => format!("decided {keys} = {}", self.names.object(object)),
+                Ok(Decision::Write(applied)) => format!("decided {keys}: {:?}", applied.outcome),
+                Err(error) => format!("{keys}: {error}"),
+            },
             PeerServiceResponse::List(_)
+            | PeerServiceResponse::Abstains(_)
             | PeerServiceResponse::Buckets(_)
             | PeerServiceResponse::Clock(_)
             | PeerServiceResponse::Prepare(_)
@@ -151,6 +180,18 @@ impl MessageDescriber<'_> {
             | PeerServiceResponse::AwaitLog(_)
             | PeerServiceResponse::GcFences(_) => return None,
         })
+    }
+
+    fn vote<T>(&self, reply: &Result<Result<T, Declined>, PeerError>, agreed: impl FnOnce(&T) -> String) -> String {
+        let reason = match reply {
+            Ok(Ok(reply)) => return agreed(reply),
+            Ok(Err(Declined::Overtaken(by))) => format!("overtaken by {}", names::ballot(*by)),
+            Ok(Err(Declined::Collected(_))) => "a round of tombstone GC has ended".to_owned(),
+            Ok(Err(Declined::Closed)) => "the partition is closed".to_owned(),
+            Ok(Err(Declined::Failed(failure))) => failure.to_string(),
+            Err(error) => error.to_string(),
+        };
+        format!("declines {}: {reason}", self.keys())
     }
 
     fn offer_reply(&self, wanted: &[bool]) -> String {
@@ -254,7 +295,9 @@ fn client_request(request: &DataServiceRequest) -> Option<String> {
 
 fn put(put: &PutRequest) -> String {
     let context = if put.context.is_some() { "with a context" } else { "without a context" };
-    let (key, value) = (names::key(&put.key), names::value(&put.value));
+    let operation = put.options.operation.as_ref().map(|operation| format!("{operation:?}"));
+    let (key, value) = (names::key(&put.key), operation.unwrap_or_else(|| names::value(&put.value)));
+    let attempt = if put.options.first_attempt { ", first attempt" } else { "" };
     let condition = match put.condition {
         None => "",
         Some(Condition::Absent) => ", if absent",
@@ -266,7 +309,7 @@ fn put(put: &PutRequest) -> String {
         Some(UpdateAttempt::Confirm) => "confirm",
     };
     format!(
-        "{verb} {key} = {value}, {context}, w={} pw={}, request {}{condition}",
+        "{verb} {key} = {value}, {context}, w={} pw={}, request {}{condition}{attempt}",
         put.w,
         put.pw,
         names::request(put.request_id)

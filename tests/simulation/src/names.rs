@@ -8,6 +8,7 @@ use starling_core::clock::{Clock, Dot, History};
 use starling_core::ids::{DirectoryId, NodeId, RequestId};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling, Value};
+use starling_core::strict::Ballot;
 use starling_storage::Identity;
 
 use crate::kernel::network::HostId;
@@ -92,6 +93,9 @@ impl Names {
     }
 
     pub fn clock(&self, clock: &Clock) -> String {
+        if let Some(of_strict_key) = ballot_in(clock) {
+            return format!("{{{}}}", ballot(of_strict_key));
+        }
         let entries: Vec<String> =
             clock.entries().map(|(history, counter)| format!("{}:{counter}", self.history(history))).collect();
         format!("{{{}}}", entries.join(" "))
@@ -99,6 +103,9 @@ impl Names {
 
     /// Formats an object as its siblings followed by its clock: `[c1.4@n2/3f09:1] {n2/3f09:1}`.
     pub fn object(&self, object: &Object) -> String {
+        if let (Some(_), [state, _receipts]) = (ballot_in(object.clock()), object.siblings()) {
+            return format!("[{}] {}", value(&state.value), self.clock(object.clock()));
+        }
         let siblings: Vec<String> = object
             .siblings()
             .iter()
@@ -115,6 +122,16 @@ pub fn host(host: HostId, nodes: usize, clients: usize) -> String {
         Some(client) if client < clients => format!("c{}", client + 1),
         Some(_) => "op".to_owned(),
     }
+}
+
+/// The epoch and the counter, as in `ballot 4.17`.
+pub fn ballot(ballot: Ballot) -> String {
+    format!("ballot {}.{}", ballot.epoch(), ballot.0 % (1 << 44))
+}
+
+/// None unless this is the clock of a strict key, whose histories belong to no directory.
+pub fn ballot_in(clock: &Clock) -> Option<Ballot> {
+    clock.entries().find(|(history, _)| history.directory == DirectoryId(0)).map(|(_, counter)| Ballot(counter))
 }
 
 fn content(sibling: &Sibling) -> String {
@@ -137,9 +154,9 @@ pub fn value(value: &Value) -> String {
     text
 }
 
-/// The first eight digits, which are enough to distinguish the requests of a run.
+/// Eight random digits, which are enough to distinguish the requests of a run.
 pub fn request(request: RequestId) -> String {
-    format!("{:08x}", request.0 >> 96)
+    format!("{:08x}", if request.date().is_some() { request.0 & 0xffff_ffff } else { request.0 >> 96 })
 }
 
 pub fn key(key: &ObjectKey) -> String {

@@ -74,6 +74,9 @@ fn requested_keys(body: &Body) -> Option<Vec<String>> {
         Body::PeerRequest(PeerServiceRequest::Read { request }) => vec![names::key(&request.body.key)],
         Body::PeerRequest(PeerServiceRequest::Store { request }) => vec![names::key(&request.body.key)],
         Body::PeerRequest(PeerServiceRequest::Forward { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::StrictRead { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::StrictAccept { request }) => vec![names::key(&request.body.key)],
+        Body::PeerRequest(PeerServiceRequest::StrictPropose { request }) => vec![names::key(&request.body.key)],
         Body::PeerRequest(PeerServiceRequest::GcStep { request }) => match &request.body {
             GcStep::Ask(round) => round.tombstones.keys().map(names::key).collect(),
             GcStep::Mark { keys, .. } | GcStep::End { keys, .. } => keys.iter().map(names::key).collect(),

@@ -6,7 +6,9 @@ mod consumers;
 mod convergence;
 mod faults;
 mod final_checks;
+mod restored_copies;
 mod ring_changes;
+mod strict;
 mod supervision;
 
 use std::cmp::Reverse;
@@ -33,7 +35,7 @@ use crate::server::Server;
 use crate::transcript::Transcript;
 use crate::verdict::{RunOutcome, Verdict};
 use crate::witness::{Invariant, RollbackDetection, Witness};
-use crate::workload::{ConsumerCopy, OperationLog, TypedClient, TypedLog, WorkloadClient};
+use crate::workload::{ConsumerCopy, OperationLog, StrictClient, StrictLog, TypedClient, TypedLog, WorkloadClient};
 
 pub use cluster_setup::buckets;
 use supervision::Supervision;
@@ -57,6 +59,7 @@ pub struct Simulation {
     shared: Arc<Mutex<SharedState>>,
     operations: OperationLog,
     typed_log: TypedLog,
+    strict_log: StrictLog,
     witness: Arc<Mutex<Witness>>,
     transcript: Transcript,
     /// The next event is the last element.
@@ -85,7 +88,8 @@ struct SharedState {
     finished_clients: usize,
     /// Whether every read of the latest round succeeded.
     all_keys_read: bool,
-    final_checks: Option<Result<(), String>>,
+    /// The result of [`Simulation::run_operator`].
+    operator_result: Option<Result<(), String>>,
 }
 
 /// The start or end of an injected fault.
@@ -131,6 +135,7 @@ impl Simulation {
             shared: Arc::default(),
             operations: OperationLog::default(),
             typed_log: TypedLog::default(),
+            strict_log: StrictLog::default(),
             schedule: schedule(&scenario),
             active_faults: BTreeSet::new(),
             injected: Vec::new(),
@@ -163,11 +168,14 @@ impl Simulation {
         let failure = self
             .wait_for_clients()
             .or_else(|| self.wait_for_ring_changes())
+            .or_else(|| self.accept_lost_disks())
             .or_else(|| self.wait_for_convergence())
+            .or_else(|| self.check_strict_keys())
             .or_else(|| self.read_until_converged())
             .or_else(|| self.run_final_checks())
             .or_else(|| self.wait_for_handoff())
-            .or_else(|| self.check_consumers());
+            .or_else(|| self.check_consumers())
+            .or_else(|| self.restore_from_copies());
         self.finish(failure)
     }
 
@@ -184,13 +192,21 @@ impl Simulation {
                 let (scenario, log, transcript) = (Arc::clone(&scenario), self.typed_log.clone(), transcript.clone());
                 process.spawn(TypedClient { number: client, scenario, log, transcript }.run(network.clone()))
             });
+            let strict = scenario.strict.map(|_| {
+                let (scenario, log, transcript) = (Arc::clone(&scenario), self.strict_log.clone(), transcript.clone());
+                process
+                    .spawn(StrictClient { number: client, scenario, network: network.clone(), log, transcript }.run())
+            });
             process.spawn(async move {
-                if let Some(client) = WorkloadClient::connect(client, scenario, network, operations, transcript).await {
+                if client < scenario.plain_clients()
+                    && let Some(client) =
+                        WorkloadClient::connect(client, scenario, network, operations, transcript).await
+                {
                     client.run().await;
                 }
-                if let Some(typed) = typed {
+                if let Some(task) = typed.or(strict) {
                     // The run reports a panic of the task.
-                    drop(typed.await);
+                    drop(task.await);
                 }
                 lock(&shared).finished_clients += 1;
             });
@@ -251,7 +267,29 @@ impl Simulation {
             }
             self.tick();
         }
+        self.add_used_strict_keys();
         None
+    }
+
+    /// Runs the simulation until the operator has done a task. Returns the task's failure.
+    fn run_operator<F>(&mut self, what: &str, task: impl FnOnce(NetworkHandle) -> F) -> Option<String>
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        self.transcript.note("op", what);
+        let (task, shared) = (task(self.restart_operator()), Arc::clone(&self.shared));
+        self.operator.insert(Process::start("op")).spawn(async move {
+            let result = task.await;
+            lock(&shared).operator_result = Some(result);
+        });
+        let limit = self.now + LAST_OPERATIONS;
+        while self.now < limit {
+            self.tick();
+            if let Some(result) = lock(&self.shared).operator_result.take() {
+                return result.err();
+            }
+        }
+        Some(format!("the operator {what}, and gets no answer"))
     }
 
     /// Ends the operator's process and connects a new one.
@@ -262,8 +300,9 @@ impl Simulation {
     }
 
     fn finish(mut self, failure: Option<String>) -> Verdict {
-        let typed = self.typed_log.take();
-        for failure in failure.into_iter().chain(self.serves_from_lost_disk()).chain(typed.failures) {
+        let (typed, strict) = (self.typed_log.take(), self.strict_log.take());
+        let of_requests = typed.failures.into_iter().chain(strict.failures.iter().cloned());
+        for failure in failure.into_iter().chain(self.serves_from_lost_disk()).chain(of_requests) {
             lock(&self.witness).report_violation(Invariant::Liveness, failure);
         }
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
@@ -276,6 +315,7 @@ impl Simulation {
             lost_disks: std::mem::take(&mut self.disk_losses),
             away,
             typed_operations: typed.operations,
+            strict,
             injected_faults: std::mem::take(&mut self.injected),
             final_checks_passed: self.final_checks_passed,
             ended: self.now,

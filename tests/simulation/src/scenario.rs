@@ -6,6 +6,7 @@
 
 mod describe;
 mod draw;
+mod strict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -22,6 +23,8 @@ use crate::kernel::time::SimTime;
 use crate::name_service::NameOutage;
 use crate::witness::ClockErrors;
 use crate::workload;
+
+pub use strict::StrictRun;
 
 /// One day in milliseconds.
 const DAY: i64 = 24 * 60 * 60 * 1000;
@@ -44,8 +47,10 @@ pub struct Scenario {
     /// How many operations each client runs at most. Less than `operations` in a reduced run.
     pub active_operations: usize,
     /// The [single keys](Scenario::single_keys), followed by the [neighbours](workload::neighbours) of the first one,
-    /// and then by the typed keys, if the run has any.
+    /// and then by the typed or the strict keys, if the run has any.
     pub keys: Vec<ObjectKey>,
+    /// None if the run has no strict keys.
+    pub strict: Option<StrictRun>,
     /// The maximum number of siblings that clients may create for one key.
     pub max_siblings: usize,
     /// The share of puts with a TTL, from 0 to 1.
@@ -120,6 +125,10 @@ pub enum InjectedFault {
     SlowDisk {
         node: HostId,
         factor: u32,
+    },
+    /// The disks refuse every batch of records, and can still be read.
+    WriteStall {
+        nodes: BTreeSet<HostId>,
     },
     FailingSync {
         node: HostId,
@@ -265,7 +274,20 @@ impl Scenario {
     }
 
     pub fn typed_keys(&self) -> &[ObjectKey] {
-        &self.keys[self.plain_keys().len()..]
+        &self.keys[self.plain_keys().len()..self.keys.len() - self.strict_keys().len()]
+    }
+
+    pub fn strict_keys(&self) -> &[ObjectKey] {
+        &self.keys[self.keys.partition_point(|key| !key.bucket().is_strict())..]
+    }
+
+    /// How many clients use the plain keys.
+    pub fn plain_clients(&self) -> usize {
+        match self.strict {
+            None => self.clients,
+            Some(StrictRun::Ordinary) => 1,
+            Some(StrictRun::TwoLostDisks | StrictRun::RestoredCopies) => 0,
+        }
     }
 
     /// The addresses that clients know at the start.
@@ -295,7 +317,8 @@ impl Scenario {
     /// Whether the buckets have feeds. Some runs have none, because the reads of a feed repair replicas, and would hide bugs
     /// in handoff and anti-entropy.
     pub fn has_consumers(&self) -> bool {
-        rng_for(self.seed, "consumers").random_bool(0.7) || has_turnover(self.seed)
+        let share = if self.strict.is_some() { 0.3 } else { 0.7 };
+        rng_for(self.seed, "consumers").random_bool(share) || has_turnover(self.seed)
     }
 
     /// Whether the change logs are trimmed within seconds, so that cursors expire.

@@ -1,6 +1,6 @@
 //! One server of the simulated cluster: a disk, a clock, and, while it is up, a process that runs the node.
 
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -47,6 +47,7 @@ pub struct Disk {
 
 struct DiskLatency {
     slowdown: AtomicU32,
+    is_stalled: AtomicBool,
     rng: Mutex<SimRng>,
 }
 
@@ -61,12 +62,17 @@ impl Disk {
     fn new(rng: SimRng) -> Disk {
         let memory = MemoryDisk::default();
         memory.set_free_bytes(FREE_BYTES);
-        Disk { memory, latency: Arc::new(DiskLatency { slowdown: AtomicU32::new(1), rng: Mutex::new(rng) }) }
+        let latency = DiskLatency { slowdown: AtomicU32::new(1), is_stalled: false.into(), rng: Mutex::new(rng) };
+        Disk { memory, latency: Arc::new(latency) }
     }
 
     /// Multiplies the latency of all operations. 1 is normal.
     pub fn set_slowdown(&self, factor: u32) {
         self.latency.slowdown.store(factor, Ordering::Relaxed);
+    }
+
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.latency.is_stalled.store(is_stalled, Ordering::Relaxed);
     }
 
     pub fn set_room(&self, room: DiskRoom) {
@@ -90,6 +96,9 @@ impl Disk {
 
     /// A slow disk refuses one batch in three, like RocksDB in a write stall.
     fn refuses_batch(&self) -> bool {
+        if self.latency.is_stalled.load(Ordering::Relaxed) {
+            return true;
+        }
         let is_slow = self.latency.slowdown.load(Ordering::Relaxed) > 1;
         is_slow && self.latency.rng.lock().unwrap_or_else(PoisonError::into_inner).random_ratio(1, 3)
     }
@@ -195,7 +204,7 @@ pub struct Server {
 struct NodeOptions {
     nodes: usize,
     max_siblings: usize,
-    ring_changes: bool,
+    handoff_rate: &'static str,
     has_names: bool,
     has_short_logs: bool,
 }
@@ -212,7 +221,13 @@ impl Server {
         let options = NodeOptions {
             nodes: scenario.nodes,
             max_siblings: scenario.max_siblings,
-            ring_changes: scenario.changes_ring(),
+            // A low rate keeps a ring change running long enough for faults to hit it, although there are only a few
+            // small keys. Strict keys are larger, because of their receipts.
+            handoff_rate: match (scenario.changes_ring(), scenario.strict) {
+                (true, None) => "1KiB",
+                (true, Some(_)) => "4KiB",
+                (false, _) => "32MiB",
+            },
             has_names: scenario.has_names,
             has_short_logs: scenario.has_short_logs(),
         };
@@ -359,7 +374,7 @@ impl NodeProcess {
     }
 
     fn config(&self) -> Config {
-        let NodeOptions { nodes, max_siblings, ring_changes, has_names, has_short_logs } = self.options;
+        let NodeOptions { nodes, max_siblings, handoff_rate, has_names, has_short_logs } = self.options;
         let address = |host: HostId| if has_names { host.named_address() } else { host.address().to_string() };
         let seeds: Vec<String> = (0..nodes.min(3)).map(|node| address(HostId(node))).collect();
         let flags = [
@@ -368,9 +383,7 @@ impl NodeProcess {
             ("advertise", address(self.network.host())),
             ("seeds", seeds.join(",")),
             ("zone", format!("z{}", self.network.host().0 % ZONES + 1)),
-            // A low rate keeps a ring change running long enough for faults to hit it, although there are only a few
-            // small keys.
-            ("handoff_rate", if ring_changes { "1KiB" } else { "32MiB" }.to_owned()),
+            ("handoff_rate", handoff_rate.to_owned()),
             // Fix the memory limit, because a seed must give the same run on every machine.
             ("memory_limit", "16GiB".to_owned()),
             ("anti_entropy_interval", "2s".to_owned()),

@@ -26,6 +26,23 @@ const FAULTS_OF_DATA_TYPES: [Fault; 6] = [
     Fault::SendSeveralDotsEarly,
 ];
 
+/// The deliberate faults that only strict keys and locks can reveal.
+const FAULTS_OF_STRICT_KEYS: [Fault; 13] = [
+    Fault::MajorityInOneLayout,
+    Fault::BallotWithoutEpoch,
+    Fault::RestartEpochs,
+    Fault::ForgetPromisesAtRestart,
+    Fault::CountCopyAsVote,
+    Fault::ForgetReceipts,
+    Fault::CollectUnchosen,
+    Fault::ForgetCollectedBallot,
+    Fault::PrepareAcrossGc,
+    Fault::VoteWhileRebuilding,
+    Fault::DamagedIsAbsent,
+    Fault::NeverClose,
+    Fault::TakeLockEarly,
+];
+
 /// Returns whether the run has passed.
 ///
 /// # Errors
@@ -34,7 +51,7 @@ pub fn run(arguments: &SingleRun) -> anyhow::Result<bool> {
     if let Some(fault) = arguments.fault {
         fault::switch_on(fault);
     }
-    let mut scenario = reduced(Scenario::from_seed(arguments.seed), &arguments.reduction);
+    let mut scenario = reduced(Scenario::from_seed(arguments.seed, arguments.is_strict()), &arguments.reduction);
     if arguments.has_data_types() {
         scenario.keys.extend(workload::typed_keys(arguments.seed));
     }
@@ -112,21 +129,34 @@ impl SingleRun {
             key: None,
             fault,
             data_types: None,
+            strict: None,
             reduction: Reduction::default(),
             json: false,
         }
     }
 
+    pub fn is_strict(&self) -> bool {
+        let for_fault = self.fault.map(|fault| FAULTS_OF_STRICT_KEYS.contains(&fault));
+        self.strict
+            .or(for_fault)
+            .unwrap_or_else(|| self.data_types.is_none() && rng_for(self.seed, "strict").random_ratio(1, 8))
+    }
+
     pub fn has_data_types(&self) -> bool {
         let for_fault = self.fault.map(|fault| FAULTS_OF_DATA_TYPES.contains(&fault));
-        self.data_types.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "data types").random_bool(0.5))
+        !self.is_strict()
+            && self.data_types.or(for_fault).unwrap_or_else(|| rng_for(self.seed, "data types").random_bool(0.5))
     }
 
     fn flags(&self) -> Vec<String> {
         let fault = self.fault.map(|fault| format!("--fault={fault}"));
-        let all = [format!("--seed={}", self.seed), format!("--data-types={}", self.has_data_types())]
-            .into_iter()
-            .chain(fault);
+        let all = [
+            format!("--seed={}", self.seed),
+            format!("--data-types={}", self.has_data_types()),
+            format!("--strict={}", self.is_strict()),
+        ]
+        .into_iter()
+        .chain(fault);
         all.chain(self.reduction.flags()).collect()
     }
 

@@ -159,7 +159,7 @@ fn search_from(
     clean: &CleanSeeds,
 ) -> anyhow::Result<(Option<u64>, Vec<String>)> {
     let seeds: Vec<u64> = (first..first + seeds).collect();
-    let done = run_seeds(&seeds, Some(fault), jobs, true, |_| Ok(()))?;
+    let done = run_seeds(&seeds, &SingleRun::of(0, Some(fault)), jobs, true, |_| Ok(()))?;
     let failed = done.into_iter().filter(|summary| !summary.passed).min_by_key(|summary| summary.seed);
     let Some(failed) = failed else { return Ok((None, Vec::new())) };
     let (seed, caught_by) = (failed.seed, failed.caught_by.join(", "));
@@ -168,21 +168,24 @@ fn search_from(
     Ok((Some(seed - first + 1), failed.caught_by))
 }
 
-/// The seeds that have passed without a fault, and whether they had data types. Many faults are found by the same seed.
+/// The seeds that have passed without a fault, and whether they had data types or strict keys. Many faults are found by
+/// the same seed.
 #[derive(Default)]
-struct CleanSeeds(Mutex<BTreeSet<(u64, bool)>>);
+struct CleanSeeds(Mutex<BTreeSet<(u64, bool, bool)>>);
 
 impl CleanSeeds {
     /// Checks that a seed which fails with `fault` passes without it.
     fn check(&self, seed: u64, fault: Fault) -> anyhow::Result<()> {
         let seeds = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_data_types = SingleRun::of(seed, Some(fault)).has_data_types();
-        if !seeds().contains(&(seed, has_data_types)) {
-            let same_run = SingleRun { data_types: Some(has_data_types), ..SingleRun::of(seed, None) };
+        let failed = SingleRun::of(seed, Some(fault));
+        let (has_data_types, is_strict) = (failed.has_data_types(), failed.is_strict());
+        if !seeds().contains(&(seed, has_data_types, is_strict)) {
+            let same_run =
+                SingleRun { data_types: Some(has_data_types), strict: Some(is_strict), ..SingleRun::of(seed, None) };
             let without_fault = same_run.run_in_subprocess()?;
             let caught_by = without_fault.caught_by.join(", ");
             anyhow::ensure!(without_fault.passed, "seed {seed} fails also without {fault}: {caught_by}");
-            seeds().insert((seed, has_data_types));
+            seeds().insert((seed, has_data_types, is_strict));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::scenario::Scenario;
 use crate::summary::TestCount;
 use crate::transcript::Transcript;
 use crate::witness::{Invariant, Violation, Witness};
-use crate::workload::ClientOperation;
+use crate::workload::{ClientOperation, StrictHistory};
 
 /// How much longer than its deadline an operation may take: some ticks of the simulation.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(100);
@@ -26,6 +26,7 @@ pub struct RunOutcome {
     pub away: BTreeSet<usize>,
     /// What the clients did to counters, sets or maps.
     pub typed_operations: Vec<starling_checker::Operation>,
+    pub strict: StrictHistory,
     /// One entry for each time that a fault was injected.
     pub injected_faults: Vec<&'static str>,
     pub final_checks_passed: bool,
@@ -100,6 +101,8 @@ impl Verdict {
             add(loss.detection.name(), 1);
         }
         add("final listings and refusals", u64::from(outcome.final_checks_passed));
+        let (tested, violated) = (outcome.strict.required, outcome.strict.failures.len() as u64);
+        self.tested.insert("request for a strict key that must succeed", TestCount { tested, violated, excused: 0 });
         for invariant in Invariant::CHECKED_BY_WITNESS {
             let tested = witness.check_counts.get(&invariant).copied().unwrap_or_default();
             let violated = self.violation_counts.get(&invariant).copied().unwrap_or_default();

@@ -7,7 +7,7 @@
 //! This file follows the disks. For each synced record, `records.rs` checks its siblings and its hash tree, `hints.rs`
 //! its hints, `tombstones.rs` the removal of tombstones, and `durability.rs` how many disks have an acknowledged write.
 //! `ring_changes.rs` checks that new primaries have all data, and `messages.rs` checks what nodes send. `freshness.rs`
-//! compares the answers of reads and scans with the disks.
+//! compares the answers of reads and scans with the disks. Strict keys have ballots instead of dots, and `strict.rs` checks those.
 
 mod disk_mirror;
 mod durability;
@@ -21,6 +21,7 @@ mod records;
 mod ring_changes;
 mod ring_log;
 mod seen_runs;
+mod strict;
 mod tombstones;
 mod typed_writes;
 
@@ -56,6 +57,7 @@ pub use quorum_size::QuorumSize;
 use ring_log::RingLog;
 pub use seen_runs::RollbackDetection;
 use seen_runs::SeenRuns;
+use strict::StrictKeys;
 use typed_writes::TypedWrite;
 
 #[derive(Debug, Clone)]
@@ -87,6 +89,8 @@ pub struct Witness {
     node_indexes: BTreeMap<NodeId, usize>,
     identities: Vec<Identity>,
     ledger: Ledger,
+    pub strict: StrictKeys,
+    is_watching: bool,
     typed_writes: BTreeMap<RequestId, TypedWrite>,
     /// Nodes that run on an old copy of their disk, and have not got a new directory yet.
     rolled_back: BTreeSet<usize>,
@@ -132,6 +136,8 @@ impl Witness {
             node_indexes: identities.iter().enumerate().map(|(index, identity)| (identity.node, index)).collect(),
             identities: identities.to_vec(),
             ledger: Ledger::new(Arc::clone(&names)),
+            strict: StrictKeys::default(),
+            is_watching: true,
             typed_writes: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
             undetected_copies: BTreeMap::new(),
@@ -211,6 +217,11 @@ impl Witness {
         self.undetected_copies.contains_key(key)
     }
 
+    /// From now on, the witness ignores disks and messages, and keeps what it knows.
+    pub fn stop_watching(&mut self) {
+        self.is_watching = false;
+    }
+
     pub fn set_identity(&mut self, host: HostId, identity: &Identity) {
         self.rolled_back.remove(&host.0);
         self.identities[host.0] = identity.clone();
@@ -218,6 +229,9 @@ impl Witness {
 
     /// Records that the node has a new, empty disk.
     pub fn disk_replaced(&mut self, host: HostId, identity: &Identity) {
+        if !self.is_watching {
+            return;
+        }
         let lost = self.disk_lost(host);
         self.disks[host.0] = DiskMirror::after_loss(identity.directory, lost);
         self.ring_log.roll_back(host, Epoch(0));
@@ -267,6 +281,7 @@ impl Witness {
     /// Remembers the contents of a disk that is about to be lost.
     fn disk_lost(&mut self, host: HostId) -> LostDisks {
         self.last_removals.insert(host.0, time::now());
+        self.strict.disk_lost(host);
         let disk = &self.disks[host.0];
         let mut clocks = disk.lost_clocks();
         for record in disk.records() {
@@ -277,6 +292,9 @@ impl Witness {
     }
 
     pub fn batch_synced(&mut self, host: HostId, batch: &Batch) {
+        if !self.is_watching {
+            return;
+        }
         for event in self.ring_log.batch_synced(host, batch) {
             self.count_check(Invariant::OneLayoutLog);
             match event {

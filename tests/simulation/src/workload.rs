@@ -7,6 +7,7 @@ mod consumer;
 mod direct;
 mod operation;
 mod scan;
+mod strict;
 mod typed;
 mod write;
 
@@ -19,7 +20,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use starling_client::{Bucket, Client, ClientOptions, Fetched, Get};
 use starling_core::condition::Condition;
-use starling_core::name::{BucketName, ObjectKey};
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_core::quorum::Level;
 use starling_core::token::{Partition, PartitionCount, Token};
 
@@ -33,6 +34,7 @@ use crate::transcript::Transcript;
 pub use consumer::{Consumer, ConsumerCopy, CopyState};
 pub use operation::{ClientOperation, Found, Levels, OperationKind, OperationLog, RequestMode, WriteResult};
 pub use scan::ScanOrder;
+pub use strict::{LEASE, STRICT_TTL, StrictClient, StrictHistory, StrictLog, strict_keys};
 pub use typed::{TypedClient, TypedLog, typed_keys};
 
 /// A bucket that keeps siblings.
@@ -42,6 +44,8 @@ pub const SESSIONS: &str = "sessions";
 /// A bucket with two replicas of each key.
 pub const PAIRS: &str = "pairs";
 pub const BUCKETS: [&str; 3] = [CARTS, SESSIONS, PAIRS];
+/// The name of the strict bucket, and of the bucket of locks.
+pub const STRICT: &str = "strict";
 
 /// How many [`neighbours`] a run has.
 pub const NEIGHBOURS: usize = 3;
@@ -79,9 +83,11 @@ pub fn bucket(key: &ObjectKey) -> &'static str {
     BUCKETS.into_iter().find(|bucket| *bucket == name).expect("the clients use no other bucket")
 }
 
-/// A bucket that is named after a type has that type.
+/// The name of a type stands for the run's bucket of that type.
 pub fn bucket_name(name: &str) -> BucketName {
-    name.parse::<BucketName>().expect("a valid name").with_type(name.parse().unwrap_or_default())
+    let bucket_type: BucketType = name.parse().unwrap_or_default();
+    let name = if bucket_type == BucketType::Locks { STRICT } else { name };
+    name.parse::<BucketName>().expect("a valid name").with_type(bucket_type)
 }
 
 /// The number of replicas before any change of the ring.

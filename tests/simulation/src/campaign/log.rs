@@ -17,24 +17,28 @@ pub struct Log {
     seeds: u64,
     build: String,
     fault: Option<String>,
+    strict: bool,
 }
 
-/// One line of the file. Results of other builds, or with another deliberate fault, do not count.
+/// One line of the file. Results of other builds, or with another deliberate fault or workload, do not count.
 #[derive(Serialize, Deserialize)]
 struct Entry {
     build: String,
     fault: Option<String>,
+    strict: bool,
     summary: Summary,
 }
 
 impl Log {
     pub fn open(arguments: &Campaign) -> anyhow::Result<Log> {
         let (build, fault) = (build_fingerprint()?, arguments.fault.map(|fault| fault.to_string()));
-        let mut log = Log { done: Vec::new(), file: None, seeds: arguments.seeds, build, fault };
+        let mut log =
+            Log { done: Vec::new(), file: None, seeds: arguments.seeds, build, fault, strict: arguments.strict };
         let Some(path) = &arguments.log else { return Ok(log) };
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let entries = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());
-        let entries = entries.filter(|entry| entry.build == log.build && entry.fault == log.fault);
+        let entries =
+            entries.filter(|entry| entry.build == log.build && entry.fault == log.fault && entry.strict == log.strict);
         let seeds = arguments.first..arguments.first + arguments.seeds;
         // Run failed seeds again: the machine may have caused the failure, and if the failure is real, its report is
         // needed.
@@ -48,7 +52,12 @@ impl Log {
     /// Writes a result to the file, and prints failures and progress.
     pub fn add(&mut self, summary: &Summary) -> anyhow::Result<()> {
         if let Some(file) = &mut self.file {
-            let entry = Entry { build: self.build.clone(), fault: self.fault.clone(), summary: summary.clone() };
+            let entry = Entry {
+                build: self.build.clone(),
+                fault: self.fault.clone(),
+                strict: self.strict,
+                summary: summary.clone(),
+            };
             writeln!(file, "{}", serde_json::to_string(&entry)?)?;
         }
         self.done.push(summary.clone());

@@ -14,9 +14,10 @@ use crate::witness::Invariant;
 use crate::workload::{self, Consumer, CopyState};
 
 impl Simulation {
-    /// Starts one consumer for each bucket in a client's process.
+    /// Starts one consumer for each bucket in a client's process. A run with strict keys follows only those.
     pub(super) fn start_consumers(&mut self, process: &Process, network: &NetworkHandle) {
-        for bucket in self.scenario.keys.iter().map(workload::bucket).collect::<BTreeSet<_>>() {
+        let keys = if self.scenario.strict.is_some() { self.scenario.strict_keys() } else { &self.scenario.keys };
+        for bucket in keys.iter().map(workload::bucket).collect::<BTreeSet<_>>() {
             let consumer = Consumer::new(bucket, Arc::clone(&self.scenario), network.clone(), self.transcript.clone());
             self.consumers.insert(bucket, consumer.copy.clone());
             process.spawn(consumer.run());
@@ -64,8 +65,9 @@ impl Simulation {
         let (stored, copied) =
             (witness.live_values(key, &BTreeSet::new(), time::wall()), copy.values(key, time::wall()));
         let loses_data = self.scenario.faults.iter().any(|scheduled| scheduled.fault.loses_data());
-        let is_excused =
-            (loses_data && copy.is_from_scan(key) && !copied.is_subset(&stored)) || witness.may_return(key);
+        let is_excused = (loses_data && copy.is_from_scan(key) && !copied.is_subset(&stored))
+            || witness.may_return(key)
+            || witness.strict.excused.contains_key(key);
         (stored != copied && !is_excused)
             .then(|| format!("{} is {copied:?} in its copy, and {stored:?} in the cluster", names::key(key)))
     }

@@ -122,7 +122,7 @@ impl Simulation {
             .or_else(|| self.remaining_tombstone())
     }
 
-    fn wrong_standing(&self) -> Option<String> {
+    pub(super) fn wrong_standing(&self) -> Option<String> {
         (0..self.servers.len()).find_map(|index| {
             let standing = self.servers[index].node().map(|node| node.cluster.standing());
             let expected = lock(&self.witness).expected_standing(HostId(index));
@@ -167,7 +167,7 @@ impl Simulation {
         Some(format!("the replicas of {} differ", names::key(key)))
     }
 
-    fn rebuilding_node(&self) -> Option<String> {
+    pub(super) fn rebuilding_node(&self) -> Option<String> {
         let is_rebuilding =
             |index: &usize| self.servers[*index].node().is_some_and(|node| node.cluster.store.rebuilding_count() > 0);
         let index = (0..self.servers.len()).filter(|index| self.serves(*index)).find(is_rebuilding)?;
@@ -229,7 +229,7 @@ async fn read_all(network: NetworkHandle, scenario: &Scenario, complete: &BTreeS
     let mut succeeded = true;
     for key in &scenario.keys {
         let bucket = client.bucket_named(key.bucket().clone());
-        let r = if complete.contains(key) { Level::All } else { Level::One };
+        let r = if complete.contains(key) || key.bucket().is_strict() { Level::All } else { Level::One };
         succeeded &= bucket.get(key.key().clone()).r(r).await.is_ok();
     }
     succeeded

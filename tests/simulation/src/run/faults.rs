@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use starling_core::replica::DiskRoom;
-use starling_storage::{Identity, MemoryEngine, inspect, salvage};
+use starling_storage::{Identity, MemoryEngine, begin_restored, inspect, salvage};
 
 use super::{DiskLoss, Simulation, lock};
 use crate::kernel::network::{HostId, Link, LinkQuality};
@@ -80,6 +80,7 @@ impl Simulation {
             InjectedFault::ClockJump { node, millis } => self.servers[node.0].clock.jump(*millis),
             InjectedFault::DegradedLinks { .. }
             | InjectedFault::SlowDisk { .. }
+            | InjectedFault::WriteStall { .. }
             | InjectedFault::FullDisk { .. }
             | InjectedFault::ClockDrift { .. } => self.apply_conditions(),
         }
@@ -116,6 +117,7 @@ impl Simulation {
             }
             InjectedFault::DegradedLinks { .. }
             | InjectedFault::SlowDisk { .. }
+            | InjectedFault::WriteStall { .. }
             | InjectedFault::FullDisk { .. }
             | InjectedFault::ClockDrift { .. } => self.apply_conditions(),
             InjectedFault::ConnectionResets { .. }
@@ -135,6 +137,7 @@ impl Simulation {
         let mut degraded: BTreeMap<Link, LinkQuality> = BTreeMap::new();
         let count = self.servers.len();
         let (mut factors, mut full, mut drifts) = (vec![1; count], vec![false; count], vec![0; count]);
+        let mut stalled: Vec<HostId> = Vec::new();
         for index in &self.active_faults {
             match &scenario.faults[*index].fault {
                 InjectedFault::DegradedLinks { links, quality } => {
@@ -143,6 +146,7 @@ impl Simulation {
                     }
                 }
                 InjectedFault::SlowDisk { node, factor } => factors[node.0] = (*factor).max(factors[node.0]),
+                InjectedFault::WriteStall { nodes } => stalled.extend(nodes),
                 InjectedFault::FullDisk { node } => full[node.0] = true,
                 InjectedFault::ClockDrift { node, millis } => drifts[node.0] += millis,
                 _ => {}
@@ -151,6 +155,7 @@ impl Simulation {
         self.network.set_link_qualities(degraded);
         for (index, server) in self.servers.iter().enumerate() {
             server.disk.set_slowdown(factors[index]);
+            server.disk.set_stalled(stalled.contains(&server.host));
             let when_full = if index.is_multiple_of(2) { DiskRoom::ForDeletes } else { DiskRoom::None };
             server.disk.set_room(if full[index] { when_full } else { DiskRoom::Enough });
             server.clock.drift(drifts[index]);
@@ -201,6 +206,7 @@ impl Simulation {
         self.replace_disk(index, identity);
         let new = MemoryEngine::open(self.servers[index].disk.memory.clone());
         salvage(&damaged, &new).expect("the log of a damaged disk can be read");
+        begin_restored(&damaged, &new, &self.servers[index].identity).expect("the new disk can be written");
     }
 
     /// Replaces the disk by its earlier copy. Returns false if there is no copy.

@@ -12,7 +12,6 @@ use starling_core::quorum::Level;
 use starling_storage::Flaw;
 
 use super::{LAST_OPERATIONS, Simulation, lock};
-use crate::kernel::host::Process;
 use crate::kernel::network::NetworkHandle;
 use crate::kernel::time;
 use crate::names;
@@ -42,27 +41,13 @@ impl Simulation {
     pub(super) fn run_final_checks(&mut self) -> Option<String> {
         let away: BTreeSet<usize> = (0..self.servers.len()).filter(|index| self.is_away(*index)).collect();
         let (expected, values) = (self.expected_listings(&away), self.expected_values(&away));
-        self.transcript.note("op", "lists and scans all buckets, and sends invalid requests");
-        let network = self.restart_operator();
-        let (shared, scenario) = (Arc::clone(&self.shared), Arc::clone(&self.scenario));
-        let process = Process::start("op");
-        process.spawn(async move {
-            let result = check(network, &scenario, &expected, &values).await;
-            lock(&shared).final_checks = Some(result);
-        });
-        self.operator = Some(process);
-        let limit = self.now + LAST_OPERATIONS;
-        loop {
-            let result = lock(&self.shared).final_checks.take();
-            if let Some(result) = result {
-                self.final_checks_passed = result.is_ok();
-                return result.err().or_else(|| self.find_wrong_sum());
-            }
-            if self.now >= limit {
-                return Some("the final requests are not answered".to_owned());
-            }
-            self.tick();
-        }
+        let scenario = Arc::clone(&self.scenario);
+        let failure = self
+            .run_operator("lists and scans all buckets, and sends invalid requests", |network| async move {
+                check(network, &scenario, &expected, &values).await
+            });
+        self.final_checks_passed = failure.is_none();
+        failure.or_else(|| self.find_wrong_sum())
     }
 
     fn find_wrong_sum(&self) -> Option<String> {

@@ -17,6 +17,7 @@ use super::convergence::CONVERGENCE_LIMIT;
 use super::{SharedState, Simulation, buckets, lock};
 use crate::kernel::host::Process;
 use crate::kernel::network::{HostId, NetworkHandle};
+use crate::workload;
 
 const SET_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node continues with a proposal for up to this long after the operator has given up.
@@ -49,7 +50,7 @@ impl Simulation {
     }
 
     pub(super) fn request_replica_count(&mut self, bucket: &str, replicas: u8) {
-        let bucket = bucket.parse().expect("a valid name");
+        let bucket = workload::bucket_name(bucket);
         let rules = BucketRules {
             replicas: Some(ReplicaCount::try_from(replicas).expect("from 1 to 7")),
             ..buckets().get(&bucket).copied().unwrap_or_default()

@@ -32,6 +32,7 @@ impl InjectedFault {
             InjectedFault::NameOutage { outage: NameOutage { is_silent: true, .. }, .. } => "silent name service",
             InjectedFault::NameOutage { outage: NameOutage { is_silent: false, .. }, .. } => "names do not resolve",
             InjectedFault::SlowDisk { .. } => "slow disk",
+            InjectedFault::WriteStall { .. } => "write stall",
             InjectedFault::FailingSync { .. } => "failing sync",
             InjectedFault::FullDisk { .. } => "full disk",
             InjectedFault::ClockJump { millis: DAY.., .. } => "clock far ahead",
@@ -93,6 +94,7 @@ impl Scenario {
                 let nodes: Vec<String> = nodes.iter().map(host).collect();
                 format!("{}, {:.0} % of the unsynced log left", nodes.join(" "), unsynced_kept * 100.0)
             }
+            InjectedFault::WriteStall { nodes } => nodes.iter().map(host).collect::<Vec<String>>().join(" "),
             InjectedFault::FailingSync { node, unsynced_kept } => {
                 format!("{}, {:.0} % of the unsynced log left", host(node), unsynced_kept * 100.0)
             }

@@ -23,7 +23,7 @@ const EARLY_FAULTS: Duration = Duration::from_secs(8);
 const MIN_MEMBERS: usize = 3;
 
 impl Scenario {
-    pub fn from_seed(seed: u64) -> Scenario {
+    pub fn from_seed(seed: u64, is_strict: bool) -> Scenario {
         let mut rng = rng_for(seed, "plan");
         let members = *[3, 4, 5, 5, 5, 6].choose(&mut rng).expect("not empty");
         let mut moves = rng_for(seed, "moves");
@@ -39,6 +39,8 @@ impl Scenario {
         let has_late_outage = has_names && early_outage.is_none() && naming.random_bool(0.5);
         let mut clocks = rng_for(seed, "a clock far ahead");
         let has_wrong_clock = clocks.random_bool(0.25);
+        // A strict tombstone stays for about 15 seconds.
+        let shortest_load = if is_strict { 20_000 } else { 8_000 };
         let mut scenario = Scenario {
             seed,
             nodes,
@@ -48,11 +50,12 @@ impl Scenario {
             active_clients: clients,
             active_operations: operations,
             keys: (0..rng.random_range(1..=6)).map(|number| workload::key(number, &mut rng)).collect(),
+            strict: None,
             max_siblings: if rng.random_bool(0.2) { 3 } else { 100 },
             expiring_puts: if has_wrong_clock { 0.6 } else { 0.2 },
             has_names,
             link_quality: usual_link_quality(&mut rng),
-            load: Duration::from_millis(rng.random_range(8_000..=30_000)),
+            load: Duration::from_millis(rng.random_range(shortest_load..=30_000)),
             setup: if has_early_faults || early_outage.is_some() { SETUP_WITH_FAULTS } else { SETUP },
             faults: Vec::new(),
         };
@@ -86,6 +89,9 @@ impl Scenario {
         scenario.faults.extend(early_outage);
         if has_late_outage {
             scenario.faults.extend(scenario.name_outage(&mut naming));
+        }
+        if is_strict {
+            scenario.make_strict();
         }
         scenario.faults.sort_by_key(|scheduled| scheduled.start);
         scenario.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);

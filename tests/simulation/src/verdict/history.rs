@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use starling_checker::{
-    Acknowledgement, Change, ContextId, DiskFate, Expiry, FinalState, Found, HeldHints, History, LostDisk, Operation,
-    OperationKind, Read, ReadOutcome, Replica, RequestedQuorum, Session, StoredCopy, ValueId, Verdict, Write,
-    WriteOutcome,
+    Acknowledgement, Answer, Call, Change, ContextId, DiskFate, Expiry, FinalState, Found, HeldHints, History,
+    LostDisk, Operation, OperationKind, Read, ReadOutcome, Replica, RequestedQuorum, Session, StoredCopy, ValueId,
+    Verdict, Write, WriteOutcome,
 };
 use starling_core::ids::NodeId;
 use starling_core::name::ObjectKey;
@@ -63,23 +63,42 @@ impl CheckerInput<'_> {
         for operation in plain.chain(self.outcome.typed_operations.iter().cloned()) {
             history.record(operation).expect("operations end after they begin");
         }
+        self.add_strict_operations(&mut history);
         history
+    }
+
+    fn add_strict_operations(&self, history: &mut History) {
+        for operation in &self.outcome.strict.operations {
+            if let Call::Put { value, has_ttl: true, .. } = operation.call {
+                let last_applied =
+                    if operation.answer == Answer::Done { operation.ended } else { self.outcome.ended.0 };
+                let expiry = self.expiry_between(operation.invoked, last_applied, workload::STRICT_TTL);
+                history.strict_expires(operation.key.clone(), value, expiry);
+            }
+            history.record_strict(operation.clone()).expect("operations end after they begin");
+        }
+        for (key, since) in &self.witness.strict.excused {
+            history.excuse_strict_from(key.clone(), since.0);
+        }
     }
 
     /// The period in which the value may expire. Each attempt can compute the expiry time from a different node's
     /// clock. Readers compare that time with the median of all clocks, so a single fast clock does not excuse an early
     /// expiry.
     fn expiry(&self, done: &ClientOperation, ttl: Duration) -> Expiry {
-        let errors = self.scenario.clock_errors();
         let last_applied = match &done.kind {
             workload::OperationKind::Write { request, .. } => self.witness.last_applied(&done.key, *request),
             workload::OperationKind::Read { .. } => None,
         };
+        self.expiry_between(done.invoked, last_applied.map_or(done.ended, |last| last.0), ttl)
+    }
+
+    fn expiry_between(&self, invoked: u64, last_applied: u64, ttl: Duration) -> Expiry {
+        let errors = self.scenario.clock_errors();
         let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Expiry {
-            earliest: (done.invoked + nanos(ttl))
-                .saturating_sub(nanos(errors.behind + errors.common_time_ahead + ROUNDING)),
-            latest: last_applied.map_or(done.ended, |last| last.0) + nanos(ttl + errors.max_skew + ROUNDING),
+            earliest: (invoked + nanos(ttl)).saturating_sub(nanos(errors.behind + errors.common_time_ahead + ROUNDING)),
+            latest: last_applied + nanos(ttl + errors.max_skew + ROUNDING),
         }
     }
 
@@ -126,7 +145,7 @@ impl CheckerInput<'_> {
     }
 
     fn final_state(&self) -> FinalState {
-        let replicas = self.scenario.keys.iter().map(|key| {
+        let replicas = self.scenario.plain_keys().iter().chain(self.scenario.typed_keys()).map(|key| {
             let primaries = self.witness.primaries(key);
             let replica = |index: usize| {
                 let record = self.witness.disk(HostId(index)).record(key);

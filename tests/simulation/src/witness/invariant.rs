@@ -20,11 +20,15 @@ pub enum Invariant {
     Liveness,
     FeedComplete,
     TypedWritesAllowed,
+    OneStatePerBallot,
+    PromisesKept,
+    ChosenStatesKept,
+    OnlyChosenStatesUsed,
 }
 
 impl Invariant {
     /// The invariants that the witness checks on disks and in messages.
-    pub const CHECKED_BY_WITNESS: [Invariant; 14] = [
+    pub const CHECKED_BY_WITNESS: [Invariant; 18] = [
         Invariant::OneValuePerDot,
         Invariant::NoSiblingLost,
         Invariant::AcknowledgedWritesKept,
@@ -39,6 +43,10 @@ impl Invariant {
         Invariant::NoResurrection,
         Invariant::FeedComplete,
         Invariant::TypedWritesAllowed,
+        Invariant::OneStatePerBallot,
+        Invariant::PromisesKept,
+        Invariant::ChosenStatesKept,
+        Invariant::OnlyChosenStatesUsed,
     ];
 
     pub fn number(self) -> u8 {
@@ -57,6 +65,10 @@ impl Invariant {
             Invariant::Liveness => 10,
             Invariant::FeedComplete => 11,
             Invariant::TypedWritesAllowed => 12,
+            Invariant::OneStatePerBallot => 13,
+            Invariant::PromisesKept => 14,
+            Invariant::ChosenStatesKept => 15,
+            Invariant::OnlyChosenStatesUsed => 16,
         }
     }
 
@@ -76,6 +88,10 @@ impl Invariant {
             Invariant::NoResurrection => "a deleted or expired value does not return after its tombstone is gone",
             Invariant::FeedComplete => "a consumer's copy of a bucket equals the cluster in the end",
             Invariant::TypedWritesAllowed => "no node applies a confirmation, or a removal that is ahead of its copy",
+            Invariant::OneStatePerBallot => "a ballot of a strict key has one state and one epoch",
+            Invariant::PromisesKept => "an acceptor of a strict key keeps its promises and its votes",
+            Invariant::ChosenStatesKept => "later rounds and reads of a strict key see each chosen state",
+            Invariant::OnlyChosenStatesUsed => "only a chosen state of a strict key is returned or removed",
             Invariant::Liveness => "every operation ends in time, and succeeds or is refused as it should",
         }
     }

@@ -70,6 +70,10 @@ impl QuorumRequest {
 
 impl Witness {
     pub fn message_sent(&mut self, message: &Message) {
+        if !self.is_watching {
+            return;
+        }
+        self.check_strict_message(message);
         let link = format!("the way from {} to {}", self.names.host(message.from), self.names.host(message.to));
         match (&message.body, message.call) {
             (Body::Hello { connection, hello }, _) => self.seen_runs.hello(*connection, hello),
@@ -131,11 +135,12 @@ impl Witness {
     fn client_request(&mut self, to: HostId, call: CallId, request: &DataServiceRequest) {
         match request {
             DataServiceRequest::Put { request } => self.write_requested(to, call, request, request.condition),
-            DataServiceRequest::Get { request } if !request.options.own_copy => {
+            DataServiceRequest::Get { request } if !request.options.own_copy && !request.key.bucket().is_strict() => {
                 let levels = Levels { replicas: request.r, primaries: request.pr };
                 let (read, waits_for_repair) = (self.pending_read(&request.key, levels), request.wait_for_repair);
                 self.pending_calls.insert(call, PendingCall::Get { read, waits_for_repair });
             }
+            DataServiceRequest::Scan { request } if request.bucket.is_strict() => {}
             DataServiceRequest::Scan { request } if request.contents.values && request.contents.clocks => {
                 let (bucket, has_tombstones) = (request.bucket.clone(), request.contents.tombstones);
                 let reads = self.pending_scan(request);
@@ -181,6 +186,7 @@ impl Witness {
             }
             ValueKind::Siblings if !is_blind_delete => Supersedes::Context(context.unwrap_or_default()),
             ValueKind::Siblings | ValueKind::LastWriteWins | ValueKind::Typed(_) => Supersedes::CoordinatorState,
+            ValueKind::Strict => return,
         };
         if is_blind_delete {
             self.ledger.note_blind_delete(&put.key);
@@ -217,6 +223,9 @@ impl Witness {
     }
 
     fn check_clock(&mut self, key: &ObjectKey, clock: &Clock, at: &str) {
+        if key.bucket().is_strict() {
+            return;
+        }
         self.count_check(Invariant::ClocksWithinHistory);
         if let Some(what) = self.ledger.counts_too_far(clock) {
             self.report_violation(Invariant::ClocksWithinHistory, format!("{} on {at}: {what}", names::key(key)));

@@ -20,6 +20,9 @@ impl Witness {
         before: Option<&HeldRecord>,
         after: &HeldRecord,
     ) {
+        if key.bucket().is_strict() {
+            self.strict_record_synced(host, before, after);
+        }
         let new_siblings = self.new_siblings(host, key, before, after);
         for sibling in &new_siblings {
             self.check_typed_write(host, key, sibling, after.object.clock());
@@ -100,6 +103,9 @@ impl Witness {
 
     /// Checks an object on a disk or in a message.
     pub(super) fn check_object(&mut self, key: &ObjectKey, object: &Object, at: &str) {
+        if key.bucket().is_strict() {
+            return self.check_strict_object(key, object);
+        }
         self.count_check(Invariant::OneValuePerDot);
         self.count_check(Invariant::NoSiblingLost);
         self.count_check(Invariant::ClocksWithinHistory);

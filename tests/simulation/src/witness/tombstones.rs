@@ -14,6 +14,9 @@ use crate::names;
 
 impl Witness {
     pub(super) fn check_removed_tombstone(&mut self, host: HostId, key: &ObjectKey, removed: &HeldRecord) {
+        if key.bucket().is_strict() {
+            self.strict_tombstone_removed(host, key, &removed.object);
+        }
         self.count_check(Invariant::NoResurrection);
         let clock = removed.object.clock();
         let early = self.removed_too_early(key, &removed.object);

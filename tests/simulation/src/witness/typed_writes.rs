@@ -22,7 +22,7 @@ pub struct TypedWrite {
 impl Witness {
     /// Records a write that a client or a forwarding node has sent. The client's message is always the first.
     pub(super) fn typed_write_sent(&mut self, to: HostId, put: &PutRequest) {
-        if !put.key.bucket().is_typed() {
+        if !put.key.bucket().is_mergeable() {
             return;
         }
         let seen = put.context.as_ref().and_then(|context| self.decode_context(&put.key, context)).unwrap_or_default();

@@ -10,7 +10,7 @@ use starling_core::ids::RequestId;
 use starling_proto::bulk::{Bulk, Results};
 use starling_proto::data::{DataServiceClient, GetReply, GetRequest, RequestError, WithOptions};
 
-use super::direct::{DIRECT_TIMEOUT, NoReply};
+use super::direct::{DIRECT_TIMEOUT, NoReply, call_directly};
 use super::write::{WriteRequest, combine, result_of, result_of_reply};
 use super::{Found, Levels, OperationKind, Parameters, RequestMode, WorkloadClient, WriteResult, found};
 use crate::kernel::network::HostId;
@@ -92,7 +92,7 @@ impl WorkloadClient {
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("no reply".to_owned()),
         };
-        reply_of_each(self.call_directly(node, call).await, batch.len()).into_iter().map(result).collect()
+        reply_of_each(call_directly(&self.network, node, call).await, batch.len()).into_iter().map(result).collect()
     }
 
     /// Sometimes repeats all writes if one of them is not acknowledged.
@@ -130,7 +130,7 @@ impl WorkloadClient {
                 let puts =
                     Bulk::from(pairs().map(|(parameters, write)| write.into_request(parameters)).collect::<Vec<_>>());
                 let call = |service: DataServiceClient, context| async move { service.put_many(context, puts).await };
-                let replies = reply_of_each(self.call_directly(node, call).await, batch.len());
+                let replies = reply_of_each(call_directly(&self.network, node, call).await, batch.len());
                 replies.into_iter().map(result_of_reply).collect()
             }
             None if writes.iter().all(WriteRequest::is_delete) => {

@@ -10,8 +10,7 @@ use starling_proto::network::dial;
 use starling_proto::{CallContext, call_within};
 use tarpc::client::RpcError;
 
-use super::WorkloadClient;
-use crate::kernel::network::HostId;
+use crate::kernel::network::{HostId, NetworkHandle};
 
 /// Time limit for a direct call, including the connection. The node may have to try several silent coordinators.
 pub const DIRECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -24,21 +23,19 @@ pub enum NoReply {
     Sent,
 }
 
-impl WorkloadClient {
-    pub(super) async fn call_directly<T, F: Future<Output = Result<T, RpcError>>>(
-        &self,
-        node: HostId,
-        call: impl FnOnce(DataServiceClient, CallContext) -> F,
-    ) -> Result<T, NoReply> {
-        let hello = Hello::of_client(Class::Data, None);
-        let Ok((stream, _)) = dial(&self.network, &node.address().to_string(), &hello, DIAL_TIMEOUT).await else {
-            return Err(NoReply::NotSent);
-        };
-        let service = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
-        let timeout = DIRECT_TIMEOUT - DIAL_TIMEOUT;
-        match tokio::time::timeout(timeout, call(service, call_within(timeout))).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(_)) | Err(_) => Err(NoReply::Sent),
-        }
+pub(super) async fn call_directly<T, F: Future<Output = Result<T, RpcError>>>(
+    network: &NetworkHandle,
+    node: HostId,
+    call: impl FnOnce(DataServiceClient, CallContext) -> F,
+) -> Result<T, NoReply> {
+    let hello = Hello::of_client(Class::Data, None);
+    let Ok((stream, _)) = dial(network, &node.address().to_string(), &hello, DIAL_TIMEOUT).await else {
+        return Err(NoReply::NotSent);
+    };
+    let service = DataServiceClient::new(client_limits(Class::Data), client_transport(stream, Class::Data)).spawn();
+    let timeout = DIRECT_TIMEOUT - DIAL_TIMEOUT;
+    match tokio::time::timeout(timeout, call(service, call_within(timeout))).await {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(_)) | Err(_) => Err(NoReply::Sent),
     }
 }

@@ -12,7 +12,7 @@ use starling_core::object::Value;
 use starling_core::report::{Outcome, ReplicaReport};
 use starling_proto::data::{DataServiceClient, PutReply, PutRequest, RequestError, Ttl};
 
-use super::direct::{DIRECT_TIMEOUT, NoReply};
+use super::direct::{DIRECT_TIMEOUT, NoReply, call_directly};
 use super::{Levels, OperationKind, Parameters, RequestMode, WorkloadClient, WriteResult};
 use crate::kernel::network::HostId;
 use crate::kernel::rng::SimRng;
@@ -183,7 +183,7 @@ impl WorkloadClient {
     async fn send_directly(&self, node: HostId, parameters: &Parameters, write: WriteRequest) -> WriteResult {
         let put = write.into_request(parameters);
         let call = |service: DataServiceClient, context| async move { service.put(context, put).await };
-        result_of_reply(self.call_directly(node, call).await)
+        result_of_reply(call_directly(&self.network, node, call).await)
     }
 }
 

@@ -1,0 +1,102 @@
+//! Turns a scenario into one for strict keys. Such a run has further faults, which leave rounds of Paxos half done.
+
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+
+use super::{InjectedFault, Scenario, ScheduledFault};
+use crate::kernel::network::HostId;
+use crate::kernel::rng::{SimRng, rng_for};
+use crate::workload;
+
+/// What a run with strict keys asks of the operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StrictRun {
+    Ordinary,
+    /// Two members lose their disks. After the load, the operator reopens the closed partitions.
+    TwoLostDisks,
+    /// At the end, the operator restores all members from copies of their directories.
+    RestoredCopies,
+}
+
+impl Scenario {
+    pub(super) fn make_strict(&mut self) {
+        let rng = &mut rng_for(self.seed, "strict faults");
+        self.keys.extend(workload::strict_keys());
+        self.faults.iter_mut().for_each(|scheduled| adapt(&mut scheduled.fault, rng));
+        if rng.random_bool(0.5) {
+            self.add_write_stall(rng);
+        }
+        if rng.random_bool(0.3) {
+            self.add_short_crashes(rng);
+        }
+        // A majority of the members has to remain, to register the new disks.
+        self.strict = Some(if self.members >= 5 && rng.random_bool(0.15) {
+            self.add_two_lost_disks(rng);
+            StrictRun::TwoLostDisks
+        } else if self.changes_ring() && rng.random_bool(0.15) {
+            StrictRun::RestoredCopies
+        } else {
+            StrictRun::Ordinary
+        });
+    }
+
+    /// A promise needs no disk. So rounds pass their first phase, and only one node accepts their proposals.
+    fn add_write_stall(&mut self, rng: &mut SimRng) {
+        let spared = rng.random_range(0..self.members);
+        let nodes = (0..self.nodes).filter(|node| *node != spared).map(HostId).collect();
+        let duration = Duration::from_millis(rng.random_range(1_000..6_000));
+        self.add(self.any_start(duration, rng), duration, InjectedFault::WriteStall { nodes });
+    }
+
+    /// The nodes are back while the rounds that they have promised are still running.
+    fn add_short_crashes(&mut self, rng: &mut SimRng) {
+        for _ in 0..rng.random_range(2..=5) {
+            let (node, duration) = (HostId(rng.random_range(0..self.members)), Duration::from_millis(20));
+            self.add(self.any_start(duration, rng), duration, InjectedFault::Kill { node });
+        }
+    }
+
+    /// The first three nodes are in different zones, so they share partitions. One of them misses some writes, and the other
+    /// two then lose these writes.
+    fn add_two_lost_disks(&mut self, rng: &mut SimRng) {
+        self.faults.retain(|ScheduledFault { fault, .. }| {
+            !(fault.loses_data() || fault.changes_ring() || fault.is_permanent())
+        });
+        let mut nodes = [0, 1, 2].map(HostId);
+        nodes.shuffle(rng);
+        let ([stale, first, second], step) = (nodes, Duration::from_secs(2));
+        let start = self.any_start(step * 6, rng);
+        self.add(start, step, InjectedFault::Kill { node: stale });
+        self.add(start + step, step / 4, InjectedFault::DiskWipe { node: first });
+        let delay = if rng.random_bool(0.5) { Duration::ZERO } else { step.mul_f64(rng.random_range(0.0..3.0)) };
+        let loss = match rng.random_range(0..4) {
+            0 => InjectedFault::DeadMember { node: second, replacement: None },
+            1 => InjectedFault::DamagedRecord { node: second, position: rng.random_range(0.0..1.0) },
+            _ => InjectedFault::DiskWipe { node: second },
+        };
+        self.add(start + step + delay, step / 4, loss);
+    }
+
+    fn any_start(&self, duration: Duration, rng: &mut SimRng) -> Duration {
+        (self.load - duration).mul_f64(rng.random_range(0.0..1.0))
+    }
+
+    fn add(&mut self, start: Duration, duration: Duration, fault: InjectedFault) {
+        self.faults.push(ScheduledFault { number: 0, start: self.load_start() + start, duration, fault });
+    }
+}
+
+fn adapt(fault: &mut InjectedFault, rng: &mut SimRng) {
+    *fault = match *fault {
+        // Peers cannot detect the copy of a running directory, so it would excuse the rest of the run.
+        InjectedFault::DiskRollback { node, stopped: false } => {
+            InjectedFault::DamagedRecord { node, position: rng.random_range(0.0..1.0) }
+        }
+        InjectedFault::ReplicaCountChange { bucket: workload::CARTS, replicas } => {
+            InjectedFault::ReplicaCountChange { bucket: workload::STRICT, replicas }
+        }
+        _ => return,
+    };
+}

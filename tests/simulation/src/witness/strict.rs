@@ -1,0 +1,150 @@
+//! Follows the rounds of Paxos on strict keys, and works out by itself which ballots are chosen.
+//!
+//! Most mistakes in Paxos reach a client only after several coincidences. These checks fail at the first wrong step. This file
+//! checks proposals and disks, and `messages.rs` checks replies. A proposer's promise to itself is on no disk and in no message,
+//! so the witness assumes that it was given.
+
+mod messages;
+mod rounds;
+
+use std::collections::BTreeMap;
+
+use starling_core::name::ObjectKey;
+use starling_core::object::Object;
+use starling_core::strict::Ballot;
+use starling_storage::inspect::HeldRecord;
+
+use super::{Invariant, Witness};
+use crate::kernel::network::HostId;
+use crate::kernel::time::{self, SimTime};
+use crate::message_decoder::CallId;
+use crate::names;
+use messages::StrictCall;
+use rounds::{Proposal, Rounds};
+
+#[derive(Default)]
+pub struct StrictKeys {
+    rounds: BTreeMap<ObjectKey, Rounds>,
+    calls: BTreeMap<CallId, StrictCall>,
+    /// The keys that may have lost a chosen state, and since when.
+    pub excused: BTreeMap<ObjectKey, SimTime>,
+}
+
+impl StrictKeys {
+    pub fn excuse(&mut self, key: ObjectKey) {
+        self.excused.entry(key).or_insert_with(time::now);
+    }
+
+    pub(super) fn disk_lost(&mut self, host: HostId) {
+        for rounds in self.rounds.values_mut() {
+            rounds.floors.remove(&host.0);
+        }
+    }
+}
+
+impl Witness {
+    /// Checks an object on a disk or in a message.
+    pub(super) fn check_strict_object(&mut self, key: &ObjectKey, object: &Object) {
+        let ballot = Ballot::of(object);
+        if ballot == Ballot::default() {
+            return;
+        }
+        if !self.rounds(key).proposals.contains_key(&ballot) {
+            let primaries = self.ring_log.rings_since(ballot.epoch()).next().map(|ring| ring.primaries(key));
+            let layouts = primaries.iter().flat_map(|all| all.written()).map(|layout| self.indexes(layout)).collect();
+            let proposal = Proposal { object: object.clone(), layouts, ..Proposal::default() };
+            self.rounds(key).proposals.insert(ballot, proposal);
+        }
+        let is_same = self.proposal(key, ballot).object == *object;
+        self.require(Invariant::OneStatePerBallot, key, is_same, || {
+            format!("{} has two states", names::ballot(ballot))
+        });
+    }
+
+    pub(super) fn strict_record_synced(&mut self, host: HostId, before: Option<&HeldRecord>, after: &HeldRecord) {
+        let key = &after.place.key;
+        self.check_strict_object(key, &after.object);
+        self.proposal(key, Ballot::of(&after.object)).holders.insert(host.0);
+        let Some(ballot) = after.options.vote.map(|vote| vote.ballot) else { return };
+        // A proposal that only its proposer has had, and only within one batch, is unknown and cannot be chosen.
+        if self.rounds(key).proposals.get(&ballot).is_none_or(|proposal| proposal.acceptors.contains(&host.0)) {
+            return;
+        }
+        let (floor, name) = (self.rounds(key).floor(host.0), self.names.host(host));
+        self.require(Invariant::PromisesKept, key, ballot >= floor, || {
+            format!("{name} accepts {} after it has promised {}", names::ballot(ballot), names::ballot(floor))
+        });
+        let held = before.map(|before| Ballot::of(&before.object)).unwrap_or_default();
+        for (_, skipped) in self.rounds(key).proposals.range_mut(held.min(ballot)..ballot) {
+            if skipped.origin.is_some_and(|(proposer, _)| proposer == host.0) {
+                skipped.hidden_acceptor = Some(host.0);
+            }
+        }
+        self.accepted(host, key, ballot);
+    }
+
+    pub(super) fn strict_tombstone_removed(&mut self, host: HostId, key: &ObjectKey, tombstone: &Object) {
+        let (ballot, rounds) = (Ballot::of(tombstone), self.rounds(key));
+        rounds.collected = rounds.collected.max(ballot);
+        rounds.raise_floor(host.0, ballot);
+        self.check_chosen(host, "removes", key, ballot);
+    }
+
+    /// Checks the first phase of a round, when its second phase begins.
+    fn proposed(&mut self, proposer: HostId, key: &ObjectKey, ballot: Ballot) {
+        if self.proposal(key, ballot).origin.is_some() {
+            return;
+        }
+        let rounds = self.rounds(key);
+        let promises = rounds.promises.remove(&(proposer.0, ballot)).unwrap_or_default();
+        let own = rounds.last_below(ballot, |earlier| earlier.holders.contains(&proposer.0));
+        let chosen = rounds.last_below(ballot, Proposal::is_chosen);
+        let proposal = self.proposal(key, ballot);
+        proposal.origin = Some((proposer.0, promises.values().copied().fold(own, Ballot::max)));
+        let is_promised = proposal.is_majority(|node| node == proposer.0 || promises.contains_key(&node));
+        self.require(Invariant::ChosenStatesKept, key, is_promised, || {
+            format!("{} is proposed without the promises of a majority in each layout", names::ballot(ballot))
+        });
+        self.check_later_proposals(key, chosen);
+    }
+
+    fn accepted(&mut self, acceptor: HostId, key: &ObjectKey, ballot: Ballot) {
+        let proposal = self.proposal(key, ballot);
+        if proposal.acceptors.insert(acceptor.0) && proposal.is_chosen() {
+            self.check_later_proposals(key, ballot);
+        }
+    }
+
+    fn check_later_proposals(&mut self, key: &ObjectKey, chosen: Ballot) {
+        let ignoring = self.rounds(key).proposal_ignoring(chosen);
+        self.require(Invariant::ChosenStatesKept, key, ignoring.is_none(), || {
+            let (chosen, later) = (names::ballot(chosen), names::ballot(ignoring.unwrap_or_default()));
+            format!("{chosen} is chosen, but the proposer of {later} has not seen it")
+        });
+    }
+
+    fn check_chosen(&mut self, host: HostId, verb: &str, key: &ObjectKey, ballot: Ballot) {
+        let is_chosen = ballot == Ballot::default() || self.rounds(key).may_be_chosen(ballot);
+        let name = self.names.host(host);
+        self.require(Invariant::OnlyChosenStatesUsed, key, is_chosen, || {
+            format!("{name} {verb} {}, which no majority has accepted", names::ballot(ballot))
+        });
+    }
+
+    fn require(&mut self, invariant: Invariant, key: &ObjectKey, holds: bool, problem: impl FnOnce() -> String) {
+        if !self.strict.excused.contains_key(key) {
+            self.count_check(invariant);
+            if !holds {
+                self.report_violation(invariant, format!("{}: {}", names::key(key), problem()));
+            }
+        }
+    }
+
+    fn rounds(&mut self, key: &ObjectKey) -> &mut Rounds {
+        self.strict.rounds.entry(key.clone()).or_default()
+    }
+
+    fn proposal(&mut self, key: &ObjectKey, ballot: Ballot) -> &mut Proposal {
+        self.rounds(key).proposals.get_mut(&ballot).expect("its object was checked")
+    }
+}

@@ -1,0 +1,206 @@
+//! The clients' work on strict keys and locks.
+//!
+//! All clients compete for a few *busy* keys. The *quiet* registers get a burst of requests, and then rest. So a half done write
+//! stays undecided while anti-entropy copies it, and tombstone GC removes a deleted key before the next burst creates it again.
+
+mod direct;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+use starling_checker::{Answer, Call, Expected, Session, StrictOperation};
+use starling_client::Client;
+use starling_core::name::ObjectKey;
+use starling_recorder::{StrictOptions, StrictStep, StrictWorkload};
+
+use super::{STRICT, ScanOrder, connect, partition_of};
+use crate::availability::Expectation;
+use crate::kernel::network::NetworkHandle;
+use crate::kernel::rng::{SimRng, rng_for};
+use crate::kernel::time::{self, SimTime};
+use crate::names;
+use crate::scenario::Scenario;
+use crate::transcript::Transcript;
+
+pub const STRICT_TTL: Duration = Duration::from_millis(700);
+pub const LEASE: Duration = Duration::from_secs(1);
+const BUSY_REGISTERS: u32 = 2;
+const REGISTERS: u32 = 10;
+/// Requests for busy keys begin at multiples of this time, so that the requests of different clients collide.
+const BEAT: Duration = Duration::from_millis(200);
+
+/// What all clients did to strict keys. Clones share one log.
+#[derive(Clone)]
+pub struct StrictLog {
+    /// Records the requests that go through the client library.
+    pub workload: StrictWorkload,
+    others: Arc<Mutex<StrictHistory>>,
+}
+
+#[derive(Default)]
+pub struct StrictHistory {
+    pub operations: Vec<StrictOperation>,
+    /// How many requests had to succeed.
+    pub required: u64,
+    /// Describes each of these requests that has failed.
+    pub failures: Vec<String>,
+}
+
+pub struct StrictClient {
+    pub number: usize,
+    pub scenario: Arc<Scenario>,
+    pub network: NetworkHandle,
+    pub log: StrictLog,
+    pub transcript: Transcript,
+}
+
+/// The strict keys at the start of a run. The counter may move to further keys.
+pub fn strict_keys() -> Vec<ObjectKey> {
+    let workload = StrictLog::default().workload;
+    workload.present_keys().into_iter().chain(quiet_keys(&workload)).collect()
+}
+
+fn quiet_keys(workload: &StrictWorkload) -> Vec<ObjectKey> {
+    (BUSY_REGISTERS..REGISTERS).map(|number| workload.register(number)).collect()
+}
+
+impl Default for StrictLog {
+    fn default() -> StrictLog {
+        let (bucket, ttl) = (STRICT.to_owned(), Some(STRICT_TTL));
+        let options = StrictOptions { bucket, registers: BUSY_REGISTERS, counters: 1, locks: 1, ttl, lease: LEASE };
+        StrictLog { workload: StrictWorkload::new(options, || time::now().0), others: Arc::default() }
+    }
+}
+
+impl StrictLog {
+    pub fn registers(&self) -> Vec<ObjectKey> {
+        (0..REGISTERS).map(|number| self.workload.register(number)).collect()
+    }
+
+    /// The key of each operation so far.
+    pub fn used_keys(&self) -> Vec<ObjectKey> {
+        self.others().operations.iter().map(|operation| operation.key.clone()).chain(self.workload.keys()).collect()
+    }
+
+    pub fn take(&self) -> StrictHistory {
+        let mut history = std::mem::take(&mut *self.others());
+        history.operations.extend(self.workload.operations());
+        history.operations.sort_by_key(|operation| operation.invoked);
+        history
+    }
+
+    fn others(&self) -> MutexGuard<'_, StrictHistory> {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StrictClient {
+    /// Works on all strict keys at once, until the load ends.
+    pub async fn run(self) {
+        let Some(client) = connect(&self.scenario, &self.network).await else { return };
+        let mut quiet = Vec::new();
+        for key in quiet_keys(&self.log.workload) {
+            quiet.push(self.use_quiet_key(&client, key));
+        }
+        join(self.use_busy_keys(&client), join_all(quiet)).await;
+    }
+
+    async fn use_busy_keys(&self, client: &Client) {
+        let mut session = self.log.workload.session(self.session());
+        let beats_each = self.scenario.load.div_duration_f64(BEAT) / self.scenario.operations as f64;
+        for number in 0..self.scenario.active_operations {
+            let rng = &mut rng_for(self.scenario.seed, &format!("client {} strict operation {number}", self.number));
+            let beat = time::now().since_start().div_duration_f64(BEAT) + beats_each * rng.random_range(0.0..2.0);
+            if !self.wait_until(SimTime::from_start(BEAT * beat as u32)).await {
+                return;
+            }
+            let timeout = Duration::from_secs(rng.random_range(1..=3));
+            match rng.random_range(0..100) {
+                0..3 => self.scan(client, timeout, rng).await,
+                3..35 => self.use_busy_key_directly(rng).await,
+                _ => self.note_step(&session.step(client, rng, timeout).await, timeout),
+            }
+        }
+    }
+
+    /// All clients have the same times for the bursts of a key.
+    async fn use_quiet_key(&self, client: &Client, key: ObjectKey) {
+        let mut times = rng_for(self.scenario.seed, &format!("bursts of {}", names::key(&key)));
+        let rng = &mut rng_for(self.scenario.seed, &format!("client {} on {}", self.number, names::key(&key)));
+        let mut session = self.log.workload.session(self.session());
+        let mut burst = self.scenario.load_start() + Duration::from_millis(times.random_range(0..4_000));
+        while self.wait_until(burst).await {
+            let rest = if times.random_bool(0.65) { 500..6_000 } else { 12_000..20_000 };
+            burst = burst + Duration::from_millis(times.random_range(rest));
+            let (call, timeout) = (self.draw_register_call(rng), Duration::from_secs(1));
+            match rng.random_range(0..self.scenario.clients) {
+                0 => self.note_step(&session.perform(client, &key, call, timeout).await, timeout),
+                1 => self.perform_directly(&key, call, rng).await,
+                _ => {}
+            }
+        }
+    }
+
+    fn draw_register_call(&self, rng: &mut SimRng) -> Call {
+        let expected = if rng.random_bool(0.5) { Expected::Anything } else { Expected::Absent };
+        match rng.random_range(0..3) {
+            0 => Call::Get,
+            1 => Call::Put { value: self.log.workload.next_value(), expected, has_ttl: rng.random_bool(0.2) },
+            _ => Call::Delete { expected: Expected::Anything },
+        }
+    }
+
+    /// Scans one partition. That counts as a read of each register in the partition.
+    async fn scan(&self, client: &Client, timeout: Duration, rng: &mut SimRng) {
+        let mut keys = self.log.registers();
+        let partition = partition_of(keys.choose(rng).expect("not empty"));
+        keys.retain(|key| partition_of(key) == partition);
+        let (bucket, invoked) = (keys[0].bucket(), self.log.workload.now());
+        let scan = client.bucket_named(bucket.clone()).scan().partitions(partition.0..=partition.0).values().clocks();
+        let (shown, end) = ScanOrder::Storage.read(bucket, scan.limit(rng.random_range(1..=3)).timeout(timeout)).await;
+        for key in &keys {
+            let missing = if end.is_ok() { Answer::Value(None) } else { Answer::Failed };
+            let answer = shown.get(key).map_or(missing, |entry| Answer::of_values(entry.values()));
+            self.record(key, invoked, Call::Get, answer, "in a scan");
+        }
+    }
+
+    /// Returns whether the load is still running at that time.
+    async fn wait_until(&self, at: SimTime) -> bool {
+        let end = self.scenario.load_end();
+        tokio::time::sleep(at.min(end).since_start().saturating_sub(time::now().since_start())).await;
+        time::now() < end
+    }
+
+    fn session(&self) -> Session {
+        Session(u32::try_from(self.number + 1).unwrap_or(u32::MAX))
+    }
+
+    /// Logs an operation that the shared workload has not sent.
+    fn record(&self, key: &ObjectKey, invoked: u64, call: Call, answer: Answer, how: &str) {
+        let (session, ended) = (self.session(), self.log.workload.now());
+        let operation = StrictOperation { session, key: key.clone(), invoked, ended, call, answer };
+        self.note(&operation, Duration::ZERO, &format!(" ({how})"));
+        self.log.others().operations.push(operation);
+    }
+
+    fn note_step(&self, StrictStep { operation, error }: &StrictStep, timeout: Duration) {
+        self.note(operation, timeout, &error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default());
+    }
+
+    /// Prints an operation, and checks whether it had to succeed. `failover` is its time for trying other nodes.
+    fn note(&self, operation: &StrictOperation, failover: Duration, detail: &str) {
+        let (client, key) = (format!("c{}", self.number + 1), names::key(&operation.key));
+        self.transcript.note(&client, format!("{key}: {operation}{detail}"));
+        if let Some(expectation) = Expectation::of_strict(&self.scenario, self.number, operation, failover) {
+            let (mut history, sent, name) = (self.log.others(), SimTime(operation.invoked), expectation.name());
+            history.required += 1;
+            if matches!(operation.answer, Answer::Failed | Answer::Unknown) {
+                history.failures.push(format!("{key}: {operation}{detail}, sent by {client} at {sent} s as a {name}"));
+            }
+        }
+    }
+}
