@@ -2,7 +2,15 @@
 
 /** @typedef {{bucket: string, type?: string | null}} Bucket A plain bucket has no type, or the type `default`. */
 
-export const DATA_TYPES = ["counters", "sets", "maps"];
+const DATA_TYPES = ["counters", "sets", "maps"];
+/** All types but `default`. */
+export const BUCKET_TYPES = [...DATA_TYPES, "strict", "locks"];
+
+/**
+ * Whether the bucket holds counters, sets or maps.
+ * @param {{type?: string | null}} bucket
+ */
+export const isMergeable = ({ type }) => DATA_TYPES.includes(type ?? "");
 
 /**
  * Undefined for a plain bucket, so that URLs leave the type out.

@@ -1,7 +1,7 @@
 // The data browser: a bucket, its keys with a prefix, and the selected object.
 
 import { report, url } from "./api.js";
-import { DATA_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId } from "./buckets.js";
+import { BUCKET_TYPES, bucketId, bucketLabel, bucketOf, bucketOfId, isMergeable } from "./buckets.js";
 import { fromJson, printable, toQuery, toText, utf8 } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { plural } from "./format.js";
@@ -42,6 +42,8 @@ byId("new-key").addEventListener("submit", (event) => {
 byId("new-key-title").addEventListener("click", () => {
   const { type, bucket, key } = byId("new-key").querySelector("form").elements;
   [type.value, bucket.value, key.value] = [route.type ?? "default", route.bucket ?? "", ""];
+  // The form does not offer locks.
+  type.value ||= "default";
 });
 
 export function show(next) {
@@ -71,7 +73,7 @@ export async function refresh(round, signal, isPaused) {
 async function loadBuckets(signal) {
   const list = (path) => report(url(path, { buckets: "true" }), signal);
   const plain = await list("buckets");
-  for (const type of plain.error ? [] : DATA_TYPES) {
+  for (const type of plain.error ? [] : BUCKET_TYPES) {
     // Nodes refuse these lists during a rolling upgrade, when no typed bucket exists yet.
     const { value } = await list(`types/${type}/buckets`);
     if (value?.buckets) typedBuckets.set(type, value.buckets);
@@ -111,7 +113,8 @@ function draw() {
 }
 
 function describeRules({ buckets, others }) {
-  if (route.type) return `${plural(others.replicas, "replica")}, merges concurrent updates`;
+  const ofType = isMergeable(route) ? "merges concurrent updates" : "linearizable";
+  if (route.type) return `${plural(others.replicas, "replica")}, ${ofType}`;
   const { replicas, siblings } = buckets.find((other) => bucketId(bucketOf(other)) === bucketId(route)) ?? others;
   return `${plural(replicas, "replica")}, ${siblings === "keep" ? "keeps siblings" : "last write wins"}`;
 }

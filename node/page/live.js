@@ -6,7 +6,7 @@
 // The browser authenticates an `EventSource` like any other request, with its password or its certificate.
 
 import { LoggedOut, Unreachable, url } from "./api.js";
-import { DATA_TYPES, bucketId, bucketOf } from "./buckets.js";
+import { BUCKET_TYPES, bucketId, bucketOf } from "./buckets.js";
 import { byId, html, render } from "./dom.js";
 import { may } from "./login.js";
 
@@ -114,7 +114,7 @@ function noteOf({ type, bucket }, buckets) {
   if (hasFeed({ type, bucket }, buckets)) return "The feed is on, so changes appear at once.";
   // A user may paste the command, so it contains no name that a shell would interpret.
   const name = /^\w[\w.-]*$/.test(bucket) ? bucket : "BUCKET";
-  const flag = type && DATA_TYPES.includes(type) ? ` --type ${type}` : "";
+  const flag = type && BUCKET_TYPES.includes(type) ? ` --type ${type}` : "";
   return ["To see changes at once, turn the feed on: ", html("code", `starling bucket set ${name}${flag} --feed on`)];
 }
 

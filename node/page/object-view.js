@@ -5,11 +5,12 @@
 // the user has not seen. Updates of counters, sets and maps merge, so these values stay live while the user types.
 
 import { LoggedOut, Refused, Unreachable, report, url } from "./api.js";
-import { bucketLabel } from "./buckets.js";
+import { bucketLabel, isMergeable } from "./buckets.js";
 import { printable } from "./bytes.js";
 import { byId, html, render } from "./dom.js";
 import { deletes, drawEditor, openDraft, rebaseDraft, valueOf } from "./editor.js";
 import { plural } from "./format.js";
+import { isHeld, lockValue } from "./lock.js";
 import { may } from "./login.js";
 import { deleteObject, newRequestId, objectUrl, putObject, readObject, updateObject } from "./objects.js";
 import { describeConflict, describeFailure, isConflict } from "./outcomes.js";
@@ -182,7 +183,8 @@ function body({ target, object, error, draft }) {
   const { siblings, isDeleted } = object;
   if (siblings.length === 0)
     return empty(isDeleted ? "This key was deleted, or has expired." : "This key has no value.");
-  if (target.type) return typedValue(target.type, siblings[0], may("write", target.bucket) && !draft);
+  if (target.type === "locks") return lockValue(siblings[0]);
+  if (isMergeable(target)) return typedValue(target.type, siblings[0], may("write", target.bucket) && !draft);
   const next = may("write", target.bucket) ? "Choose the one to keep." : "Resolving them takes the right to write.";
   const advice = `These values were written concurrently. ${next}`;
   return [
@@ -196,12 +198,13 @@ function drawControls() {
   const { target, object, draft, isWriting = false } = shown ?? {};
   const isWritable = Boolean(object) && may("write", target.bucket);
   const siblings = isWritable || draft ? object.siblings : [];
-  const obstacle = siblings.length === 1 && !target.type && whyNotEditable(siblings[0]);
+  const [isLock, hasUpdates] = [target?.type === "locks", isMergeable(target ?? {})];
+  const obstacle = siblings.length === 1 && !isLock && !hasUpdates && whyNotEditable(siblings[0]);
   byId("actions").hidden = !isWritable || Boolean(draft);
-  byId("edit").hidden = Boolean(target?.type || obstacle) || siblings.length > 1;
-  byId("delete").hidden = siblings.length === 0;
+  byId("edit").hidden = isLock || hasUpdates || Boolean(obstacle) || siblings.length > 1;
+  byId("delete").hidden = siblings.length === 0 || (isLock && isHeld(siblings[0]));
   render(byId("edit"), siblings.length === 0 ? "Add a value" : "Edit");
   render(byId("obstacle"), obstacle && `This value ${obstacle}, so it cannot be edited here.`);
   drawEditor(draft, siblings, isWriting);
-  drawUpdateForm(isWritable && !draft ? target.type : undefined);
+  drawUpdateForm(isWritable && hasUpdates && !draft ? target.type : undefined);
 }

@@ -6,6 +6,7 @@
 // A counter, a set or a map has one sibling, `{headers, value}`. Its context can be too large for a header.
 
 import { bodyOf, misunderstood, parse, received, request, url } from "./api.js";
+import { isMergeable } from "./buckets.js";
 import { hex, toByteString, utf8 } from "./bytes.js";
 import { parseExactly } from "./json.js";
 
@@ -18,7 +19,7 @@ export const objectUrl = ({ type, bucket, key }, parameters) => url("v1/object",
 
 /** `{context, siblings, isDeleted}`. A key without a value has no siblings. */
 export async function readObject(target, signal) {
-  if (target.type) return readTyped(target, signal);
+  if (isMergeable(target)) return readTyped(target, signal);
   const options = { signal, headers: { accept: "multipart/mixed" }, expected: [200, 300, 404] };
   const answer = await request(objectUrl(target), options);
   const { headers } = answer;
@@ -42,11 +43,13 @@ export async function putObject(target, object, { bytes, headers: stored, ttl, r
   return request(objectUrl(target, { ttl: isNew ? ttl : "keep" }), options);
 }
 
-/** A plain key has the conditions of `putObject`. A typed key loses what `object` shows, and keeps later additions. */
+/** A mergeable key loses what `object` shows, and keeps later additions. Other keys have the conditions of a put. */
 export function deleteObject(target, object, { requestId }) {
   const headers = { "idempotency-key": requestId };
   const options = { method: "DELETE", headers, expected: [204] };
-  if (target.type) return request(typedUrl(target), { ...options, body: JSON.stringify({ context: object.context }) });
+  if (isMergeable(target)) {
+    return request(typedUrl(target), { ...options, body: JSON.stringify({ context: object.context }) });
+  }
   return request(objectUrl(target), { ...options, headers: { ...headers, ...ifUnchanged(object) } });
 }
 

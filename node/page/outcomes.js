@@ -5,13 +5,21 @@ import { LoggedOut } from "./api.js";
 /** @typedef {Error & {kind?: string | null}} Failure `kind` is the header X-Starling-Error. */
 
 /** After any other error, or without an answer, the write may have been applied. */
-const REFUSALS = ["invalid", "denied", "unavailable", "overloaded", "quorum_not_met", "upgrade_needed"];
+const REFUSALS = [
+  "invalid",
+  "denied",
+  "unavailable",
+  "overloaded",
+  "quorum_not_met",
+  "upgrade_needed",
+  "partition_closed",
+];
 
 /**
  * Whether the key no longer holds what the user has seen.
  * @param {Failure} error
  */
-export const isConflict = ({ kind }) => kind === "not_found" || kind === "condition_not_met";
+export const isConflict = ({ kind }) => ["not_found", "condition_not_met", "lock_held"].includes(kind ?? "");
 
 /** @param {boolean} isEdited */
 export function describeConflict(isEdited) {

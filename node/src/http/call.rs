@@ -7,6 +7,7 @@ use hyper::{HeaderMap, StatusCode};
 use starling_core::name::ObjectKey;
 use starling_core::quorum::Level;
 use starling_core::report::ReplicaReport;
+use starling_core::settings::BucketSettings;
 use starling_proto::data::{GetRequest, RequestError};
 use starling_proto::trace::Trace;
 use tracing::Instrument as _;
@@ -84,9 +85,11 @@ impl Api {
         HttpError::of(&self.node, error)
     }
 
+    /// Strict keys ignore the quorums of their bucket. Otherwise a bucket's `r=one` would make all reads stale.
     pub fn defaults(&self, request: &Request, key: &ObjectKey) -> Defaults {
+        let store = &self.node.cluster.store;
         Defaults {
-            settings: self.node.cluster.store.bucket_settings(key),
+            settings: if key.bucket().is_strict() { BucketSettings::default() } else { store.bucket_settings(key) },
             replicas: request.ring.read().replicas_of(key.bucket()),
         }
     }

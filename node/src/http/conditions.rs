@@ -4,9 +4,13 @@ use std::time::SystemTime;
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use starling_core::strict::{Precondition, Version};
 
 use crate::http::error::HttpError;
 use crate::http::headers::{single, utf8};
+
+/// The most tags in one header of a strict write. Together, both headers fit into a [`Precondition`].
+const MAX_EXACT_TAGS: usize = 32;
 
 /// The entity tag and the modification time of a key's current values.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +60,11 @@ impl Preconditions {
             || matches!(self.if_none_match, Some(Tags::Listed(_)))
     }
 
+    /// Drops `If-Modified-Since`, which misses a second write within the same second.
+    pub fn without_modified_since(self) -> Preconditions {
+        Preconditions { if_modified_since: None, ..self }
+    }
+
     /// Whether any of the conditions applies to a write.
     pub fn restrict_a_write(&self) -> bool {
         self.need_a_read() || self.if_none_match.is_some()
@@ -74,6 +83,32 @@ impl Preconditions {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The conditions of a strict write, which the coordinator checks atomically. `None` if there are none.
+    ///
+    /// # Errors
+    ///
+    /// 400 for a date, and for too many tags.
+    pub fn exact(&self) -> Result<Option<Precondition>, HttpError> {
+        if self.if_unmodified_since.is_some() && self.if_match.is_none() {
+            let message = "If-Unmodified-Since cannot be exact, so strict keys refuse it: use If-Match with the ETag";
+            return Err(HttpError::invalid(message));
+        }
+        let mut exact = Precondition::default();
+        match &self.if_match {
+            Some(Tags::Any) => exact.none_of.push(Version::ABSENT),
+            Some(Tags::Listed(tags)) => exact.one_of = Some(versions_of(tags.iter().map(String::as_str))?),
+            None => {}
+        }
+        match &self.if_none_match {
+            // No key has a value and lacks one.
+            Some(Tags::Any) if self.if_match.is_some() => exact.one_of = Some(Vec::new()),
+            Some(Tags::Any) => exact.one_of = Some(vec![Version::ABSENT]),
+            Some(Tags::Listed(tags)) => exact.none_of.extend(versions_of(tags.iter().map(|tag| as_strong(tag)))?),
+            None => {}
+        }
+        Ok(self.restrict_a_write().then_some(exact))
     }
 
     /// Whether the client already has the current values, so that the answer is 304.
@@ -126,9 +161,30 @@ impl Tags {
     fn match_weakly(&self, present: &str) -> bool {
         match self {
             Tags::Any => true,
-            Tags::Listed(tags) => tags.iter().any(|tag| tag.strip_prefix("W/").unwrap_or(tag) == present),
+            Tags::Listed(tags) => tags.iter().any(|tag| as_strong(tag) == present),
         }
     }
+}
+
+/// The entity tag of a strict value.
+pub fn tag_of_version(version: Version) -> String {
+    format!("{:016x}", version.0)
+}
+
+/// Leaves out the tags that no value can have.
+fn versions_of<'a>(tags: impl ExactSizeIterator<Item = &'a str>) -> Result<Vec<Version>, HttpError> {
+    if tags.len() > MAX_EXACT_TAGS {
+        return Err(HttpError::invalid(format!("a condition of a strict key has at most {MAX_EXACT_TAGS} tags")));
+    }
+    let version_of = |tag: &str| {
+        let version = Version(u64::from_str_radix(tag, 16).ok()?);
+        (version != Version::ABSENT && tag_of_version(version) == tag).then_some(version)
+    };
+    Ok(tags.filter_map(version_of).collect())
+}
+
+fn as_strong(tag: &str) -> &str {
+    tag.strip_prefix("W/").unwrap_or(tag)
 }
 
 #[cfg(test)]

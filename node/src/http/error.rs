@@ -12,6 +12,7 @@ use starling_core::report::ReplicaReport;
 use starling_proto::data::{Effect, RequestError, UPGRADE_NEEDED};
 use starling_proto::feed::{CURSOR_EXPIRED, FEED_OFF};
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
 
 use crate::http::headers::IDEMPOTENCY_KEY;
 use crate::http::transport::Channel;
@@ -24,6 +25,19 @@ use crate::support::telemetry::slow_requests::describe_legs;
 pub const ERROR_KIND: HeaderName = HeaderName::from_static("x-starling-error");
 /// The authentication schemes that a 401 offers. A browser prompts its user for the first scheme.
 const CHALLENGES: [&str; 2] = [r#"Basic realm="Starling", charset="UTF-8""#, r#"Bearer realm="Starling""#];
+/// The kinds of [`RequestError::Other`] that clients see in `X-Starling-Error`, with their statuses.
+const NAMED_KINDS: [(&str, StatusCode); 9] = [
+    (CURSOR_EXPIRED, StatusCode::GONE),
+    (FEED_OFF, StatusCode::CONFLICT),
+    (UPGRADE_NEEDED, StatusCode::CONFLICT),
+    (OUT_OF_BOUNDS, StatusCode::CONFLICT),
+    (NOT_A_NUMBER, StatusCode::CONFLICT),
+    (LOCK_HELD, StatusCode::CONFLICT),
+    (LOCK_LOST, StatusCode::CONFLICT),
+    (PARTITION_CLOSED, StatusCode::SERVICE_UNAVAILABLE),
+    // A 503 would invite a retry, which would get the same answer.
+    (REQUEST_FORGOTTEN, StatusCode::CONFLICT),
+];
 
 /// A failed request. The content is boxed, so that a `Result` stays small.
 #[derive(Debug)]
@@ -125,6 +139,11 @@ impl HttpError {
     pub fn of(node: &Node, error: RequestError) -> HttpError {
         node.counters.note_error(&error);
         let (outcome, replicas) = (Outcome::of(&error), error.replicas().to_vec());
+        if let RequestError::Other(other) = &error
+            && let Some((kind, status)) = NAMED_KINDS.into_iter().find(|(kind, _)| *kind == other.kind)
+        {
+            return HttpError::new(status, outcome, &other.message).with_kind(kind);
+        }
         let legs = describe_legs(&node.cluster, &replicas);
         let (status, message) = match &error {
             RequestError::Invalid(_) => (StatusCode::BAD_REQUEST, error.to_string()),
@@ -149,15 +168,6 @@ impl HttpError {
             ),
             RequestError::Internal(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\nThe log of this node has the details."))
-            }
-            RequestError::Other(other) if other.kind == CURSOR_EXPIRED => {
-                return HttpError::refused(StatusCode::GONE, &other.message).with_kind(CURSOR_EXPIRED);
-            }
-            RequestError::Other(other) if other.kind == FEED_OFF => {
-                return HttpError::refused(StatusCode::CONFLICT, &other.message).with_kind(FEED_OFF);
-            }
-            RequestError::Other(other) if other.kind == UPGRADE_NEEDED => {
-                return HttpError::refused(StatusCode::CONFLICT, &other.message).with_kind(UPGRADE_NEEDED);
             }
             RequestError::Other(other) => match other.effect {
                 Effect::NothingDone => (StatusCode::BAD_REQUEST, error.to_string()),
@@ -242,7 +252,7 @@ impl HttpError {
         )
     }
 
-    fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         let is_denied = matches!(self.0.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         self.0.kind.unwrap_or(if is_denied { "denied" } else { self.0.outcome.as_str() })
     }

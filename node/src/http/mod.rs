@@ -5,11 +5,13 @@
 //! `connection.rs` serves it → `routes.rs` finds the handler → `guard.rs` checks the credentials (`login.rs`) and the
 //! permission → `write.rs` reads the request (`target.rs`, `parameters.rs`, `headers.rs`, `body.rs`) → `call.rs` hands
 //! it to the same coordinator as the native protocol. A get begins in `read.rs`, requests for many
-//! keys in `bulk/`, counters, sets and maps in `datatypes/`, and the change feed in `feed/`.
+//! keys in `bulk/`, counters, sets and maps in `datatypes/`, adds and locks in `operations.rs`, and the change feed in
+//! `feed/`.
 //!
 //! Every failure is an `HttpError`: a status, a kind for programs, and a text for people.
 
 mod accounts;
+mod attempt;
 mod body;
 mod browsers;
 mod bulk;
@@ -30,6 +32,7 @@ mod lists;
 mod login;
 mod metrics;
 mod openapi;
+mod operations;
 mod overwriting;
 mod page;
 mod parameters;

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = files![
     "index.html",
     "json.js",
     "live.js",
+    "lock.js",
     "login.js",
     "main.js",
     "nodes.js",

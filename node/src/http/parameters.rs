@@ -151,6 +151,12 @@ pub fn timeout(query: &mut Query<'_>) -> Result<Option<Duration>, HttpError> {
     Ok(millis.map(|millis| Duration::from_millis(millis.into())))
 }
 
+/// How long the node may hold its answer back, up to `longest`.
+pub fn wait(query: &mut Query<'_>, longest: Duration) -> Result<Option<Duration>, HttpError> {
+    let expected = format!("a number of milliseconds from 0 to {}", longest.as_millis());
+    query.parsed("wait", &expected, |text| text.parse().ok().map(Duration::from_millis).filter(|wait| *wait <= longest))
+}
+
 /// The most entries in a page, up to `most`.
 pub fn limit(query: &mut Query<'_>, most: usize) -> Result<Option<usize>, HttpError> {
     let is_possible = |limit: &usize| (1..=most).contains(limit);

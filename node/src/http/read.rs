@@ -11,7 +11,7 @@ use crate::http::call::Call;
 use crate::http::conditions::Preconditions;
 use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
-use crate::http::representation::{SiblingsAs, Snapshot, tag_of};
+use crate::http::representation::{SiblingsAs, Snapshot};
 use crate::http::target::{Query, key_of};
 use crate::http::{Answer, Api};
 use crate::services::coordinator::Request;
@@ -22,6 +22,7 @@ pub async fn get(State(api): State<Arc<Api>>, request: extract::Request) -> Answ
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
     let (parameters, conditions) = (Parameters::of(query)?, Preconditions::of(&head.headers)?);
+    let conditions = if key.bucket().is_strict() { conditions.without_modified_since() } else { conditions };
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::Get, level: parameters.r, key: Some(&key), trace, timeout: parameters.timeout };
     api.call(call, async |request| {
@@ -61,7 +62,7 @@ fn respond(
         return Err(snapshot.not_found());
     }
     if let Some(vtag) = &parameters.vtag {
-        values.retain(|sibling| tag_of(&[sibling]) == *vtag);
+        values.retain(|sibling| snapshot.vtag_of(sibling) == *vtag);
     }
     let present = snapshot.validators(&values).ok_or_else(HttpError::not_found)?;
     if conditions.is_not_modified(&present)? {

@@ -19,12 +19,13 @@ use starling_core::metadata::{self, DEFAULT_CONTENT_TYPE};
 use starling_core::name::ObjectKey;
 use starling_core::object::{Object, Sibling};
 use starling_core::report::ReplicaReport;
+use starling_core::strict::Version;
 use starling_core::wall::WallTime;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::http::Answer;
 use crate::http::body::BodyBudget;
-use crate::http::conditions::Validators;
+use crate::http::conditions::{Validators, tag_of_version};
 use crate::http::error::HttpError;
 use crate::http::headers::{self, DELETED, EXPIRES_AT, VCLOCK, context_value, value_of};
 use crate::http::target::path_of;
@@ -41,7 +42,7 @@ pub struct Snapshot {
     found: Found,
     time: ExpiryTime,
     kind: ValueKind,
-    /// The one value of a counter, a set or a map.
+    /// The one value of a counter, a set, a map or a strict key.
     combined: Option<Sibling>,
 }
 
@@ -83,6 +84,10 @@ impl Snapshot {
 
     /// The entity tag and the modification time of the values. `None` if there are no values.
     pub fn validators(&self, values: &[&Sibling]) -> Option<Validators> {
+        if self.key.bucket().is_strict() {
+            let value = values.first()?;
+            return Some(Validators { tag: self.vtag_of(value), modified: date_of(value.stamp.wall()) });
+        }
         if self.combined.is_none() || values.is_empty() {
             return validators(values);
         }
@@ -90,6 +95,11 @@ impl Snapshot {
         let mut siblings = self.object().present(self.kind, self.time.now);
         siblings.extend(self.object().siblings());
         validators(&siblings)
+    }
+
+    /// The tag of one of the [`values`](Snapshot::values). The dot of a strict value shows its version.
+    pub fn vtag_of(&self, value: &Sibling) -> String {
+        if self.key.bucket().is_strict() { tag_of_version(Version(value.dot.counter)) } else { tag_of(&[value]) }
     }
 
     /// Whether the key has no value, even allowing for clock skew that might make a value look expired.
@@ -208,7 +218,7 @@ fn validators(values: &[&Sibling]) -> Option<Validators> {
 }
 
 /// The entity tag of a set of values. For a single value, this is also its Riak vtag.
-pub fn tag_of(values: &[&Sibling]) -> String {
+fn tag_of(values: &[&Sibling]) -> String {
     let mut hash = Xxh3Default::new();
     for Sibling { dot, .. } in values {
         for number in [dot.history.directory.0, dot.history.birth.0, dot.counter] {

@@ -25,8 +25,8 @@ use crate::http::headers::accepts;
 use crate::http::openapi::DOCUMENT;
 use crate::http::target::split_bucket_type;
 use crate::http::{
-    Api, JSON, accounts, bulk, datatypes, feed, health, json, lists, metrics, overwriting, page, placement, props,
-    read, reports, response, write,
+    Api, JSON, accounts, bulk, datatypes, feed, health, json, lists, metrics, operations, overwriting, page, placement,
+    props, read, reports, response, write,
 };
 
 pub fn router(api: Arc<Api>) -> Router {
@@ -49,6 +49,10 @@ fn routes() -> Routes {
         .route(feed::PATH, get(List, feed::get))
         .route("/v1/get-many", post(Read, bulk::get_many))
         .route("/v1/put-many", post(Write, bulk::put_many))
+        .route("/v1/add", post(Write, operations::add))
+        .route("/v1/lock/acquire", post(Write, operations::acquire))
+        .route("/v1/lock/renew", post(Write, operations::renew))
+        .route("/v1/lock/release", post(Write, operations::release))
         .route("/v1/buckets/{bucket}/overwriting", Resource::default().on(Method::PUT, See, overwriting::ensure))
         .report::<LocateReport, _>(placement::locate)
         .report::<BucketsReport, _>(reports::buckets)

@@ -127,7 +127,8 @@ impl<'a> Query<'a> {
     }
 
     fn bucket_type(&mut self) -> Result<BucketType, HttpError> {
-        self.parsed("type", "default, counters, sets or maps", |text| text.parse().ok()).map(Option::unwrap_or_default)
+        self.parsed("type", "default, counters, sets, maps, strict or locks", |text| text.parse().ok())
+            .map(Option::unwrap_or_default)
     }
 
     fn required(&mut self, name: &str) -> Result<Cow<'a, [u8]>, HttpError> {

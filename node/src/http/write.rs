@@ -2,7 +2,8 @@
 //!
 //! `If-None-Match: *`, `If-Match` with a tag, and `X-Riak-If-Not-Modified` become conditions of the coordinator
 //! ([`starling_core::condition`]). The other conditions do not say what the writer has seen, so they are only checked on a read
-//! before the write.
+//! before the write. A strict key is never read first: its coordinator checks all conditions, and answers a retry with
+//! the first result.
 //!
 //! A condition and `returnbody` reveal what the key holds, so they also need the read permission. If a caller lacks
 //! that permission, the answer to a plain write reveals nothing about earlier values.
@@ -21,12 +22,15 @@ use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
 use starling_core::ids::RequestId;
-use starling_core::name::ObjectKey;
+use starling_core::name::{BucketType, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
+use starling_core::strict::{Precondition, Version};
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
+use starling_proto::strict::REQUEST_FORGOTTEN;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::http::attempt::Attempt;
 use crate::http::body::Limit;
 use crate::http::call::{Call, Done};
 use crate::http::conditions::{Preconditions, Tags};
@@ -48,7 +52,7 @@ use crate::support::telemetry::labels::{Outcome, Verb};
 /// A write as its URL and headers state it.
 struct HttpWrite<'a> {
     key: ObjectKey,
-    id: RequestId,
+    attempt: Attempt,
     parameters: Parameters,
     context: Option<Bytes>,
     /// The context is that of `X-Riak-If-Not-Modified`.
@@ -65,7 +69,8 @@ pub async fn put(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let write = HttpWrite::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    let attempt = Attempt::of(&api, key.bucket(), &head.headers)?;
+    let write = HttpWrite::new(key, attempt, query, &head.headers)?;
     write.store(&api, &who, body).await
 }
 
@@ -76,12 +81,13 @@ pub async fn create(
     request: extract::Request,
 ) -> Answer {
     let (head, body) = request.into_parts();
-    let (bucket, id) = (bucket_of(&head.uri)?, headers::request_id(&head.headers)?);
-    let name = new_key(id);
-    let prefix = if head.uri.path().starts_with("/types/") { "/types/default" } else { "" };
+    let bucket = bucket_of(&head.uri)?;
+    let attempt = Attempt::of(&api, &bucket, &head.headers)?;
+    let name = new_key(attempt.id);
+    let prefix = if head.uri.path().starts_with("/types/") && !bucket.is_typed() { "/types/default" } else { "" };
     let location = value_of(format!("{prefix}{}/keys/{name}", path_of(&bucket)));
     let key = ObjectKey::new(bucket, name).map_err(HttpError::invalid)?;
-    let write = HttpWrite::new(key, id, Query::of(&head.uri), &head.headers)?;
+    let write = HttpWrite::new(key, attempt, Query::of(&head.uri), &head.headers)?;
     let mut response = write.store(&api, &who, body).await?;
     *response.status_mut() = StatusCode::CREATED;
     response.headers_mut().insert(LOCATION, location);
@@ -101,7 +107,8 @@ pub async fn delete(
 pub async fn delete_with(api: &Api, who: &Authorized, head: &Parts, context: Option<Bytes>) -> Answer {
     let mut query = Query::of(&head.uri);
     let key = key_of(&head.uri, &mut query)?;
-    let mut write = HttpWrite::new(key, headers::request_id(&head.headers)?, query, &head.headers)?;
+    let attempt = Attempt::of(api, key.bucket(), &head.headers)?;
+    let mut write = HttpWrite::new(key, attempt, query, &head.headers)?;
     (write.parameters.ttl, write.parameters.returns_body) = (Ttl::BucketDefault, false);
     write.context = context.or(write.context);
     let may_read = write.check_reading(api, who)?;
@@ -115,12 +122,12 @@ pub async fn delete_with(api: &Api, who: &Authorized, head: &Parts, context: Opt
 impl<'a> HttpWrite<'a> {
     fn new(
         key: ObjectKey,
-        id: RequestId,
+        attempt: Attempt,
         query: Query<'_>,
         headers: &'a HeaderMap,
     ) -> Result<HttpWrite<'a>, HttpError> {
         let (parameters, preconditions) = (Parameters::of(query)?, Preconditions::of(headers)?);
-        if key.bucket().is_typed() {
+        if key.bucket().is_mergeable() {
             check_unconditional(headers)?;
         }
         let is_if_not_modified = headers.contains_key(IF_NOT_MODIFIED);
@@ -136,14 +143,17 @@ impl<'a> HttpWrite<'a> {
             ));
         }
         let context = headers::context(headers, &if is_if_not_modified { IF_NOT_MODIFIED } else { VCLOCK })?;
-        Ok(HttpWrite { key, id, parameters, context, is_if_not_modified, preconditions, headers })
+        Ok(HttpWrite { key, attempt, parameters, context, is_if_not_modified, preconditions, headers })
     }
 
     async fn store(&self, api: &Api, who: &Authorized, body: Body) -> Answer {
-        if self.key.bucket().is_typed() {
+        if self.key.bucket().is_mergeable() {
             let path = path_of(self.key.bucket());
             let message = format!("counters, sets and maps are changed by updates: POST one to {path}/datatypes/KEY");
             return Err(HttpError::invalid(message));
+        }
+        if self.key.bucket().bucket_type() == BucketType::Locks {
+            return Err(HttpError::invalid("a lock cannot be put: POST to /v1/lock/acquire, renew or release"));
         }
         let may_read = self.check_reading(api, who)?;
         let (value, _share) = self.receive_value(api, body).await?;
@@ -164,10 +174,16 @@ impl<'a> HttpWrite<'a> {
     /// # Errors
     /// 403 if the caller may not read the key, and the write would reveal what the key holds.
     fn check_reading(&self, api: &Api, who: &Authorized) -> Result<bool, HttpError> {
-        if self.is_if_not_modified || self.preconditions.restrict_a_write() || self.parameters.returns_body {
+        if self.is_conditional() || self.parameters.returns_body {
             return api.authorize(who, &Need::Read(self.key.bucket().clone())).map(|()| true);
         }
         Ok(api.node.security.may_read(&who.caller, self.key.bucket()))
+    }
+
+    /// For a strict key, a context is a condition too.
+    fn is_conditional(&self) -> bool {
+        let has_strict_context = self.key.bucket().is_strict() && self.context.is_some();
+        self.is_if_not_modified || self.preconditions.restrict_a_write() || has_strict_context
     }
 
     async fn receive_value(&self, api: &Api, body: Body) -> Result<(Value, Share), HttpError> {
@@ -194,7 +210,7 @@ impl<'a> HttpWrite<'a> {
         let call = Call { verb, level, key: Some(&self.key), trace: api.trace(self.headers), timeout };
         let written = api.call(call, |request| self.call_coordinator(api, who, request, value)).await;
         let audit = |_: &HttpError| api.node.security.audit_context(&who.caller, &self.key, self.context.as_ref());
-        written.inspect_err(audit).map_err(|error| with_retry_advice(error, self.id))
+        written.inspect_err(audit).map_err(|error| with_retry_advice(error, self.attempt.id))
     }
 
     async fn call_coordinator(
@@ -205,24 +221,52 @@ impl<'a> HttpWrite<'a> {
         value: Value,
     ) -> Result<Done<Response>, HttpError> {
         let mut put = self.put_request(api, &request, value)?;
-        let (r, mut present) = (put.r, None);
-        if self.needs_a_read(&put) {
+        let mut present = None;
+        if self.key.bucket().is_strict() {
+            self.make_exact(&mut put)?;
+        } else if self.needs_a_read(&put) {
             // Checked before the read, so that the error for a bad context does not depend on what the key holds.
             self.check_signature(api)?;
-            let snapshot = api.read(&request, &self.key, r, self.parameters.pr).await;
+            let snapshot = api.read(&request, &self.key, put.r, self.parameters.pr).await;
             let snapshot = snapshot.map_err(|error| self.error_for(api, who, error))?;
             self.apply_read(api, &request, &snapshot, &mut put)?;
             // `ttl=keep` refers to the values on which the conditions were checked, even if they expire meanwhile.
             present = Some(PresentExpiry::of(&snapshot.values()));
         }
+        let r = put.r;
         let written = Arc::clone(&api.node.coordinator).put(request.clone(), put, present).await;
         let written = written.map_err(|error| {
             let error = self.error_for(api, who, error);
-            let is_conflict = self.is_if_not_modified && error.outcome() == Outcome::ConditionNotMet;
-            if is_conflict { error.with_status(StatusCode::CONFLICT) } else { error }
+            if error.kind() == Outcome::ConditionNotMet.as_str() { self.unmet_condition(error) } else { error }
         })?;
         let body = if self.parameters.returns_body { Box::pin(self.read_back(api, &request, r)).await } else { None };
         Ok((body.unwrap_or_else(|| no_content(&written)), written.replicas))
+    }
+
+    /// Leaves all conditions of a strict write to the coordinator.
+    fn make_exact(&self, put: &mut PutRequest) -> Result<(), HttpError> {
+        // A delete without a condition requires a value, so that the answer can be an exact 404.
+        let needs_value = put.is_delete() && !self.is_conditional();
+        let has_value = needs_value.then(|| Precondition { one_of: None, none_of: vec![Version::ABSENT] });
+        put.options.precondition = self.preconditions.exact()?.or(has_value).map(Box::new);
+        put.condition = self.is_if_not_modified.then_some(Condition::Unchanged);
+        // The read for `returnbody` must not be stale.
+        put.r = Level::Quorum;
+        Ok(())
+    }
+
+    /// Answers 409 for a context, and 412 for the conditions of HTTP.
+    fn unmet_condition(&self, error: HttpError) -> HttpError {
+        if !self.is_conditional() {
+            // The condition was that of `make_exact`.
+            HttpError::not_found()
+        } else if self.is_if_not_modified || !self.preconditions.restrict_a_write() {
+            error.with_status(StatusCode::CONFLICT)
+        } else if self.key.bucket().is_strict() {
+            HttpError::condition_not_met("the key does not meet the condition of the write")
+        } else {
+            error
+        }
     }
 
     fn check_signature(&self, api: &Api) -> Result<(), HttpError> {
@@ -246,7 +290,7 @@ impl<'a> HttpWrite<'a> {
             Some(Tags::Listed(_)) | None => self.is_if_not_modified.then_some(Condition::Unchanged),
         };
         let (context, ttl) = (self.context.clone(), parameters.ttl);
-        Ok(PutRequest { context, w, pw, r, ttl, condition, ..PutRequest::new(self.key.clone(), value, self.id) })
+        Ok(PutRequest { context, w, pw, r, ttl, condition, ..self.attempt.put(self.key.clone(), value) })
     }
 
     /// Whether this module has to read the key itself. The coordinator's own read before a write has no `pr`.
@@ -266,8 +310,8 @@ impl<'a> HttpWrite<'a> {
         let is_delete = put.is_delete();
         // Skip the checks if an earlier attempt of this request has met the conditions and changed the key. The
         // entries of a typed key have hashes of their own, which the coordinator compares.
-        let is_typed = self.key.bucket().is_typed();
-        if snapshot.object().traces_of(self.id).any(|trace| is_typed || trace.value_hash == put.value.hash()) {
+        let (id, is_mergeable) = (self.attempt.id, self.key.bucket().is_mergeable());
+        if snapshot.object().traces_of(id).any(|trace| is_mergeable || trace.value_hash == put.value.hash()) {
             return Ok(());
         }
         self.preconditions.check_write(snapshot.validators(&snapshot.values()).as_ref())?;
@@ -310,7 +354,7 @@ pub fn check_unconditional(headers: &HeaderMap) -> Result<(), HttpError> {
 
 /// If the outcome of a write is unknown, names the id with which the write can be repeated.
 pub fn with_retry_advice(error: HttpError, id: RequestId) -> HttpError {
-    if error.outcome() != Outcome::Unknown {
+    if error.outcome() != Outcome::Unknown || error.kind() == REQUEST_FORGOTTEN {
         return error;
     }
     let advice = format!("The write may survive or not. It is safe to repeat it with Idempotency-Key: {id}");

@@ -13,6 +13,7 @@ mod properties;
 mod proxies;
 mod riak_clients;
 mod siblings;
+mod strict;
 mod trace_export;
 mod wrong_input;
 

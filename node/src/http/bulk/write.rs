@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use starling_admin::units::moment;
 use starling_core::access::Need;
 use starling_core::condition::Condition;
-use starling_core::ids::RequestId;
 use starling_core::metadata::{InvalidMetadata, Metadata};
 use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::Level;
 use starling_proto::data::{Expiry, PutReply, PutRequest, RequestError, Ttl};
 
+use crate::http::attempt::Attempt;
 use crate::http::bulk::any_key_of;
 use crate::http::bulk::input::{Capped, Fields, TextOrBlob, receive};
 use crate::http::bulk::output::{KeyResult, Results, context_text, respond};
@@ -75,8 +75,8 @@ struct BulkWrite<'a> {
     who: Authorized,
     bucket: BucketName,
     parameters: Parameters,
-    /// The id of the writes that have none of their own. Each key remembers ids separately, so keys may share one.
-    id: RequestId,
+    /// For the writes that have no id of their own. Each key remembers ids separately, so keys may share one.
+    attempt: Attempt,
     may_read: bool,
 }
 
@@ -95,20 +95,21 @@ pub async fn put_many(
     let (head, body) = request.into_parts();
     let mut query = Query::of(&head.uri);
     query.allow_only(&PARAMETERS)?;
-    let (bucket, parameters, id) = (query.bucket()?, Parameters::of(query)?, headers::request_id(&head.headers)?);
+    let (bucket, parameters) = (query.bucket()?, Parameters::of(query)?);
     let (Writes { writes }, _share) = receive(&api, body, EXAMPLE).await?;
     let writes = writes.of_request()?;
-    if writes.iter().any(|write| write.condition.is_some()) {
+    let attempt = Attempt::of(&api, &bucket, &head.headers)?;
+    if writes.iter().any(|write| write.condition.is_some() || (bucket.is_strict() && write.context.is_some())) {
         api.authorize(&who, &Need::Read(bucket.clone()))?;
     }
     let trace = api.trace(&head.headers);
     let call = Call { verb: Verb::PutMany, level: parameters.w, key: None, trace, timeout: parameters.timeout };
     let may_read = api.node.security.may_read(&who.caller, &bucket);
-    let bulk = BulkWrite { api: &api, who, bucket, parameters, id, may_read };
+    let bulk = BulkWrite { api: &api, who, bucket, parameters, attempt, may_read };
     let work = async |request| Ok((bulk.write(request, writes).await?, Vec::new()));
     let results = api.call_with_outcome(call, work, Results::outcome).await;
     let answer = results.and_then(|results| respond(&api, &results).map_err(|_overloaded| results_dropped()));
-    answer.map_err(|error| with_retry_advice(error, id))
+    answer.map_err(|error| with_retry_advice(error, attempt.id))
 }
 
 /// The usual error for a full budget says that nothing was done, but the writes have happened.
@@ -162,12 +163,13 @@ impl BulkWrite<'_> {
         };
         let context = headers::decode_context(write.context.as_deref().unwrap_or_default())
             .map_err(|_| HttpError::invalid("the context is not base64: copy it from the result of a read"))?;
-        let id = write.idempotency_key.as_deref().map_or(Ok(self.id), headers::request_id_of)?;
+        let id = write.idempotency_key.as_deref().map(headers::request_id_of).transpose()?;
+        let attempt = id.map_or(self.attempt, Attempt::with_id);
         let condition = write.condition.map(|condition| match condition {
             If::Absent => Condition::Absent,
             If::Unchanged => Condition::Unchanged,
         });
-        Ok(PutRequest { context, w, pw: self.parameters.pw, r, ttl, condition, ..PutRequest::new(key, value, id) })
+        Ok(PutRequest { context, w, pw: self.parameters.pw, r, ttl, condition, ..attempt.put(key, value) })
     }
 
     fn written(&self, put: &PutRequest, reply: PutReply) -> Written {

@@ -24,7 +24,7 @@ use crate::http::bulk::{Entry, respond};
 use crate::http::error::HttpError;
 use crate::http::guard::Authorized;
 use crate::http::headers::single;
-use crate::http::parameters::{limit, partition};
+use crate::http::parameters::{limit, partition, wait};
 use crate::http::target::Query;
 use crate::http::{Answer, Api};
 
@@ -82,10 +82,7 @@ fn request_of(head: &Parts) -> Result<FeedRequest, HttpError> {
     let mut query = Query::of(&head.uri);
     let from = query.parsed("from", "now, start, or the `cursor` of a page", |text| Some(start_of(text)))?;
     let resumed = single(&head.headers, &LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(start_of);
-    let expected = format!("a number of milliseconds from 0 to {}", MAX_FEED_WAIT.as_millis());
-    let wait = query.parsed("wait", &expected, |text| {
-        text.parse().ok().map(Duration::from_millis).filter(|wait| *wait <= MAX_FEED_WAIT)
-    })?;
+    let wait = wait(&mut query, MAX_FEED_WAIT)?;
     let request = FeedRequest {
         prefix: query.bytes("prefix")?.unwrap_or_default().into_owned().into(),
         first: partition(&mut query, "first_partition")?.unwrap_or(Partition(0)),

@@ -53,26 +53,35 @@ impl Owner {
     }
 
     fn data_type(&self) -> Option<DataType> {
+        DataType::of(self.bucket_type())
+    }
+
+    fn is_strict(&self) -> bool {
+        matches!(self.bucket_type(), BucketType::Strict | BucketType::Locks)
+    }
+
+    fn bucket_type(&self) -> BucketType {
         match self {
-            Owner::Bucket(bucket) => DataType::of(bucket.bucket_type()),
-            Owner::Type(bucket_type) => DataType::of(*bucket_type),
+            Owner::Bucket(bucket) => bucket.bucket_type(),
+            Owner::Type(bucket_type) => *bucket_type,
         }
     }
 }
 
 impl Properties {
     pub fn shown(&self) -> Map<String, Value> {
-        let keeps_siblings = self.rules.mode == SiblingMode::Keep;
+        let (keeps_siblings, is_strict) = (self.rules.mode == SiblingMode::Keep, self.owner.is_strict());
         let name = self.owner.bucket().map(|bucket| ("name", json!(bucket.as_str())));
         let data_type = self.owner.data_type().map(|data_type| ("datatype", json!(data_type.as_str())));
         let rules = [
             ("n_val", json!(self.replicas(self.rules).get())),
-            ("allow_mult", json!(keeps_siblings)),
+            ("allow_mult", json!(keeps_siblings && !is_strict)),
             ("last_write_wins", json!(!keeps_siblings)),
             ("dvv_enabled", json!(true)),
         ];
         let settings = all_settings().map(|setting| (setting.name(), self.shown_setting(setting)));
         let settings = settings.chain([(AnySetting::FEED, json!(self.has_feed))]).chain(data_type);
+        let settings = settings.chain(is_strict.then(|| ("consistent", json!(true))));
         name.into_iter().chain(rules).chain(settings).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -85,6 +94,8 @@ impl Properties {
         let (shown, mut reasons) = (self.shown(), Reasons::new());
         let mut note = |name: &str, reason| drop(reasons.insert(name.to_owned(), reason));
         let mode = sibling_mode(props).map_err(|(name, reason)| note(name, reason.to_owned())).ok().flatten();
+        // Strict buckets show `allow_mult: false`, but have no sibling mode.
+        let mode = mode.filter(|_| !self.owner.is_strict());
         let mut rules = BucketRules { mode: mode.unwrap_or(self.rules.mode), ..self.rules };
         let changed = || props.iter().filter(|(name, value)| shown.get(*name) != Some(value));
         if let Some((name, value)) = changed().find(|(name, _)| *name == "n_val") {
@@ -103,6 +114,12 @@ impl Properties {
                 },
                 ("n_val" | "allow_mult" | "last_write_wins" | "datatype", _) if self.owner.data_type().is_some() => {
                     note(name, "cannot be changed for counters, sets and maps: leave it out".to_owned());
+                }
+                ("n_val" | "allow_mult" | "last_write_wins" | "consistent", _) if self.owner.is_strict() => {
+                    note(name, "cannot be changed for strict buckets and locks: leave it out".to_owned());
+                }
+                ("consistent", _) if *value != json!(false) => {
+                    note(name, "this bucket type lacks this feature: use /types/strict".to_owned());
                 }
                 ("datatype", _) if *value != json!(false) => {
                     note(name, "the default type lacks this feature: use /types/counters, sets or maps".to_owned());

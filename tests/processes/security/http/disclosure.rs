@@ -217,3 +217,18 @@ async fn an_update_shows_nothing_to_a_user_who_may_only_write() {
     let deleted = writer.send("DELETE", path, &[], "").await.expect(204);
     assert_eq!(content(deleted), content(writer.send("DELETE", path, &[], "").await));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_context_of_a_strict_write_needs_the_read_permission() {
+    let cluster = Cluster::start_secure(1).await;
+    let key = format!("/types/strict{ALICE}");
+    let written = Session::of(&cluster, "root").await.put(&key, "figs").await.expect(204);
+    let context = written.header("X-Riak-Vclock");
+    let mut writer = Session::with_grants(&cluster, "writer", &["write:carts"]).await;
+    writer.send("PUT", &key, &[("X-Riak-Vclock", context)], "milk").await.expect(403);
+    let writes = json!({ "writes": [{ "key": "alice", "value": "milk", "context": context }] }).to_string();
+    writer.send("POST", "/v1/put-many?type=strict&bucket=carts", &[], &writes).await.expect(403);
+    assert!(!writer.put(&key, "milk").await.expect(204).headers.contains_key("X-Riak-Vclock"));
+    let deleted = content(writer.send("DELETE", &key, &[], "").await.expect(204));
+    assert_eq!(content(writer.send("DELETE", &key, &[], "").await), deleted);
+}

@@ -66,6 +66,7 @@ fn url_of(path: &str) -> String {
     ];
     let query = match path {
         "/v1/object" | "/v1/locate" => "?bucket=carts&key=k",
+        _ if is_strict_operation(path) => "?bucket=carts&key=k",
         "/v1/datatype" => "?type=sets&bucket=carts&key=k",
         // A valid request would change the bucket, and so need more than the permission of the route.
         "/v1/buckets/{bucket}/overwriting" => "?timeout=0",
@@ -73,6 +74,10 @@ fn url_of(path: &str) -> String {
         _ => "",
     };
     names.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value)) + query
+}
+
+fn is_strict_operation(url: &str) -> bool {
+    url.starts_with("/v1/add") || url.starts_with("/v1/lock/")
 }
 
 #[test]
@@ -112,7 +117,7 @@ async fn each_operation_is_403_for_exactly_the_users_without_its_right() {
         for Operation { name: operation, method, url, right } in operations() {
             let reply = user.send(&method, &url, &[], "").await;
             let context = format!("{operation} with {grants:?}: {reply:?}");
-            let lacks_read = operation == "GET /v1/feed" && !rights.contains(&"read");
+            let lacks_read = (operation == "GET /v1/feed" || is_strict_operation(&url)) && !rights.contains(&"read");
             if ["public", "login"].iter().chain(rights).any(|held| *held == right) && !lacks_read {
                 assert!(![401, 403].contains(&reply.status) && reply.status < 500, "{context}");
             } else {

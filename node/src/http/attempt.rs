@@ -1,0 +1,45 @@
+//! The id of a write, and whether an earlier attempt may have had the same id.
+
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use starling_core::ids::RequestId;
+use starling_core::name::{BucketName, ObjectKey};
+use starling_core::object::Value;
+use starling_proto::data::PutRequest;
+
+use crate::http::Api;
+use crate::http::error::HttpError;
+use crate::http::headers::{IDEMPOTENCY_KEY, request_id, single};
+
+const FIRST_ATTEMPT: HeaderName = HeaderName::from_static("x-starling-first-attempt");
+
+#[derive(Debug, Clone, Copy)]
+pub struct Attempt {
+    pub id: RequestId,
+    /// No node has seen the id before. Only the writes of strict keys say so.
+    is_first: bool,
+}
+
+impl Attempt {
+    /// A strict write without an `Idempotency-Key` gets a dated id, with which the client can safely repeat the write.
+    pub fn of(api: &Api, bucket: &BucketName, headers: &HeaderMap) -> Result<Attempt, HttpError> {
+        let is_first = single(headers, &FIRST_ATTEMPT)?.map_or(Ok(false), str::parse);
+        let is_first = is_first.map_err(|_| HttpError::invalid("X-Starling-First-Attempt is true or false"))?;
+        if bucket.is_strict() && !headers.contains_key(IDEMPOTENCY_KEY) {
+            let id = RequestId::dated(api.node.cluster.expiry_time().now, rand::random());
+            return Ok(Attempt { id, is_first: true });
+        }
+        Ok(Attempt { id: request_id(headers)?, is_first: is_first && bucket.is_strict() })
+    }
+
+    /// An attempt that may repeat an earlier one.
+    pub fn with_id(id: RequestId) -> Attempt {
+        Attempt { id, is_first: false }
+    }
+
+    pub fn put(self, key: ObjectKey, value: Value) -> PutRequest {
+        let mut put = PutRequest::new(key, value, self.id);
+        put.options.first_attempt = self.is_first;
+        put
+    }
+}
