@@ -20,10 +20,13 @@ pub enum Assertion {
     ExpiredShown,
     AdditionLost,
     RemovalUndone,
+    NotLinearizable,
+    LockBroken,
+    Undecided,
 }
 
 impl Assertion {
-    pub const ALL: [Assertion; 15] = [
+    pub const ALL: [Assertion; 18] = [
         Assertion::AcknowledgedWriteLost,
         Assertion::FailedWriteVisible,
         Assertion::ReplicasDiffer,
@@ -39,6 +42,9 @@ impl Assertion {
         Assertion::ExpiredShown,
         Assertion::AdditionLost,
         Assertion::RemovalUndone,
+        Assertion::NotLinearizable,
+        Assertion::LockBroken,
+        Assertion::Undecided,
     ];
 
     /// The promise in one sentence.
@@ -63,6 +69,9 @@ impl Assertion {
             Assertion::ExpiredShown => "a value that has expired by everybody's clock is not seen",
             Assertion::AdditionLost => "an acknowledged increment, element or field stays until a removal has seen it",
             Assertion::RemovalUndone => "a removed increment, element or field does not return",
+            Assertion::NotLinearizable => "the operations on a strict key are linearizable",
+            Assertion::LockBroken => "a lock has one holder at a time, and its tokens rise",
+            Assertion::Undecided => "the checker reaches a decision on each strict key and lock",
         }
     }
 }
@@ -86,6 +95,9 @@ impl fmt::Display for Assertion {
             Assertion::ExpiredShown => "expired shown",
             Assertion::AdditionLost => "addition lost",
             Assertion::RemovalUndone => "removal undone",
+            Assertion::NotLinearizable => "not linearizable",
+            Assertion::LockBroken => "lock broken",
+            Assertion::Undecided => "undecided",
         })
     }
 }

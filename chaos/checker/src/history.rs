@@ -13,6 +13,7 @@ use crate::operation::{
     ContextId, Operation, OperationKind, OperationNumber, Read, ReadOutcome, RequestedQuorum, Session, ValueId, Write,
     WriteOutcome,
 };
+use crate::strict::{Answer, Call, StrictKey, StrictOperation};
 use crate::verdict::Counts;
 
 /// The recorder made a mistake: no client can have seen this history. This says nothing about the database.
@@ -91,6 +92,7 @@ pub struct Expiry {
 #[derive(Debug, Default)]
 pub struct History {
     keys: BTreeMap<ObjectKey, Vec<Entry>>,
+    strict_keys: BTreeMap<ObjectKey, StrictKey>,
     modes: BTreeMap<BucketName, SiblingMode>,
     nodes: BTreeMap<NodeId, String>,
     values: BTreeMap<ValueId, String>,
@@ -145,15 +147,45 @@ impl History {
     /// [`InvalidHistory::EndedBeforeInvoked`] or [`InvalidHistory::TooLong`]. The operation is not recorded then.
     pub fn record(&mut self, operation: Operation) -> Result<OperationNumber, InvalidHistory> {
         let Operation { session, key, invoked, ended, kind } = operation;
-        let number = u32::try_from(self.counts.operations).map_err(|_| InvalidHistory::TooLong)?;
-        let number = OperationNumber(number);
-        if ended < invoked {
-            return Err(InvalidHistory::EndedBeforeInvoked { operation: number, invoked, ended });
-        }
+        let number = self.next_number(invoked, ended)?;
         let kind = self.compact(kind);
         self.count(&kind);
         self.keys.entry(key).or_default().push(Entry { number, session, invoked, ended, kind });
         Ok(number)
+    }
+
+    /// Like [`History::record`], for a strict key or a lock.
+    ///
+    /// # Errors
+    /// [`InvalidHistory::EndedBeforeInvoked`] or [`InvalidHistory::TooLong`].
+    pub fn record_strict(&mut self, operation: StrictOperation) -> Result<OperationNumber, InvalidHistory> {
+        let number = self.next_number(operation.invoked, operation.ended)?;
+        let counts = &mut self.counts;
+        counts.operations += 1;
+        *match (operation.call, operation.answer) {
+            (Call::Get, Answer::Failed | Answer::Unknown) => &mut counts.failed_reads,
+            (Call::Get, _) => &mut counts.reads,
+            (_, Answer::Value(_) | Answer::Token(_) | Answer::Done) => &mut counts.acknowledged,
+            (_, Answer::Unknown) => &mut counts.unknown,
+            (_, Answer::Rejected | Answer::Failed | Answer::Malformed) => &mut counts.failed,
+        } += 1;
+        self.strict_keys.entry(operation.key.clone()).or_default().operations.push((number, operation));
+        Ok(number)
+    }
+
+    /// Sets when a value of a strict key expires. By default, a value with a TTL may vanish at any time.
+    pub fn strict_expires(&mut self, key: ObjectKey, value: i64, when: Expiry) {
+        self.strict_keys.entry(key).or_default().expiries.insert(value, when);
+    }
+
+    /// Excuses all answers for a strict key from this time on, for example because an operator has reopened its partition.
+    pub fn excuse_strict_from(&mut self, key: ObjectKey, at: u64) {
+        let from = self.strict_keys.entry(key).or_default().excused_from.get_or_insert(at);
+        *from = at.min(*from);
+    }
+
+    pub(crate) fn strict_keys(&self) -> impl Iterator<Item = &StrictKey> {
+        self.strict_keys.values().filter(|key| !key.operations.is_empty())
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = (&ObjectKey, &[Entry])> {
@@ -169,7 +201,7 @@ impl History {
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        Counts { keys: self.keys.len() as u64, ..self.counts }
+        Counts { keys: (self.keys.len() + self.strict_keys().count()) as u64, ..self.counts }
     }
 
     pub(crate) fn node_name(&self, node: NodeId) -> String {
@@ -186,6 +218,15 @@ impl History {
 
     pub(crate) fn describe_clock(&self, clock: &Clock) -> String {
         self.histories.describe(clock)
+    }
+
+    fn next_number(&self, invoked: u64, ended: u64) -> Result<OperationNumber, InvalidHistory> {
+        let number = u32::try_from(self.counts.operations).map_err(|_| InvalidHistory::TooLong)?;
+        let number = OperationNumber(number);
+        if ended < invoked {
+            return Err(InvalidHistory::EndedBeforeInvoked { operation: number, invoked, ended });
+        }
+        Ok(number)
     }
 
     fn compact(&mut self, kind: OperationKind) -> EntryKind {

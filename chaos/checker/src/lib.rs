@@ -67,6 +67,16 @@
 //! - [`RemovalUndone`](Assertion::RemovalUndone): An item is absent if an acknowledged removal had it in its context. The
 //!   excuses are several attempts of the addition, and a disk that was rolled back while tombstone GC was allowed.
 //!
+//! Strict buckets and locks have operations of their own ([`History::record_strict`]). Lost disks excuse nothing there:
+//!
+//! - [`NotLinearizable`](Assertion::NotLinearizable): One order of a key's operations explains all answers, and agrees
+//!   with real time. A write with an unknown outcome takes effect at most once, at any time after its invocation. A value
+//!   with a TTL may vanish, and never returns.
+//! - [`LockBroken`](Assertion::LockBroken): The same holds for a lock. Each grant has a higher token, and follows a release
+//!   or the end of the previous lease. A lease counts from the invocation of an acknowledged acquire or renewal.
+//! - [`Undecided`](Assertion::Undecided): The search for the order stays within its limit. The search is exponential in a
+//!   key's concurrent writes and unknown adds, so a workload must keep both below about ten.
+//!
 //! # Excuses
 //!
 //! The verdict counts excused cases in [`AssertionStats::excused`].
@@ -96,11 +106,11 @@
 //! # Cost
 //!
 //! The history stays in memory until it is checked: about 300 bytes per operation with clocks of three histories. Keys are
-//! checked one after another, in time linear in the history of the key. No check recurses, because a chain of writes can be as
-//! long as the history. `examples/million.rs` measures the speed.
+//! checked one after another, in time linear in the history of the key, unless the key is strict. No check recurses, because a
+//! chain of writes can be as long as the history. `examples/million.rs` measures the speed.
 //!
 //! Where to read next: [`Operation`] and [`FinalState`] for what to record, `key_index.rs` for the operations of one key,
-//! `ancestry.rs` for which write covers which, `checks/` for the assertions, and `tests/` for an example of each.
+//! `ancestry.rs` for which write covers which, `checks/` and `strict/` for the assertions, and `tests/` for an example of each.
 
 mod ancestry;
 mod assertion;
@@ -112,6 +122,7 @@ mod items;
 mod key_index;
 mod operation;
 mod report;
+mod strict;
 mod timeline;
 mod verdict;
 
@@ -123,5 +134,6 @@ pub use operation::{
     Acknowledgement, Change, ContextId, Found, Operation, OperationKind, OperationNumber, Read, ReadOutcome,
     RequestedQuorum, Session, ValueId, Write, WriteOutcome,
 };
+pub use strict::{Answer, Call, Expected, StrictOperation};
 pub use timeline::{Line, Timeline};
 pub use verdict::{AssertionStats, Counts, MAX_VIOLATIONS_PER_ASSERTION, Verdict, Violation};

@@ -61,6 +61,13 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// `violation` is called only if the violation is kept.
+    pub fn violated_with(&mut self, assertion: Assertion, violation: impl FnOnce() -> Violation) {
+        if self.keeps(assertion) {
+            self.violations.push(violation());
+        }
+    }
+
     pub fn into_verdict(self) -> Verdict {
         let counts = Counts { missed: self.missed, ..self.history.counts() };
         Verdict { counts, tested: self.tested, violations: self.violations }

@@ -38,38 +38,50 @@ pub enum Line {
 impl Timeline {
     pub(crate) fn new(history: &History, index: &KeyIndex<'_>, culprits: &[OperationNumber]) -> Timeline {
         let describer = Describer { history, index };
-        let mut lines = Vec::new();
-        let mut next = 0;
-        for at in chosen(index, culprits) {
-            lines.extend((at > next).then(|| Line::Omitted(at - next)));
-            next = at + 1;
+        let is_culprit = |at: &usize| culprits.contains(&index.entries[*at].number);
+        let positions: Vec<usize> = (0..index.entries.len()).filter(is_culprit).collect();
+        let line = |at: usize| {
             let entry = index.entries[at];
-            lines.push(Line::Operation {
+            Line::Operation {
                 number: entry.number,
                 session: entry.session,
                 invoked: entry.invoked,
                 ended: entry.ended,
-                is_culprit: culprits.contains(&entry.number),
+                is_culprit: is_culprit(&at),
                 what: describer.describe(entry),
-            });
+            }
+        };
+        Timeline { replicas: describer.replicas(), ..Timeline::around(index.entries.len(), &positions, [], line) }
+    }
+
+    /// Of `count` operations, shows the culprits, their neighbours, and the `others`. All are given by their positions.
+    pub(crate) fn around(
+        count: usize,
+        culprits: &[usize],
+        others: impl IntoIterator<Item = usize>,
+        line: impl Fn(usize) -> Line,
+    ) -> Timeline {
+        let mut lines = Vec::new();
+        let mut next = 0;
+        for at in chosen(count, culprits, others) {
+            lines.extend((at > next).then(|| Line::Omitted(at - next)));
+            next = at + 1;
+            lines.push(line(at));
         }
-        let left = index.entries.len() - next;
-        lines.extend((left > 0).then_some(Line::Omitted(left)));
-        Timeline { lines, replicas: describer.replicas() }
+        lines.extend((count > next).then(|| Line::Omitted(count - next)));
+        Timeline { lines, replicas: Vec::new() }
     }
 }
 
-/// Positions of the culprits and of the operations around them. Without culprits, the last operations.
-fn chosen(index: &KeyIndex<'_>, culprits: &[OperationNumber]) -> Vec<usize> {
-    let last = index.entries.len();
-    let is_culprit = |at: &usize| culprits.contains(&index.entries[*at].number);
-    let mut chosen: Vec<usize> = (0..last).filter(is_culprit).take(MAX_SHOWN).collect();
+/// The positions that are shown. Without culprits, the last operations.
+fn chosen(last: usize, culprits: &[usize], others: impl IntoIterator<Item = usize>) -> Vec<usize> {
+    let mut chosen: Vec<usize> = culprits.iter().copied().take(MAX_SHOWN).collect();
     if chosen.is_empty() {
         return (last.saturating_sub(2 * AROUND)..last).collect();
     }
     let around = |at: &usize| at.saturating_sub(AROUND)..(at + AROUND + 1).min(last);
     let neighbours: Vec<usize> = chosen.iter().flat_map(around).collect();
-    for at in neighbours {
+    for at in neighbours.into_iter().chain(others) {
         if chosen.len() < MAX_SHOWN && !chosen.contains(&at) {
             chosen.push(at);
         }
@@ -95,7 +107,7 @@ impl Describer<'_> {
     fn describe_write(&self, write: &Write) -> String {
         let RequestedQuorum { replicas, primaries, copies } = write.quorum;
         let what = match write.change {
-            Change::Put { value, .. } if self.index.key.bucket().is_typed() => format!("add {value}"),
+            Change::Put { value, .. } if self.index.key.bucket().is_mergeable() => format!("add {value}"),
             Change::Put { value, context } => {
                 format!("put {}, {}", self.history.value_name(value), self.context(context))
             }
@@ -140,6 +152,7 @@ impl Describer<'_> {
     fn values(&self, values: &[ValueId]) -> String {
         let named = |value: &ValueId| match self.index.writer_of(*value) {
             Some(write) => format!("{} of {}", self.history.value_name(*value), self.index.writes[write].entry.number),
+            None if self.index.key.bucket().is_strict() => self.history.value_name(*value),
             None => format!("{}, which was never written", self.history.value_name(*value)),
         };
         let mut described: Vec<String> = values.iter().take(MAX_VALUES).map(named).collect();
@@ -198,6 +211,6 @@ impl fmt::Display for Line {
     }
 }
 
-fn millis(nanos: u64) -> String {
+pub(crate) fn millis(nanos: u64) -> String {
     format!("{}.{:03}", nanos / 1_000_000, nanos / 1_000 % 1_000)
 }

@@ -5,6 +5,7 @@ mod data_types;
 mod durability;
 mod expiry;
 mod last_write_wins;
+mod linearizability;
 mod messages;
 mod model;
 mod strict_reads;

@@ -37,6 +37,7 @@ impl FinalStateReader<'_> {
     pub async fn read(&self) -> Result<FinalState, VerdictError> {
         // Wait for hinted handoff to finish before reading the replicas, because handoff changes them.
         self.hints().await?;
+        self.read_strict_keys().await?;
         Ok(FinalState {
             replicas: self.replicas_of_all_keys().await?,
             hints: self.hints().await?,
@@ -44,6 +45,16 @@ impl FinalStateReader<'_> {
             recoveries: self.recorder.update(|records| records.recoveries.clone()),
             ..FinalState::default()
         })
+    }
+
+    /// These reads are part of the history, so they show a lost write that no client has noticed.
+    async fn read_strict_keys(&self) -> Result<(), VerdictError> {
+        retry("read all strict keys", || async {
+            let Some(mut session) = self.recorder.strict_session() else { return Ok(()) };
+            let steps = session.final_reads(self.client, REQUEST_TIMEOUT).await;
+            steps.into_iter().find_map(|step| step.error).map_or(Ok(()), Err)
+        })
+        .await
     }
 
     async fn replicas_of_all_keys(&self) -> Result<BTreeMap<ObjectKey, Vec<Replica>>, VerdictError> {

@@ -7,8 +7,8 @@
 //!
 //! Where to read next: `session.rs` for what is recorded about a request, `attempts.rs` for how retries become one
 //! operation, `final_state.rs` for how replicas are read at the end. [`DirectClient`] sends requests to one node, and
-//! never retries at another node. [`TypedChange`] and [`TypedRequest`] are the workload for counters, sets and maps, which
-//! the simulator uses too.
+//! never retries at another node. [`TypedChange`] and [`TypedRequest`] are the workload for counters, sets and maps, and
+//! [`StrictWorkload`] is the workload for strict keys and locks. The simulator uses both.
 //!
 //! Left out on purpose: injecting faults, and deciding what a history must have tested.
 
@@ -20,6 +20,7 @@ mod recorder;
 mod recovery;
 mod retry;
 mod session;
+mod strict;
 mod typed_change;
 mod typed_request;
 mod verdict;
@@ -30,6 +31,7 @@ pub use recorder::Recorder;
 pub use recovery::RecoveryCheck;
 pub use retry::retry_until;
 pub use session::Session;
+pub use strict::{StrictOptions, StrictSession, StrictStep, StrictWorkload};
 pub use typed_change::{ContextChoice, TypedChange};
 pub use typed_request::{SessionLog, TypedRequest};
 pub use verdict::{Convergence, VerdictError};

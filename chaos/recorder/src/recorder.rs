@@ -12,6 +12,7 @@ use starling_core::ids::{NodeId, RequestId};
 use starling_core::name::ObjectKey;
 
 use crate::session::Session;
+use crate::strict::{StrictOptions, StrictSession, StrictWorkload};
 
 /// Records one history. Clones share it.
 #[derive(Clone)]
@@ -32,6 +33,7 @@ pub(crate) struct Records {
     pub lost_disks: Vec<LostDisk>,
     pub recoveries: Vec<Recovery>,
     pub has_tombstone_gc: bool,
+    pub strict: Option<StrictWorkload>,
 }
 
 /// A call of the client, with all its internal retries. Several attempts with one request id are one operation.
@@ -51,8 +53,26 @@ impl Default for Recorder {
 impl Recorder {
     /// Starts a session that records all operations of this client.
     pub fn session(&self, client: &Client) -> Session {
-        let number = SessionNumber(self.0.sessions.fetch_add(1, Ordering::Relaxed));
-        Session::new(self.clone(), number, client.clone())
+        Session::new(self.clone(), self.next_session(), client.clone())
+    }
+
+    /// Makes a workload on strict keys and locks a part of this history. Call this at most once.
+    pub fn add_strict_workload(&self, options: StrictOptions) {
+        let started = self.0.started;
+        self.update(|records| records.strict = Some(StrictWorkload::new(options, move || nanos_since(started))));
+    }
+
+    pub fn strict_workload(&self) -> Option<StrictWorkload> {
+        self.update(|records| records.strict.clone())
+    }
+
+    /// Starts a session of the strict workload, if the history has such a workload.
+    pub fn strict_session(&self) -> Option<StrictSession> {
+        Some(self.strict_workload()?.session(self.next_session()))
+    }
+
+    fn next_session(&self) -> SessionNumber {
+        SessionNumber(self.0.sessions.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Tells the checker that nodes may remove tombstones during the test.
@@ -89,7 +109,7 @@ impl Recorder {
         self.update(|records| records.recoveries.push(recovery));
     }
 
-    /// Every key that was read or written.
+    /// Every key that was read or written, except by the strict workload.
     pub fn keys(&self) -> BTreeSet<ObjectKey> {
         self.update(|records| records.attempts.iter().map(|attempt| attempt.operation.key.clone()).collect())
     }
@@ -100,10 +120,14 @@ impl Recorder {
 
     /// Nanoseconds since the start of the history.
     pub(crate) fn now(&self) -> u64 {
-        u64::try_from(self.0.started.elapsed().as_nanos()).expect("a test takes less than five centuries")
+        nanos_since(self.0.started)
     }
 
     pub(crate) fn update<T>(&self, update: impl FnOnce(&mut Records) -> T) -> T {
         update(&mut self.0.records.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+fn nanos_since(start: Instant) -> u64 {
+    u64::try_from(start.elapsed().as_nanos()).expect("a test takes less than five centuries")
 }

@@ -10,6 +10,7 @@ use starling_core::ids::NodeId;
 use crate::attempts::merge_attempts;
 use crate::final_state::{ANSWER_LIMIT, FinalStateReader};
 use crate::recorder::{Recorder, Records};
+use crate::strict::StrictWorkload;
 
 /// How replicas may converge before the final state is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +67,9 @@ fn history(records: &Records, client: &Client) -> Result<History, InvalidHistory
     }
     for operation in merge_attempts(&records.attempts) {
         history.record(operation)?;
+    }
+    for operation in records.strict.iter().flat_map(StrictWorkload::operations) {
+        history.record_strict(operation)?;
     }
     Ok(history)
 }

@@ -42,15 +42,20 @@ impl History {
         let mut report = Report::new(self);
         for (key, entries) in self.keys() {
             let index = KeyIndex::new(key, entries, |value| self.expiry(value), end)?;
-            if key.bucket().is_typed() {
+            if key.bucket().is_mergeable() {
                 check_typed_key(&index, self.has_tombstone_gc(), &mut report);
                 continue;
             }
             clock_regressions::check(&index, self.has_tombstone_gc(), &mut report);
             check_key(&index, self.mode(key.bucket()), scope, &mut report);
         }
+        self.strict_keys().try_for_each(|key| key.check(&mut report))?;
         for key in end.replicas.keys().filter(|key| !self.holds(key)) {
             let index = KeyIndex::new(key, &[], |_| None, end)?;
+            if key.bucket().is_strict() {
+                convergence::check(&index, &mut report);
+                continue;
+            }
             check_key(&index, self.mode(key.bucket()), scope, &mut report);
         }
         if scope == Scope::ReadsAndFinalState {
