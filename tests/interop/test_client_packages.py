@@ -45,6 +45,12 @@ async def use_data_types(client: starling.Client, other: starling.AsyncClient) -
     client.sets("tags").add("k", (await other.maps("carts").get("k")).value.flags)
     await other.maps("carts").update("k", set={"coupon": 1})  # type: ignore[dict-item]
     return sum(entry.value for entry in client.counters("views").scan())
+
+async def use_strict(client: starling.Client, other: starling.AsyncClient) -> int:
+    with client.locks().lock("job") as lock:
+        client.strict("stock").add("k", lock.token, min="0")  # type: ignore[arg-type]
+    async with other.locks().lock("job") as guard:
+        return await other.strict("stock").add("k", guard.token)
 """
 
 

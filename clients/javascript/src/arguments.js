@@ -1,10 +1,10 @@
 // Checks and converts the arguments of operations.
 
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 
 import { InvalidRequest } from "./errors.js";
 import { CONTEXT, METADATA_PREFIX, bytesOf } from "./objects.js";
-import { IDEMPOTENCY_KEY } from "./retry.js";
+import { DATED, FIRST_ATTEMPT, IDEMPOTENCY_KEY } from "./retry.js";
 
 /**
  * A misspelt option must not be ignored: a write would lose its condition or its context.
@@ -54,10 +54,20 @@ export function nameBytes(name) {
 }
 
 /** @param {import("./index.js").WriteOptions} options */
-export function writeHeaders({ context, ifUnchanged, idempotencyKey }) {
+export function writeHeaders({ context, ifUnchanged, idempotencyKey }, isStrict = false) {
   return {
     [IDEMPOTENCY_KEY]: idempotencyKey ?? randomUUID().replaceAll("-", ""),
+    ...(isStrict && strictIdentity(idempotencyKey)),
     "x-riak-if-not-modified": ifUnchanged ? (context ?? "") : undefined,
     [CONTEXT]: ifUnchanged || context === "" ? undefined : context,
   };
+}
+
+/**
+ * The headers that identify a strict write. By the date in the id, a key knows whether it can judge a retry.
+ * @param {string} [idempotencyKey]
+ */
+export function strictIdentity(idempotencyKey) {
+  const dated = DATED + Date.now().toString(16).padStart(12, "0") + randomBytes(6).toString("hex");
+  return { [IDEMPOTENCY_KEY]: idempotencyKey ?? dated, [FIRST_ATTEMPT]: String(!idempotencyKey) };
 }

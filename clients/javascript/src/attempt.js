@@ -7,6 +7,9 @@ import { InvalidRequest } from "./errors.js";
 import { BAD_ENCODING, CONTEXT, headersOf } from "./objects.js";
 import { refusalOf } from "./security.js";
 
+/** The kinds of errors by which a key has judged a write. */
+export const VERDICTS = ["condition_not_met", "out_of_bounds", "not_a_number", "lock_held", "lock_lost"];
+
 const ERROR_KIND = "x-starling-error";
 /** These statuses mean the same from a node and from a proxy. */
 const KINDS_OF_STATUSES = new Map([
@@ -70,7 +73,7 @@ export async function attempt(transport, url, { interpret, hasIncrement, feature
     const kind = answer.headers.get(ERROR_KIND);
     const isResult = kind ? kind === "not_found" && answer.status === 404 : isSuccess(answer.status);
     if (isResult) return { result: await interpret(await verified(check, answer)) };
-    if (kind === "condition_not_met") verifyHeaders(check, answer.headers);
+    if (kind && VERDICTS.includes(kind)) verifyHeaders(check, answer.headers);
     if (kind === "invalid" && answer.status === 404 && feature) {
       return { failure: { kind, reason: `the node does not offer ${feature}: check the URL, or upgrade all nodes` } };
     }

@@ -3,11 +3,12 @@
 // The router repeats a batch as it repeats any request, but each repetition contains only the keys that may be retried.
 // Each key keeps its own list of failures, so it gets the error that a single request would get.
 
+import { strictIdentity } from "./arguments.js";
 import { FailedAttempt } from "./attempt.js";
 import { Misunderstood } from "./check.js";
-import { StarlingError, Unavailable } from "./errors.js";
+import { OutcomeUnknown, StarlingError, Unavailable } from "./errors.js";
 import { jsonOf } from "./objects.js";
-import { FINAL_ERRORS, errorOf, mayBeApplied } from "./retry.js";
+import { FINAL_ERRORS, IDEMPOTENCY_KEY, errorOf, mayBeApplied } from "./retry.js";
 
 const MAX_KEYS = 1000;
 /** The most bytes of JSON in a batch, unless it has only one key. By default, nginx refuses a body above 1 MiB. */
@@ -21,7 +22,8 @@ const MAX_BYTES = 1_000_000;
  * @property {() => Promise<object>} sendAlone
  * @property {(Failure & { node: string })[]} failures
  * @property {string} [writtenKey] Only for a write.
- * @property {string} [idempotencyKey] Only for a write.
+ * @property {string} [idempotencyKey] Only for a write. A strict write without one gets the id of its batch.
+ * @property {boolean} [isStrict] Only for a write.
  * @property {object} [result] The result or the error, once the key is settled.
  * @typedef {{ path: string, listName: string, query: object, timeout: number | undefined }} Route
  */
@@ -80,7 +82,10 @@ class Batch {
    */
   async send(router, { path, listName, query, timeout }) {
     const body = () => Buffer.from(`{"${listName}":[${this.#pending.map(({ json }) => json).join()}]}`);
-    const request = { method: "POST", path, query, headers: { "content-type": "application/json" }, body };
+    // The id is dated only now, because the earlier batches may have taken long.
+    const identity = this.#pending[0].isStrict ? strictIdentity() : undefined;
+    for (const item of this.#pending) item.idempotencyKey ??= identity?.[IDEMPOTENCY_KEY];
+    const request = { method: "POST", path, query, headers: { "content-type": "application/json", ...identity }, body };
     const deadline = router.deadline(timeout);
     try {
       await router.send(request, deadline, this.#interpret.bind(this), this.#note.bind(this));
@@ -89,9 +94,9 @@ class Batch {
       if (error instanceof NoSuchResource) return sendEachAlone(this.#pending);
       if (!(error instanceof StarlingError)) throw error;
       for (const item of this.#pending) {
-        item.result = item.failures.length > 0 ? errorOf(item.failures, item.idempotencyKey) : error;
+        item.result = item.failures.length > 0 ? errorOf(item.failures, item) : error;
       }
-      return error instanceof Unavailable && !this.#isAnswered;
+      return (error instanceof Unavailable || error instanceof OutcomeUnknown) && !this.#isAnswered;
     }
   }
 
@@ -124,11 +129,11 @@ class Batch {
    * @param {Failure} failure
    */
   #note(node, failure) {
-    if (failure.status === 404) throw new NoSuchResource();
+    if (failure.status === 404 && !this.#pending[0].isStrict) throw new NoSuchResource();
     for (const [index, item] of this.#pending.entries()) {
       const own = this.#failures[index] ?? failure;
       item.failures.push({ node, ...own });
-      if (FINAL_ERRORS.has(own.kind)) item.result = errorOf(item.failures, item.idempotencyKey);
+      if (FINAL_ERRORS.has(own.kind)) item.result = errorOf(item.failures, item);
     }
     [this.#pending, this.#failures] = [this.#pending.filter(({ result }) => !result), []];
   }
@@ -150,7 +155,7 @@ async function sendEachAlone(items) {
     // An earlier attempt of the batch, at another node, may have applied the write.
     const hasFailed = !item.result || item.result instanceof StarlingError;
     if (hasFailed && item.writtenKey !== undefined && item.failures.some(mayBeApplied)) {
-      item.result = errorOf(item.failures, item.idempotencyKey);
+      item.result = errorOf(item.failures, item);
     }
   }
   return isDown;

@@ -60,7 +60,7 @@ export async function* scan({ router, type, name, resolve }, options) {
  * @param {Iterable<string | Uint8Array>} keys
  * @param {Options} options
  */
-export function getMany({ router, name, resolve, bucket }, keys, { r, pr, timeout, ...unknown }) {
+export function getMany({ router, type, name, resolve, bucket }, keys, { r, pr, timeout, ...unknown }) {
   refuse(unknown);
   if (typeof keys === "string") throw new TypeError("`keys` is a list of keys, not one key");
   const items = Array.from(keys, nameBytes).map((key) => ({
@@ -69,7 +69,7 @@ export function getMany({ router, name, resolve, bucket }, keys, { r, pr, timeou
     sendAlone: () => bucket.get(key, { r, pr, timeout }),
     failures: [],
   }));
-  const route = { path: "/v1/get-many", listName: "keys", query: { bucket: name, r, pr }, timeout };
+  const route = { path: "/v1/get-many", listName: "keys", query: { type, bucket: name, r, pr }, timeout };
   return sendInBatches(router, route, items);
 }
 
@@ -78,10 +78,10 @@ export function getMany({ router, name, resolve, bucket }, keys, { r, pr, timeou
  * @param {Iterable<Options>} writes
  * @param {Options} options
  */
-export function putMany({ router, name, bucket }, writes, { w, pw, timeout, ...unknown }) {
+export function putMany({ router, type, name, bucket }, writes, { w, pw, timeout, ...unknown }) {
   refuse(unknown);
-  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }));
-  const route = { path: "/v1/put-many", listName: "writes", query: { bucket: name, w, pw }, timeout };
+  const items = Array.from(writes, (write) => itemOf(bucket, write, { w, pw, timeout }, type === "strict"));
+  const route = { path: "/v1/put-many", listName: "writes", query: { type, bucket: name, w, pw }, timeout };
   return sendInBatches(router, route, items);
 }
 
@@ -116,15 +116,16 @@ function refuseOlderNode(node, { status }) {
  * @param {any} bucket
  * @param {Options} write
  * @param {Options} shared
+ * @param {boolean} isStrict
  * @returns {Item}
  */
-function itemOf(bucket, write, shared) {
+function itemOf(bucket, write, shared, isStrict) {
   const { key: name, delete: isDelete, context, ifUnchanged, idempotencyKey: given, ...rest } = write;
-  const [key, idempotencyKey] = [nameBytes(name), given ?? randomUUID().replaceAll("-", "")];
+  const [key, idempotencyKey] = [nameBytes(name), given ?? (isStrict ? undefined : randomUUID().replaceAll("-", ""))];
   const options = { context, ifUnchanged, idempotencyKey, ...shared };
   const condition = ifUnchanged ? "unchanged" : undefined;
   const fields = { key: blobOf(key), context, condition, idempotency_key: idempotencyKey };
-  const item = { writtenKey: fields.key.base64, idempotencyKey, failures: [] };
+  const item = { writtenKey: fields.key.base64, idempotencyKey, isStrict, failures: [] };
   if (isDelete) {
     refuse(rest);
     // Without a context, an attempt that waits in a paused node would delete values that are written later.

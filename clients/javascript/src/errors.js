@@ -16,6 +16,18 @@ export class ConditionNotMet extends StarlingError {
   name = "ConditionNotMet";
 }
 
+export class OutOfBounds extends StarlingError {
+  name = "OutOfBounds";
+}
+
+export class LockHeld extends StarlingError {
+  name = "LockHeld";
+}
+
+export class LockLost extends StarlingError {
+  name = "LockLost";
+}
+
 export class CursorExpired extends StarlingError {
   name = "CursorExpired";
 }
@@ -43,6 +55,10 @@ export class OutcomeUnknown extends StarlingError {
     super(message);
     this.idempotencyKey = idempotencyKey;
   }
+}
+
+export class RequestForgotten extends OutcomeUnknown {
+  name = "RequestForgotten";
 }
 
 export class IncrementUnknown extends StarlingError {

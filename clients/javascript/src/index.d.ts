@@ -7,7 +7,7 @@ export type Quorum = number | "one" | "quorum" | "all";
 export type Ttl = number | "never" | "keep" | "default";
 /** Merges two or more siblings. The result should not depend on their order. */
 export type Resolve = (siblings: readonly Sibling[]) => Value;
-export type BucketType = "default" | "counters" | "sets" | "maps";
+export type BucketType = "default" | "counters" | "sets" | "maps" | "strict" | "locks";
 /** One string, or several. */
 export type Strings = string | Iterable<string>;
 
@@ -31,6 +31,10 @@ export class Client {
   /** Returns a bucket of maps, which need not be created first. `bigint` is as for {@link Client.counters}. */
   maps(name: string, options?: { bigint?: false }): Maps;
   maps(name: string, options: { bigint: true }): Maps<bigint>;
+  /** Returns a bucket of linearizable keys, which need not be created first. */
+  strict(name: string): StrictBucket;
+  /** Returns a bucket of locks, which need not be created first. The default name is `locks`. */
+  locks(name?: string): Locks;
   /** The names of all buckets of one type that have keys. */
   buckets(options?: { type?: BucketType }): Promise<string[]>;
 }
@@ -108,6 +112,75 @@ export interface Bucket {
    * The writes are not atomic. Writes of the same key are sent one after another. `timeout` is for each batch.
    */
   putMany(writes: Iterable<Put | Delete>, options?: BulkWriteOptions): Promise<(Written | StarlingError)[]>;
+}
+
+/** Linearizable keys. A write with a context is conditional, and a write without one overwrites. */
+export interface StrictBucket extends Omit<Bucket, "ensureOverwriting"> {
+  /** With `stale`, one replica answers. Its value may be outdated, or a write that is still undecided. */
+  get(key: Key, options?: GetOptions & { stale?: boolean }): Promise<Fetched>;
+  /**
+   * Adds to the decimal integer in the key, by default 1, and returns the sum. A key without a value counts as 0.
+   *
+   * Throws {@link OutOfBounds} if the sum passes a bound, or if `by` is a number and the sum is not a safe integer.
+   */
+  add(key: Key, by?: number, options?: SumOptions<number>): Promise<number>;
+  add(key: Key, by: bigint, options?: SumOptions<number | bigint>): Promise<bigint>;
+}
+
+export type OperationOptions = Pick<WriteOptions, "idempotencyKey" | "timeout">;
+
+export interface SumOptions<N> extends OperationOptions {
+  min?: N;
+  max?: N;
+  /** Applies only if the key has no value. */
+  ttl?: Ttl;
+}
+
+export interface Locks {
+  /** Holds a lock while `work` runs. A lost lock does not interrupt `work`, but then throws {@link LockLost}. */
+  withLock<T>(name: Key, work: (guard: LockGuard) => T | Promise<T>, options?: LockOptions): Promise<T>;
+  /** Acquires a lock, and renews it until it is released or lost. Locks are not reentrant. */
+  lock(name: Key, options?: LockOptions): Promise<LockGuard>;
+  /** Returns the fencing token, or throws {@link LockHeld}. Count the `duration` from before the first call. */
+  tryAcquire(name: Key, holder: string, duration: number, options?: OperationOptions): Promise<number>;
+  /** Keeps the lock for another duration, counted from before this call. Throws {@link LockLost}. */
+  renew(name: Key, token: number, options?: { timeout?: number }): Promise<void>;
+  /** Frees the lock. Throws {@link LockLost} if another holder has taken over. */
+  release(name: Key, token: number, options?: { timeout?: number }): Promise<void>;
+  /** Reads a lock. Undefined if it was never acquired, or was deleted. */
+  show(name: Key, options?: { timeout?: number }): Promise<LockState | undefined>;
+}
+
+export interface LockOptions {
+  /** A label for people. Default: the host name and the process id. */
+  holder?: string;
+  /** The milliseconds for which the lock lasts without a renewal, from a second to an hour. Default: 15000. */
+  duration?: number;
+  /** The milliseconds after which the call gives up with its last error, usually {@link LockHeld}. Default: 60000. */
+  wait?: number;
+}
+
+/** An acquired lock. It keeps the process alive until it is released or lost. */
+export interface LockGuard {
+  /** The fencing token. The protected resource should refuse a token below the highest that it has seen. */
+  readonly token: number;
+  /** False once the lock is lost or released. */
+  readonly isHeld: boolean;
+  /** Aborts with {@link LockLost} once the lock is lost or released. */
+  readonly signal: AbortSignal;
+  /** Throws {@link LockLost} unless the lock is held. */
+  check(): void;
+  /** Never fails. If no node answers, rivals have to wait for the duration. */
+  release(): Promise<void>;
+}
+
+export interface LockState {
+  /** Undefined after a release. A holder that has stopped renewing stays until another one takes over. */
+  readonly holder: string | undefined;
+  readonly token: number;
+  /** In milliseconds. */
+  readonly duration: number;
+  readonly renewals: number;
 }
 
 /** What buckets of counters, sets and maps have in common. */
@@ -367,6 +440,12 @@ export class InvalidRequest extends StarlingError {}
 export class Denied extends StarlingError {}
 /** The condition of a write was not met. Read the key again, and decide whether to retry. */
 export class ConditionNotMet extends StarlingError {}
+/** The sum of an add would pass a bound, so nothing was added. */
+export class OutOfBounds extends StarlingError {}
+/** Another holder has the lock. Try again later. */
+export class LockHeld extends StarlingError {}
+/** The lock is no longer held. Stop the work that it protects. */
+export class LockLost extends StarlingError {}
 /** The changes after the cursor of a watch are no longer kept. Watch again with `start: "start"`. */
 export class CursorExpired extends StarlingError {}
 /** The key has several values. Give the bucket a `resolve` function, or call {@link Bucket.ensureOverwriting}. */
@@ -382,6 +461,8 @@ export class OutcomeUnknown extends StarlingError {
   constructor(message: string, idempotencyKey: string);
   readonly idempotencyKey: string;
 }
+/** A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell. */
+export class RequestForgotten extends OutcomeUnknown {}
 /**
  * An update with an increment was applied once or not at all. Repeating it may count the increment twice.
  *

@@ -8,16 +8,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { nameBytes, refuse, secondsOf, valueHeaders, writeHeaders } from "./arguments.js";
 import { getMany, putMany, scan } from "./bulk.js";
 import { ConditionNotMet, InvalidRequest, Unavailable } from "./errors.js";
+import { Locks } from "./locks.js";
 import { bytesOf } from "./objects.js";
 import { bucketsOf, contextOf, expectStatus, fetchedOf, pageOf, wasDeleted, writtenOf } from "./objects.js";
 import { Router, conflictPause } from "./retry.js";
 import { Security } from "./security.js";
+import { add } from "./strict.js";
 import { Counters, Maps, Sets } from "./typed-buckets.js";
 import { watch } from "./watch.js";
 
 export * from "./errors.js";
 
-const BUCKET_TYPES = ["default", "counters", "sets", "maps"];
+const BUCKET_TYPES = ["default", "counters", "sets", "maps", "strict", "locks"];
 
 export class Client {
   #router;
@@ -47,9 +49,17 @@ export class Client {
     return new Maps(this.#target("maps", name), options);
   }
 
+  strict(name) {
+    return new StrictBucket(this.#router, name);
+  }
+
+  locks(name = "locks") {
+    return new Locks(this.#target("locks", name));
+  }
+
   async buckets({ type = "default", ...unknown } = {}) {
     refuse(unknown);
-    if (!BUCKET_TYPES.includes(type)) throw new InvalidRequest("a bucket type is default, counters, sets or maps");
+    if (!BUCKET_TYPES.includes(type)) throw new InvalidRequest(`a bucket type is one of ${BUCKET_TYPES.join(", ")}`);
     const path = type === "default" ? "/buckets" : `/types/${type}/buckets`;
     const request = { method: "GET", path, query: { buckets: "true" } };
     return this.#router.send(request, this.#router.deadline(), bucketsOf);
@@ -63,17 +73,19 @@ export class Client {
 class Bucket {
   #router;
   #type;
+  #isStrict;
   #name;
   #resolve;
 
   constructor(router, name, { type, resolve }) {
     this.#router = router;
     this.#type = type;
+    this.#isStrict = type === "strict";
     this.#name = nameBytes(name);
     this.#resolve = resolve;
   }
 
-  async get(key, { r, pr, timeout, ...unknown } = {}) {
+  async get(key, { stale, r = stale ? "one" : undefined, pr, timeout, ...unknown } = {}) {
     refuse(unknown);
     return this.#read(key, { r, pr }, this.#router.deadline(timeout));
   }
@@ -83,7 +95,7 @@ class Bucket {
     const { ttl, w, pw, timeout, ...unknown } = rest;
     refuse(unknown);
     const headers = {
-      ...writeHeaders({ context, ifUnchanged, idempotencyKey }),
+      ...writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict),
       ...valueHeaders(value, contentType, metadata),
       "if-none-match": ifAbsent ? "*" : undefined,
       "content-encoding": contentEncoding,
@@ -105,7 +117,7 @@ class Bucket {
       const oldestFirst = read.siblings.toSorted((a, b) => a.lastModified - b.lastModified);
       const keptMetadata = Object.fromEntries(oldestFirst.flatMap((sibling) => Object.entries(sibling.metadata)));
       const headers = {
-        ...writeHeaders({ context: read.context, ifUnchanged: true }),
+        ...writeHeaders({ context: read.context, ifUnchanged: true }, this.#isStrict),
         ...valueHeaders(value, contentType ?? oldestFirst.at(-1)?.contentType, metadata ?? keptMetadata),
         // Otherwise a value that expires meanwhile would be written again, without its expiry.
         "if-match": read.siblings.length > 0 ? "*" : undefined,
@@ -125,18 +137,20 @@ class Bucket {
   async delete(key, { context, ifUnchanged, idempotencyKey, w, pw, timeout, ...unknown } = {}) {
     refuse(unknown);
     const deadline = this.#router.deadline(timeout);
-    if (!context && !ifUnchanged) {
+    if (!context && !ifUnchanged && !this.#isStrict) {
       // Without a context, an attempt that waits in a paused node would delete values that are written later.
       // The condition leaves out the value. HEAD would also leave out the text of an error.
       const read = this.#request("GET", key, {}, { "if-none-match": "*" });
       context = await this.#router.send(read, deadline, (response) => contextOf(response, [200, 300, 304, 404]));
       if (!context) return false;
     }
-    const request = this.#request("DELETE", key, { w, pw }, writeHeaders({ context, ifUnchanged, idempotencyKey }));
+    const headers = writeHeaders({ context, ifUnchanged, idempotencyKey }, this.#isStrict);
+    const request = this.#request("DELETE", key, { w, pw }, headers);
     return this.#router.send(request, deadline, wasDeleted);
   }
 
   async ensureOverwriting(options = {}) {
+    if (this.#isStrict) throw new InvalidRequest("a strict bucket has no siblings: leave this call out");
     if (typeof options !== "object") throw new TypeError("the TTL is an option: call ensureOverwriting({ ttl })");
     const { ttl, timeout = 30_000, ...unknown } = options;
     refuse(unknown);
@@ -199,6 +213,21 @@ class Bucket {
 
   #request(method, key, query, headers, body) {
     // fetch would remove the keys `.` and `..` from a path.
-    return { method, path: "/v1/object", query: { bucket: this.#name, key: nameBytes(key), ...query }, headers, body };
+    const named = { type: this.#type, bucket: this.#name, key: nameBytes(key) };
+    return { method, path: "/v1/object", query: { ...named, ...query }, headers, body };
+  }
+}
+
+class StrictBucket extends Bucket {
+  #target;
+
+  constructor(router, name) {
+    super(router, name, { type: "strict" });
+    this.#target = { router, name: nameBytes(name) };
+  }
+
+  async add(key, by = 1, options = {}) {
+    if (typeof options !== "object") throw new TypeError("the bounds are options: call add(key, by, { min, max })");
+    return add(this.#target, key, by, options);
   }
 }

@@ -10,19 +10,26 @@
 // - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 // - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can
 //   fail, so the node that has received the increment gets half of the remaining time to answer.
+// - A strict key recognises the retry of a dated id, so its verdict is definite even after an unanswered attempt.
 // - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the
 //   patience nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { attempt } from "./attempt.js";
+import { VERDICTS, attempt } from "./attempt.js";
 import { ConditionNotMet, CursorExpired, Denied, InvalidRequest, OutcomeUnknown } from "./errors.js";
 import { IncrementUnknown, QuorumNotMet, Unavailable, UnexpectedAnswer } from "./errors.js";
+import { LockHeld, LockLost, OutOfBounds, RequestForgotten } from "./errors.js";
 import { bytesOf } from "./objects.js";
 import { QUEUED, Slots, uncountedSlot } from "./slots.js";
 import { Watchdog } from "./watchdog.js";
 
 export const IDEMPOTENCY_KEY = "idempotency-key";
+/** Each strict write has this header. It is true until an attempt can have reached a node. */
+export const FIRST_ATTEMPT = "x-starling-first-attempt";
+/** A dated id has this prefix, 12 hexadecimal digits of Unix milliseconds, and 12 random ones. */
+export const DATED = "57a1d0c5";
+const DATED_ID = new RegExp(`^${DATED}[0-9a-f]{24}$`);
 
 // All times are in milliseconds.
 const FIRST_PAUSE = 50;
@@ -43,8 +50,17 @@ const REFUSALS = [
   ["cursor_expired", CursorExpired],
   ["feed_off", InvalidRequest],
   ["upgrade_needed", InvalidRequest],
+  ["out_of_bounds", OutOfBounds],
+  ["not_a_number", InvalidRequest],
+  ["lock_held", LockHeld],
+  ["lock_lost", LockLost],
+  ["partition_closed", Unavailable],
 ];
-export const FINAL_ERRORS = new Map([...REFUSALS, ["misunderstood", UnexpectedAnswer]]);
+export const FINAL_ERRORS = new Map([
+  ...REFUSALS,
+  ["misunderstood", UnexpectedAnswer],
+  ["request_forgotten", RequestForgotten],
+]);
 const UNSENT = ["unreachable", "untrusted", "queued"];
 const NOT_APPLIED = [...REFUSALS.map(([kind]) => kind), ...UNSENT, "unavailable", "overloaded", "quorum_not_met"];
 /** A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum. */
@@ -92,6 +108,8 @@ export class Router {
     const encoded = encodeHeaders({ ...headers, traceparent: this.#options.traceparent?.() ?? undefined });
     const request = { method, path, query: encodeQuery(query), headers: encoded, body, interpret, poll, ...traits };
     const [failures, pauses] = [[], backOff()];
+    const isStrict = headers?.[FIRST_ATTEMPT] !== undefined;
+    const write = { idempotencyKey: headers?.[IDEMPOTENCY_KEY], hasIncrement: traits.hasIncrement, isStrict };
     let authorization = await this.#security.authorization(deadline);
     for (let { patience } = deadline, mayRenew = true; deadline.left() > 0; ) {
       const wait = poll?.node ? poll.wait : 0;
@@ -99,11 +117,14 @@ export class Router {
       // A request that begins just before its deadline would blame the node, or end with an unknown outcome.
       const maxQueued = deadline.left() - deadline.patience;
       const slot = wait > 0 ? uncountedSlot(poll.node) : await this.#slots.take(candidates, maxQueued);
-      if (!slot) throw errorOf([...failures, QUEUED], headers?.[IDEMPOTENCY_KEY], traits.hasIncrement);
+      if (!slot) throw errorOf([...failures, QUEUED], write);
       if (traits.hasIncrement && failures.some(mayBeApplied)) request.query = `${encodeQuery(query)}&confirm=true`;
       const { result, failure } = await this.#attempt(slot, { ...request, wait }, authorization, patience, deadline);
       if (poll) poll.node = failure ? undefined : slot.node;
-      if (!failure) return method === "DELETE" ? result || failures.some(mayBeApplied) : result;
+      if (!failure) return method === "DELETE" && !isStrict ? result || failures.some(mayBeApplied) : result;
+      if (isStrict && !UNSENT.includes(failure.kind)) {
+        request.headers = encoded.map(([name, value]) => [name, name === FIRST_ATTEMPT ? "false" : value]);
+      }
       if (wait > 0) deadline = this.deadline();
       if (failure.status === 401 && mayRenew) {
         const refused = authorization;
@@ -117,7 +138,7 @@ export class Router {
       if (pause >= deadline.left()) break;
       if (pause > 0) await sleep(pause, undefined, { signal: poll?.signal });
     }
-    throw errorOf(failures, headers?.[IDEMPOTENCY_KEY], traits.hasIncrement);
+    throw errorOf(failures, write);
   }
 
   /** Frees the slot only after noting a failure, so that no waiting request is sent to the failed node. */
@@ -229,16 +250,23 @@ function pauseAfter(failures, nodes, pauses) {
   return Math.max(pauses.next().value, asked.length > 0 ? Math.min(...asked) * (1 + Math.random()) : 0);
 }
 
-export function errorOf(failures, idempotencyKey, hasIncrement = false) {
+/** `write` has the `idempotencyKey` of a write, and says whether the write `hasIncrement` or `isStrict`. */
+export function errorOf(failures, write) {
+  const { idempotencyKey, hasIncrement, isStrict } = write;
   const lines = [...new Set(failures.map(({ node, reason }) => `\n  ${node}: ${reason}`))].join("");
   if (hasIncrement && failures.some(mayBeApplied)) {
     return new IncrementUnknown(`the increment may have counted, and repeating it may count it twice.${lines}`);
   }
-  if (idempotencyKey !== undefined && failures.some(mayBeApplied)) {
+  const last = failures.at(-1);
+  if (last?.kind === "request_forgotten") {
+    const message = `outcome unknown: the write may have been applied. Read the key.${lines}`;
+    return new RequestForgotten(message, idempotencyKey);
+  }
+  const isDefinite = isStrict && VERDICTS.includes(last?.kind) && DATED_ID.test(idempotencyKey);
+  if (idempotencyKey !== undefined && !isDefinite && failures.some(mayBeApplied)) {
     const advice = `Read the key, or repeat the same write with the idempotencyKey "${idempotencyKey}".`;
     return new OutcomeUnknown(`outcome unknown: the write may have been applied. ${advice}${lines}`, idempotencyKey);
   }
-  const last = failures.at(-1);
   if (!last) return new Unavailable("the deadline passed before any attempt. Nothing was done: raise the timeout.");
   if (FINAL_ERRORS.has(last.kind)) return new (FINAL_ERRORS.get(last.kind))(last.reason);
   if (failures.every(({ kind }) => kind === "untrusted")) {

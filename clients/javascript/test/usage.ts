@@ -66,3 +66,12 @@ export async function useDataTypes(): Promise<[number, bigint]> {
   await views.add("k", 1, { idempotencyKey: "again" });
   return [(await views.get("k")).value, (await client.counters("views", { bigint: true }).get("k")).value];
 }
+
+export async function useStrict(): Promise<[number, bigint]> {
+  const stock = client.strict("stock");
+  await stock.delete("k", { context: (await stock.get("k", { stale: true })).context });
+  // @ts-expect-error The sum of a number must stay exact.
+  await stock.add("k", 1, { max: 2n ** 60n });
+  const left = await client.locks().withLock("k", ({ token }) => stock.add("k", token, { min: 0 }), { wait: 0 });
+  return [left, await stock.add("k", 1n)];
+}

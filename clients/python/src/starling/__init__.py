@@ -3,10 +3,10 @@
 `_operations` says which requests an operation sends, and `_retry` to which nodes. Neither does I/O: they yield steps,
 which `Client` and `AsyncClient` carry out. The client does not know the ring, because any node serves any key.
 `_connections` speaks HTTP, and `_integrity` and `_objects` decide whether an answer can be used.
-The `_typed` modules add counters, sets and maps.
+The `_typed` modules add counters, sets and maps. `_strict_operations`, `_lease` and `_locks` add exact sums and locks.
 """
 
-from starling._buckets import AsyncBucket, Bucket
+from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
 from starling._bulk import Delete, Put
 from starling._client import AsyncClient, Client
 from starling._errors import (
@@ -15,15 +15,21 @@ from starling._errors import (
     Denied,
     IncrementUnknown,
     InvalidRequest,
+    LockHeld,
+    LockLost,
     OutcomeUnknown,
+    OutOfBounds,
     QuorumNotMet,
+    RequestForgotten,
     StarlingError,
     Unavailable,
     UnexpectedAnswer,
     UnresolvedSiblings,
 )
+from starling._locks import AsyncLockGuard, AsyncLocks, LockGuard, Locks
 from starling._objects import Fetched, Resolve, Sibling, Written
 from starling._scan import Scanned
+from starling._strict_operations import LockState
 from starling._typed_buckets import AsyncCounters, AsyncMaps, AsyncSets, Counters, Maps, Sets
 from starling._typed_values import Map, TypedChange, TypedFeedPage, TypedFetched, TypedScanned, Updated
 from starling._watch import Change, FeedPage, ScanBoundary
@@ -32,8 +38,11 @@ __all__ = [
     "AsyncBucket",
     "AsyncClient",
     "AsyncCounters",
+    "AsyncLockGuard",
+    "AsyncLocks",
     "AsyncMaps",
     "AsyncSets",
+    "AsyncStrictBucket",
     "Bucket",
     "Change",
     "Client",
@@ -46,17 +55,25 @@ __all__ = [
     "Fetched",
     "IncrementUnknown",
     "InvalidRequest",
+    "LockGuard",
+    "LockHeld",
+    "LockLost",
+    "LockState",
+    "Locks",
     "Map",
     "Maps",
+    "OutOfBounds",
     "OutcomeUnknown",
     "Put",
     "QuorumNotMet",
+    "RequestForgotten",
     "Resolve",
     "ScanBoundary",
     "Scanned",
     "Sets",
     "Sibling",
     "StarlingError",
+    "StrictBucket",
     "TypedChange",
     "TypedFeedPage",
     "TypedFetched",

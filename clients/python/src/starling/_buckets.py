@@ -10,6 +10,7 @@ from starling._bulk import get_many, put_many
 from starling._operations import Key, Operations
 from starling._scan import Scan, Scanned
 from starling._steps import Steps
+from starling._strict_operations import add
 from starling._watch import FeedPage, Watch
 
 if TYPE_CHECKING:
@@ -193,3 +194,18 @@ class AsyncBucket(AsyncHandle):
         watch = Watch(self._operations, prefix, start, partitions, limit, wait, retry_for)
         while True:
             yield await self._client._run(watch.page())
+
+
+class StrictBucket(Bucket):
+    """A bucket of linearizable keys. `Client.strict` returns it.
+
+    A write with a context is conditional, and a write without one overwrites. There are no siblings.
+    """
+
+    add = blocking(add)
+
+
+class AsyncStrictBucket(AsyncBucket):
+    """`StrictBucket` for asyncio. `AsyncClient.strict` returns it."""
+
+    add = awaitable(add)

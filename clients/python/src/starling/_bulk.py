@@ -14,11 +14,11 @@ from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-from starling._errors import InvalidRequest, StarlingError, Unavailable
+from starling._errors import InvalidRequest, OutcomeUnknown, StarlingError, Unavailable
 from starling._integrity import Unexpected
 from starling._objects import Fetched, Written, bytes_of, json_siblings_of, key_bytes, moment_of
-from starling._operations import Key, Operations, Quorum, Ttl, seconds_of, value_headers
-from starling._retry import FINAL_ERRORS, NOT_APPLIED, Request, error_of
+from starling._operations import Key, Operations, Quorum, Ttl, seconds_of, strict_identity, value_headers
+from starling._retry import FINAL_ERRORS, IDEMPOTENCY_KEY, NOT_APPLIED, Request, error_of
 from starling._steps import Failure, Response, Steps
 
 MAX_KEYS = 1000
@@ -107,8 +107,13 @@ class _Item(Generic[T]):
     parse: Callable[[Any], T]
     send_alone: Callable[[], Steps[T]]
     idempotency_key: str | None = None
+    """None for a get, and for a strict write until it gets the id of its batch."""
+    is_strict_write: bool = False
     tried: list[tuple[str, Failure]] = field(default_factory=list)
     result: T | StarlingError | None = None
+
+    def error(self) -> StarlingError:
+        return error_of(self.idempotency_key, self.tried, is_strict=self.is_strict_write)
 
 
 class _NoSuchResource(Exception):
@@ -122,7 +127,13 @@ class _Batch(Generic[T]):
         self.pending, self.is_answered = items, False
         self._list_name = list_name.encode()
         self._failures: list[Failure] = []
-        self.request = Request("POST", path, query, {"content-type": "application/json"}, self._body(), self._note)
+        headers = {"content-type": "application/json"}
+        if items[0].is_strict_write:
+            # The id is dated only now, because the earlier batches may have taken long.
+            headers |= strict_identity(None)
+            for item in items:
+                item.idempotency_key = item.idempotency_key or headers[IDEMPOTENCY_KEY]
+        self.request = Request("POST", path, query, headers, self._body(), self._note)
 
     def parse(self, response: Response) -> Failure | None:
         """Settles the keys that have succeeded. If others have failed, the attempt counts as a failure."""
@@ -146,13 +157,13 @@ class _Batch(Generic[T]):
 
     def _note(self, node: str, failure: Failure) -> None:
         """Records a failed attempt for each key, and leaves only the keys that may be retried in the request."""
-        if failure.status == 404:
+        if failure.status == 404 and not self.request.is_strict:
             raise _NoSuchResource
         failures, self._failures = self._failures or [failure] * len(self.pending), []
         for item, own in zip(self.pending, failures, strict=True):
             item.tried.append((node, own))
             if own.kind in FINAL_ERRORS:
-                item.result = error_of(item.idempotency_key, item.tried)
+                item.result = item.error()
         self.pending = [item for item in self.pending if item.result is None]
         self.request.body = self._body()
 
@@ -173,7 +184,7 @@ def _run(
     while queue and not is_down:
         taken = _take_batch(queue)
         batch, deadline = (
-            _Batch(path, list_name, {"bucket": operations.bucket, **query}, taken),
+            _Batch(path, list_name, {**operations.bucket_query, **query}, taken),
             router.deadline(timeout),
         )
         try:
@@ -182,9 +193,9 @@ def _run(
             is_down = yield from _send_each_alone(batch.pending)
         except StarlingError as error:
             for item in batch.pending:
-                item.result = error_of(item.idempotency_key, item.tried) if item.tried else error
+                item.result = item.error() if item.tried else error
             # Give up, or each further batch would wait for its own deadline.
-            is_down = isinstance(error, Unavailable) and not batch.is_answered
+            is_down = isinstance(error, Unavailable | OutcomeUnknown) and not batch.is_answered
         queue.extendleft(item for item in reversed(taken) if item.result is None)
     unsent = Unavailable("not sent, because no node served an earlier key of this call. Nothing was done: try again.")
     return [unsent if item.result is None else item.result for item in items]
@@ -199,7 +210,7 @@ def _take_batch(queue: deque[_Item[T]]) -> list[_Item[T]]:
         if batch and size > MAX_BYTES:
             break
         batch.append(item := queue.popleft())
-        if item.idempotency_key is not None:
+        if item.idempotency_key is not None or item.is_strict_write:
             written.add(item.key)
     return batch
 
@@ -216,7 +227,7 @@ def _send_each_alone(items: list[_Item[T]]) -> Steps[bool]:
                 item.result, is_down = error, type(error) is Unavailable
         # An earlier attempt of the batch, at another node, may have applied the write.
         if item.idempotency_key is not None and any(failure.kind not in NOT_APPLIED for _, failure in item.tried):
-            item.result = error_of(item.idempotency_key, item.tried)
+            item.result = item.error()
     return is_down
 
 
@@ -230,7 +241,7 @@ def _write_of(write: object) -> Put | Delete:
 
 def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, Any]) -> _Item[Written]:
     key = key_bytes(write.key)
-    identity = uuid.uuid4().hex if write.idempotency_key is None else write.idempotency_key
+    identity = uuid.uuid4().hex if write.idempotency_key is None and not operations.is_strict else write.idempotency_key
     arguments: dict[str, Any] = vars(write) | {"idempotency_key": identity, **shared}
     condition = "unchanged" if write.if_unchanged else None
     fields = {"key": _blob(key), "context": write.context, "condition": condition, "idempotency_key": identity}
@@ -242,7 +253,7 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
             yield from operations.delete(**arguments)
             return DELETED
 
-        return _Item(key, _json(fields | {"delete": True}), lambda _: DELETED, delete, identity)
+        return _Item(key, _json(fields | {"delete": True}), lambda _: DELETED, delete, identity, operations.is_strict)
 
     if write.if_absent:
         if write.if_unchanged:
@@ -254,7 +265,7 @@ def _item_of(operations: Operations, write: Put | Delete, shared: Mapping[str, A
         metadata["content-encoding"] = write.content_encoding
     ttl = None if write.ttl is None else str(seconds_of(write.ttl))
     fields |= {"value": _blob(bytes_of(write.value)), "ttl": ttl, "metadata": metadata}
-    return _Item(key, _json(fields), _written_of, partial(operations.put, **arguments), identity)
+    return _Item(key, _json(fields), _written_of, partial(operations.put, **arguments), identity, operations.is_strict)
 
 
 def _written_of(result: Any) -> Written:

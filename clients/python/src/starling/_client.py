@@ -8,10 +8,11 @@ from typing import TypeVar, cast
 
 import httpx
 
-from starling._buckets import AsyncBucket, Bucket
+from starling._buckets import AsyncBucket, AsyncStrictBucket, Bucket, StrictBucket
 from starling._connections import Pool
 from starling._errors import InvalidRequest
 from starling._files import File
+from starling._locks import AsyncLocks, Locks
 from starling._objects import Resolve
 from starling._operations import BucketType, Operations, list_buckets
 from starling._own_http import AsyncHttp, BlockingHttp
@@ -96,6 +97,14 @@ class Client:
     def maps(self, name: str) -> Maps:
         """Returns a bucket of maps, which need not be created first."""
         return Maps(self, Operations(self._router, name, type="maps"))
+
+    def strict(self, name: str) -> StrictBucket:
+        """Returns a bucket of linearizable keys, which need not be created first."""
+        return StrictBucket(self, Operations(self._router, name, type="strict"))
+
+    def locks(self, name: str = "locks") -> Locks:
+        """Returns a bucket of locks, which need not be created first."""
+        return Locks(self, Operations(self._router, name, type="locks"))
 
     def buckets(self, type: BucketType = "default") -> list[str]:
         """The names of all buckets of this type that have keys."""
@@ -183,6 +192,14 @@ class AsyncClient:
     def maps(self, name: str) -> AsyncMaps:
         """Returns a bucket of maps, which need not be created first."""
         return AsyncMaps(self, Operations(self._router, name, type="maps"))
+
+    def strict(self, name: str) -> AsyncStrictBucket:
+        """Returns a bucket of linearizable keys, which need not be created first."""
+        return AsyncStrictBucket(self, Operations(self._router, name, type="strict"))
+
+    def locks(self, name: str = "locks") -> AsyncLocks:
+        """Returns a bucket of locks, which need not be created first."""
+        return AsyncLocks(self, Operations(self._router, name, type="locks"))
 
     async def buckets(self, type: BucketType = "default") -> list[str]:
         """The names of all buckets of this type that have keys."""

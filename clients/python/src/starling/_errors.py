@@ -17,6 +17,18 @@ class ConditionNotMet(StarlingError):
     """The condition of a write was not met. Read the key again, and decide whether to retry."""
 
 
+class OutOfBounds(StarlingError):
+    """The sum of an add would pass a bound, so nothing was added."""
+
+
+class LockHeld(StarlingError):
+    """Another holder has the lock. Try again later."""
+
+
+class LockLost(StarlingError):
+    """The lock is no longer held. Stop the work that it protects."""
+
+
 class CursorExpired(StarlingError):
     """The changes after the cursor of a watch are no longer kept. Watch again with `start="start"`."""
 
@@ -47,6 +59,10 @@ class OutcomeUnknown(StarlingError):
 
     def __str__(self) -> str:
         return str(self.args[0])
+
+
+class RequestForgotten(OutcomeUnknown):
+    """A strict key no longer knows whether it has applied this write. Read the key, because no retry can tell."""
 
 
 class IncrementUnknown(StarlingError):

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import time
 import uuid
 from collections.abc import Callable, Mapping
@@ -27,13 +28,22 @@ from starling._objects import (
     page_of,
     written_of,
 )
-from starling._retry import IDEMPOTENCY_KEY, OBJECT_PATH, Deadline, Request, Router, conflict_pause
+from starling._retry import (
+    DATED,
+    FIRST_ATTEMPT,
+    IDEMPOTENCY_KEY,
+    OBJECT_PATH,
+    Deadline,
+    Request,
+    Router,
+    conflict_pause,
+)
 from starling._steps import Sleep, Steps
 
 Key = str | bytes
 Quorum = int | Literal["one", "quorum", "all"]
 Ttl = float | timedelta | Literal["never", "keep", "default"]
-BucketType = Literal["default", "counters", "sets", "maps"]
+BucketType = Literal["default", "counters", "sets", "maps", "strict", "locks"]
 
 JSON_CONTENT = {"content-type": "application/json"}
 
@@ -50,11 +60,24 @@ class Operations:
     def bucket_query(self) -> dict[str, object]:
         return {"type": self.type, "bucket": self.bucket}
 
+    @property
+    def is_strict(self) -> bool:
+        return self.type in {"strict", "locks"}
+
     def get(
-        self, key: Key, *, r: Quorum | None = None, pr: Quorum | None = None, timeout: float | None = None
+        self,
+        key: Key,
+        *,
+        stale: bool = False,
+        r: Quorum | None = None,
+        pr: Quorum | None = None,
+        timeout: float | None = None,
     ) -> Steps[Fetched]:
-        """Reads all siblings and their context. A key without a value has no siblings."""
-        return self._read(key, {"r": r, "pr": pr}, self.router.deadline(timeout))
+        """Reads all siblings and their context. A key without a value has no siblings.
+
+        `stale` means `r="one"`. For a strict key, the value may then be outdated, or a write that is still undecided.
+        """
+        return self._read(key, {"r": "one" if stale and r is None else r, "pr": pr}, self.router.deadline(timeout))
 
     def put(
         self,
@@ -78,7 +101,8 @@ class Operations:
         `if_unchanged` requires that the key was not written since `context` was read (if None: was never written).
         `content_encoding` says how the caller has compressed the value. Times are in seconds.
         """
-        headers = write_headers(context, if_unchanged, idempotency_key) | value_headers(value, content_type, metadata)
+        headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
+        headers |= value_headers(value, content_type, metadata)
         if if_absent:
             headers["if-none-match"] = "*"
         if content_encoding:
@@ -113,7 +137,7 @@ class Operations:
             oldest_first = sorted(read.siblings, key=lambda sibling: sibling.last_modified)
             kept_type = oldest_first[-1].content_type if oldest_first else None
             kept_metadata = {name: text for sibling in oldest_first for name, text in sibling.metadata.items()}
-            headers = write_headers(read.context, if_unchanged=True, idempotency_key=None)
+            headers = write_headers(read.context, if_unchanged=True, idempotency_key=None, is_strict=self.is_strict)
             headers |= value_headers(value, content_type or kept_type, kept_metadata if metadata is None else metadata)
             if read.siblings:
                 # Require that the key still has a value. Otherwise a value that expires meanwhile would be written
@@ -142,14 +166,14 @@ class Operations:
     ) -> Steps[bool]:
         """Deletes the siblings that `context` covers, or else all that a read finds. False if there was no value."""
         deadline = self.router.deadline(timeout)
-        if context is None and not if_unchanged:
+        if context is None and not if_unchanged and not self.is_strict:
             # Read a context first. Without one, an attempt that waits in a paused node would delete later writes.
             # `If-None-Match: *` keeps the value out of the response; HEAD would do so too, but would drop error texts.
             read = self._request("GET", key, {}, {"if-none-match": "*"})
             context = yield from self.router.send(read, deadline, context_of)
             if context is None:
                 return False
-        headers = write_headers(context, if_unchanged, idempotency_key)
+        headers = write_headers(context, if_unchanged, idempotency_key, self.is_strict)
         request = self._request("DELETE", key, {"w": w, "pw": pw}, headers)
         return (yield from self.router.send(request, deadline, has_deleted))
 
@@ -158,6 +182,8 @@ class Operations:
 
         An application can call this at each start. If nothing changes, any permission on the bucket is enough.
         """
+        if self.is_strict:
+            raise InvalidRequest("a strict bucket has no siblings: set its TTL with `starling bucket set`")
         path = f"/v1/buckets/{quote(self.bucket, safe='')}/overwriting"
         body = json.dumps({} if ttl is None else {"ttl": seconds_of(ttl)}).encode()
         request = Request("PUT", path, {}, JSON_CONTENT, body, feature="ensure_overwriting")
@@ -185,23 +211,35 @@ class Operations:
         self, method: str, key: Key, query: Mapping[str, object], headers: Mapping[str, str], body: bytes | None = None
     ) -> Request:
         # Send the key in the query, because proxies and httpx would remove the keys `.` and `..` from a path.
-        return Request(method, OBJECT_PATH, {"bucket": self.bucket, "key": key_bytes(key), **query}, headers, body)
+        return Request(method, OBJECT_PATH, {**self.bucket_query, "key": key_bytes(key), **query}, headers, body)
 
 
 def list_buckets(router: Router, type: BucketType) -> Steps[list[str]]:
     if type not in get_args(BucketType):
-        raise InvalidRequest("a bucket type is default, counters, sets or maps")
+        raise InvalidRequest("a bucket type is default, counters, sets, maps, strict or locks")
     path = "/buckets" if type == "default" else f"/types/{type}/buckets"
     return router.send(Request("GET", path, {"buckets": "true"}), router.deadline(None), buckets_of)
 
 
-def write_headers(context: str | None, if_unchanged: bool, idempotency_key: str | None) -> dict[str, str]:
-    headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
+def write_headers(
+    context: str | None, if_unchanged: bool, idempotency_key: str | None, is_strict: bool = False
+) -> dict[str, str]:
+    if is_strict:
+        headers = strict_identity(idempotency_key)
+    else:
+        headers = {IDEMPOTENCY_KEY: uuid.uuid4().hex if idempotency_key is None else idempotency_key}
     if if_unchanged:
         headers["x-riak-if-not-modified"] = context or ""
     elif context:
         headers[CONTEXT] = context
     return headers
+
+
+def strict_identity(idempotency_key: str | None) -> dict[str, str]:
+    """The headers that identify a strict write. By the date in the id, a key knows whether it can judge a retry."""
+    if idempotency_key is not None:
+        return {IDEMPOTENCY_KEY: idempotency_key, FIRST_ATTEMPT: "false"}
+    return {IDEMPOTENCY_KEY: f"{DATED}{time.time_ns() // 1_000_000:012x}{os.urandom(6).hex()}", FIRST_ATTEMPT: "true"}
 
 
 def value_headers(value: bytes | str, content_type: str | None, metadata: Mapping[str, str] | None) -> dict[str, str]:

@@ -9,6 +9,7 @@
 - Once an attempt of a write may have been applied, a later refusal does not mean that nothing was written.
 - After such an attempt, an increment is only sent with `confirm=true`, which never applies it. A confirmation can fail,
   so the node that has received the increment gets half of the remaining time to answer.
+- A strict key recognises the retry of a dated id, so its verdict is definite even after an unanswered attempt.
 - A long poll waits only at the node that answered the previous poll, and the wait counts against neither the patience
   nor the deadline. Other attempts ask for an answer at once, so that a silent node is left sooner.
 """
@@ -30,8 +31,12 @@ from starling._errors import (
     Denied,
     IncrementUnknown,
     InvalidRequest,
+    LockHeld,
+    LockLost,
     OutcomeUnknown,
+    OutOfBounds,
     QuorumNotMet,
+    RequestForgotten,
     StarlingError,
     Unavailable,
     UnexpectedAnswer,
@@ -53,18 +58,32 @@ MIN_ROUND = 0.005
 UPLOAD_RATE = 128 << 10
 OBJECT_PATH = "/v1/object"
 IDEMPOTENCY_KEY = "idempotency-key"
+# Each strict write has this header. It is true until an attempt can have reached a node.
+FIRST_ATTEMPT = "x-starling-first-attempt"
+# A dated id has this prefix, 12 hexadecimal digits of Unix milliseconds, and 12 random ones.
+DATED = "57a1d0c5"
 COMMON_HEADERS = [(b"accept", b"multipart/mixed, */*"), (b"accept-encoding", ACCEPTED_ENCODINGS)]
-FINAL_ERRORS = {
-    "invalid": InvalidRequest,
+VERDICTS: dict[str, type[StarlingError]] = {
     "condition_not_met": ConditionNotMet,
+    "out_of_bounds": OutOfBounds,
+    "not_a_number": InvalidRequest,
+    "lock_held": LockHeld,
+    "lock_lost": LockLost,
+}
+FINAL_ERRORS: dict[str, type[StarlingError]] = {
+    **VERDICTS,
+    "invalid": InvalidRequest,
+    "partition_closed": Unavailable,
+    "request_forgotten": RequestForgotten,
     "denied": Denied,
     "unexpected": UnexpectedAnswer,
     "cursor_expired": CursorExpired,
     "feed_off": InvalidRequest,
     "upgrade_needed": InvalidRequest,
 }
-REFUSALS = {"invalid", "condition_not_met", "denied", "unavailable", "overloaded", "quorum_not_met", "upgrade_needed"}
-NOT_APPLIED = {*REFUSALS, "unreachable", "untrusted", "busy"}
+REFUSALS = {"invalid", "partition_closed", "denied", "unavailable", "overloaded", "quorum_not_met", "upgrade_needed"}
+UNSENT = {"unreachable", "untrusted", "busy"}
+NOT_APPLIED = {*REFUSALS, *VERDICTS, *UNSENT}
 # A confirmation may overtake its increment, so it is repeated like a request that has missed its quorum.
 MISSED_QUORUMS = {"quorum_not_met", "outcome_unknown", "increment_unknown", "unconfirmed"}
 NODE_FAILURES = {"unreachable", "untrusted", "silent", "disconnected", "unexpected", "unavailable", "overloaded"}
@@ -99,6 +118,10 @@ class Request:
     feature: str | None = None
     """What a node lacks if it does not know the path."""
 
+    @property
+    def is_strict(self) -> bool:
+        return FIRST_ATTEMPT in self.headers
+
 
 class Router:
     """The nodes of a client, and which of them have failed recently. Threads may share it."""
@@ -132,7 +155,8 @@ class Router:
         If `parse` returns a `Failure`, the attempt counts as failed.
         """
         trace = self._traceparent() if self._traceparent else None
-        headers = COMMON_HEADERS + _encode_headers({**request.headers, **({"traceparent": trace} if trace else {})})
+        headers = COMMON_HEADERS + _encode_headers({"traceparent": trace} if trace else {})
+        own_headers = _encode_headers(request.headers)
         headers += yield from self._security.login_headers(deadline.left())
         query = {name: _bytes_of(value) for name, value in request.query.items() if value is not None}
         patience, pauses, poll = deadline.patience, back_off(), request.poll
@@ -146,14 +170,14 @@ class Router:
             # Give the node 90 % of the remaining time, so that its own timeout arrives and names the slow replicas.
             time_limit = f"wait={round(held * 1000)}" if poll else f"timeout={max(1, int(left * 900))}"
             target = f"{request.path}?{encoded}&{time_limit}"
-            checked = [*headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
+            checked = [*headers, *own_headers, (CHECK.encode(), check_of(attempt_id, query, request.headers))]
             wait = left if len(self.nodes) == 1 else min(left, patience)
             # Stop queueing well before the deadline. A later attempt would wrongly blame the node, and leave a write's
             # outcome unknown.
             waits = (wait, held + _answer_patience(request, wait, left), left - deadline.patience)
             until = deadline.at + held
             answer = yield Send(node, request.method, target, checked, request.body, *waits, until, held > 0)
-            if request.method == "DELETE" and _may_be_applied(tried):
+            if request.method == "DELETE" and not request.is_strict and _may_be_applied(tried):
                 parse = _as_deleted(parse)
             failure = answer if isinstance(answer, Failure) else _outcome_of(answer, request, attempt_id, parse)
             if poll:
@@ -165,6 +189,9 @@ class Router:
             if request.on_failure:
                 request.on_failure(node, failure)
             tried.append((node, failure))
+            if request.is_strict and failure.kind not in UNSENT:
+                request.headers = {**request.headers, FIRST_ATTEMPT: "false"}
+                own_headers = _encode_headers(request.headers)
             if failure.kind in NODE_FAILURES:
                 self._avoided_until[node] = time.monotonic() + (failure.retry_after or PENALTY)
             if failure.kind == "silent":
@@ -176,7 +203,7 @@ class Router:
                 break
             if pause:
                 yield Sleep(pause)
-        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried, request.has_increment)
+        raise error_of(request.headers.get(IDEMPOTENCY_KEY), tried, request.has_increment, request.is_strict)
 
     def _choose(self, tried: list[tuple[str, Failure]]) -> str:
         """Takes turns among the nodes that this request has tried least, and prefers those that have not failed."""
@@ -271,7 +298,7 @@ def _outcome_of(response: Response, request: Request, attempt_id: str, parse: Ca
     try:
         if (status, kind) == (404, "not_found") or (kind is None and (200 <= status <= 300 or status == 304)):
             return parse(verified(response, attempt_id, is_value=status == 200 and request.path == OBJECT_PATH))
-        if kind == "condition_not_met":
+        if kind in VERDICTS:
             verified(response, attempt_id, is_value=False)
         if (status, kind) == (404, "invalid") and request.feature:
             return Failure("invalid", f"the node does not offer {request.feature}: check the URL, or upgrade all nodes")
@@ -318,12 +345,19 @@ def _pause_after(failures: list[Failure], nodes: int, pauses: Iterator[float]) -
     return max(next(pauses), asked * random.uniform(1, 2))
 
 
-def error_of(key: str | None, tried: list[tuple[str, Failure]], has_increment: bool = False) -> StarlingError:
+def error_of(
+    key: str | None, tried: list[tuple[str, Failure]], has_increment: bool = False, is_strict: bool = False
+) -> StarlingError:
     """The error after these attempts. `key` is the idempotency key of a write, and None for a read."""
     failures = [failure for _, failure in tried]
     lines = "".join(dict.fromkeys(f"\n  {node}: {failure.reason}" for node, failure in tried))
     if has_increment and _may_be_applied(tried):
         return IncrementUnknown(f"the increment may have counted, and repeating it may count it twice.{lines}")
+    if is_strict and key and failures:
+        if failures[-1].kind in VERDICTS and re.fullmatch(DATED + "[0-9a-f]{24}", key):
+            return VERDICTS[failures[-1].kind](failures[-1].reason)
+        if failures[-1].kind == "request_forgotten":
+            return RequestForgotten(f"outcome unknown: the write may have been applied. Read the key.{lines}", key)
     if key is not None and _may_be_applied(tried):
         advice = f"Read the key, or repeat the same write with idempotency_key={key!r}."
         return OutcomeUnknown(f"outcome unknown: the write may have been applied. {advice}{lines}", key)

@@ -1,0 +1,185 @@
+// Buckets of locks, and the guard that renews a lock. All times are in milliseconds.
+//
+// A holder counts the duration from before it sends a request, so the holder gives up before any rival can take over.
+
+import { hostname } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { nameBytes, refuse, secondsOf } from "./arguments.js";
+import { InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from "./errors.js";
+import { operate } from "./strict.js";
+
+const MAX_RENEWAL_TIMEOUT = 5000;
+const pause = () => 25 + Math.random() * 225;
+
+/**
+ * @typedef {import("./index.js").Key} Key
+ * @typedef {import("./bulk.js").Options} Options
+ * @typedef {{ locks: Locks, name: Key, token: number, duration: number }} Grant
+ */
+
+export class Locks {
+  #target;
+
+  /** @param {import("./bulk.js").Target} target */
+  constructor(target) {
+    this.#target = target;
+  }
+
+  /**
+   * @template T
+   * @param {Key} name
+   * @param {(guard: LockGuard) => T | Promise<T>} work
+   */
+  async withLock(name, work, options = {}) {
+    const guard = await this.lock(name, options);
+    try {
+      const result = await work(guard);
+      guard.check();
+      return result;
+    } finally {
+      await guard.release();
+    }
+  }
+
+  /**
+   * @param {Key} name
+   * @param {Options} options
+   */
+  async lock(name, { holder = `${hostname()}:${process.pid}`, duration = 15_000, wait = 60_000, ...unknown } = {}) {
+    refuse(unknown);
+    if (typeof wait !== "number" || !(wait >= 0)) throw new InvalidRequest("wait is milliseconds, from 0 to Infinity");
+    for (const end = performance.now() + wait; ; ) {
+      try {
+        return await this.#lockOnce(nameBytes(name), holder, duration);
+      } catch (error) {
+        const left = end - performance.now();
+        const mayPass = [LockHeld, LockLost, Unavailable, OutcomeUnknown].some((kind) => error instanceof kind);
+        if (!mayPass || left <= 0) throw error;
+        await sleep(Math.min(pause(), left));
+      }
+    }
+  }
+
+  /**
+   * @param {Key} name
+   * @param {string} holder
+   * @param {number} duration
+   */
+  async tryAcquire(name, holder, duration, options = {}) {
+    if (typeof duration !== "number") throw new TypeError("the duration is a number of milliseconds");
+    const query = { holder, duration: secondsOf(duration) };
+    return Number(await operate(this.#target, "lock/acquire", name, query, options, "token"));
+  }
+
+  /**
+   * @param {Key} name
+   * @param {number} token
+   */
+  async renew(name, token, options = {}) {
+    await operate(this.#target, "lock/renew", name, { token }, options);
+  }
+
+  /**
+   * @param {Key} name
+   * @param {number} token
+   */
+  async release(name, token, options = {}) {
+    await operate(this.#target, "lock/release", name, { token }, options);
+  }
+
+  /** @param {Key} name */
+  async show(name, options = {}) {
+    const { text } = await this.#target.bucket.get(name, options);
+    if (text === undefined) return undefined;
+    const { holder, token, duration_ms: duration, renewals } = JSON.parse(text);
+    return { holder: holder ?? undefined, token, duration, renewals };
+  }
+
+  /**
+   * @param {Key} name
+   * @param {string} holder
+   * @param {number} duration
+   */
+  async #lockOnce(name, holder, duration) {
+    let sent = performance.now();
+    const token = await this.tryAcquire(name, holder, duration);
+    // A failover may have used up most of the duration.
+    if (performance.now() - sent > duration / 3) {
+      sent = performance.now();
+      await this.renew(name, token);
+    }
+    const guard = new LockGuard({ locks: this, name, token, duration }, sent);
+    if (!guard.isHeld) throw new LockLost("the lock ran out before the answer arrived: raise the duration");
+    return guard;
+  }
+}
+
+class LockGuard {
+  #grant;
+  #until = 0;
+  #ended = new AbortController();
+  /** @type {NodeJS.Timeout | undefined} Reports the loss on time, even if a renewal hangs. */
+  #timer;
+  /** @type {unknown} Why the latest renewal has failed. */
+  #failure;
+  #renewals;
+
+  /**
+   * @param {Grant} grant
+   * @param {number} sent
+   */
+  constructor(grant, sent) {
+    this.#grant = grant;
+    this.token = grant.token;
+    this.signal = this.#ended.signal;
+    this.#countFrom(sent);
+    this.#renewals = this.#keep();
+  }
+
+  /** Reads the clock, because a blocked event loop delays the timer. */
+  get isHeld() {
+    if (performance.now() >= this.#until) this.#end();
+    return !this.signal.aborted;
+  }
+
+  check() {
+    if (!this.isHeld) throw this.signal.reason;
+  }
+
+  async release() {
+    const { locks, name, token } = this.#grant;
+    this.#end();
+    // After a failure, rivals only have to wait for the duration.
+    await Promise.allSettled([locks.release(name, token), this.#renewals]);
+  }
+
+  async #keep() {
+    const { locks, name, token, duration } = this.#grant;
+    while (this.isHeld) {
+      try {
+        const due = this.#until - (duration * 2) / 3 - performance.now();
+        await sleep(Math.max(due, pause()), undefined, { signal: this.signal });
+        const sent = performance.now();
+        if (this.isHeld) await locks.renew(name, token, { timeout: Math.min(this.#until - sent, MAX_RENEWAL_TIMEOUT) });
+        if (this.isHeld) this.#countFrom(sent);
+      } catch (error) {
+        this.#failure = error;
+        if (error instanceof LockLost) this.#end();
+      }
+    }
+  }
+
+  /** @param {number} sent */
+  #countFrom(sent) {
+    [this.#until, this.#failure] = [sent + this.#grant.duration, undefined];
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#end(), Math.max(this.#until - performance.now(), 0));
+  }
+
+  #end() {
+    const message = "the lock is no longer held: stop the work that it protects";
+    clearTimeout(this.#timer);
+    this.#ended.abort(new LockLost(message, { cause: this.#failure }));
+  }
+}

@@ -1,0 +1,112 @@
+// Strict buckets and locks, with a real cluster. tests/interop/test_javascript.py starts it.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Client, ConditionNotMet, InvalidRequest, LockHeld, LockLost } from "../src/index.js";
+import { OutOfBounds, OutcomeUnknown, RequestForgotten } from "../src/index.js";
+
+assert.ok(process.env.TEST_CLUSTER_URLS, "there is no cluster: run `pytest tests/interop/test_javascript.py`");
+const urls = process.env.TEST_CLUSTER_URLS.split(",");
+// A busy machine must not fail a test.
+const patient = { timeout: 60_000, patience: 60_000 };
+const client = new Client(urls, patient);
+const locks = client.locks();
+
+/** A bucket that loses every other answer, beginning with the first. `attempts` gets the headers of all requests. */
+function lossy(name, attempts = []) {
+  const lose = async (url, request) => {
+    const answer = await fetch(url, request);
+    if (attempts.push(new Headers(request.headers)) % 2 === 0) return answer;
+    throw new Error("lost");
+  };
+  return new Client(urls, { ...patient, fetch: lose }).strict(name);
+}
+
+test("a context is a condition, and a write without one overwrites", async (t) => {
+  const users = client.strict(t.name);
+  const { context } = await users.put("k", "a", { ifAbsent: true });
+  await users.put("k", "b");
+  await assert.rejects(users.put("k", "c", { context }), ConditionNotMet);
+  await assert.rejects(users.delete("k", { context }), ConditionNotMet);
+  const updated = await users.update("k", (value) => `${Buffer.from(value)}c`);
+  assert.deepEqual([(await users.get("k")).text, (await client.bucket(t.name).get("k")).text], ["bc", undefined]);
+  assert.ok((await client.buckets({ type: "strict" })).includes(t.name));
+  assert.deepEqual([await users.delete("k", { context: updated.context }), await users.delete("k")], [true, false]);
+  await assert.rejects(users.ensureOverwriting(), InvalidRequest);
+});
+
+test("only a stale read asks one replica", async (t) => {
+  const quorums = [];
+  const record = (url, request) => quorums.push(new URL(url).searchParams.get("r")) && fetch(url, request);
+  const bucket = new Client(urls, { ...patient, fetch: record }).strict(t.name);
+  for (const stale of [false, true]) await bucket.get("k", { stale });
+  assert.deepEqual(quorums, [null, "one"]);
+});
+
+test("a sum is never rounded", async (t) => {
+  const stock = client.strict(t.name);
+  assert.equal(await stock.add("k", 2n ** 62n + 1n), 2n ** 62n + 1n);
+  await assert.rejects(stock.add("k"), OutOfBounds);
+  await assert.rejects(stock.add("k", 0.5), TypeError);
+  await assert.rejects(stock.add("k", 1, { minimum: 0 }), TypeError);
+  assert.equal(await stock.add("k", -(2n ** 62n), { min: 0 }), 1n);
+});
+
+test("an add whose answer is lost counts once, and only its first attempt says so", async (t) => {
+  const attempts = [];
+  assert.equal(await lossy(t.name, attempts).add("k", 5), 5);
+  const idempotencyKey = attempts[0].get("idempotency-key");
+  assert.match(idempotencyKey, /^57a1d0c5[0-9a-f]{24}$/);
+  assert.equal(await lossy(t.name, attempts).add("k", 5, { idempotencyKey }), 5);
+  assert.equal(attempts.map((headers) => headers.get("x-starling-first-attempt")).join(), "true,false,false,false");
+});
+
+test("a verdict after a lost answer is definite only for a dated id", async (t) => {
+  const stock = lossy(t.name);
+  assert.equal(await stock.delete("k"), false);
+  const [written, refused] = await stock.putMany(["0", "1"].map((value) => ({ key: "k", value, ifAbsent: true })));
+  assert.ok(written.context && refused instanceof ConditionNotMet);
+  await assert.rejects(stock.put("k", "1", { ifAbsent: true }), ConditionNotMet);
+  await assert.rejects(stock.add("k", -1, { min: 0 }), OutOfBounds);
+  await assert.rejects(stock.add("k", -1, { min: 0, idempotencyKey: "undated" }), OutcomeUnknown);
+  await assert.rejects(stock.add("k", 1, { idempotencyKey: "57a1d0c5000000000001000000000001" }), RequestForgotten);
+  assert.equal((await stock.getMany(["k"]))[0].text, "0");
+});
+
+test("holders take turns with rising tokens", async (t) => {
+  const tokens = [];
+  const work = async ({ token }) => {
+    tokens.push(token);
+    await assert.rejects(locks.lock(t.name, { wait: 0 }), LockHeld);
+    return tokens.push(token);
+  };
+  const results = await Promise.all([1, 2, 3].map(() => locks.withLock(t.name, work, { duration: 600_000 })));
+  assert.deepEqual([results.sort(), new Set(tokens).size, tokens.toSorted((a, b) => a - b)], [[2, 4, 6], 3, tokens]);
+  await assert.rejects(locks.withLock(t.name, () => Promise.reject(new RangeError())), RangeError);
+  assert.equal((await locks.show(t.name)).holder, undefined);
+});
+
+test("a guard renews beyond its duration, and notices a refused renewal", async (t) => {
+  const work = async ({ token, signal }) => {
+    while ((await locks.show(t.name)).renewals <= 3) await sleep(100, undefined, { signal });
+    await Promise.all([once(signal, "abort"), locks.release(t.name, token)]);
+  };
+  const isRefusal = (error) => error instanceof LockLost && error.cause instanceof LockLost;
+  await assert.rejects(locks.withLock(t.name, work, { duration: 4000 }), isRefusal);
+});
+
+test("a holder whose renewal hangs gives up before a rival takes over", async (t) => {
+  let delay = 0;
+  const slow = (url, request) => sleep(delay, undefined, { signal: request.signal }).then(() => fetch(url, request));
+  const guard = await new Client(urls, { ...patient, fetch: slow }).locks().lock(t.name, { duration: 2000 });
+  delay = 600_000;
+  await locks.withLock(t.name, async (rival) => {
+    assert.ok(guard.signal.aborted && rival.token > guard.token);
+    delay = 0;
+    await guard.release();
+    assert.ok((await locks.show(t.name)).holder);
+  });
+});

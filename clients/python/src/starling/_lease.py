@@ -1,0 +1,96 @@
+"""Decides for how long a holder has its lock, and when the holder polls and renews. All times are in seconds.
+
+The holder counts the duration from before it sends a request, so the holder gives up before any rival can take over.
+"""
+
+import os
+import random
+import socket
+import time
+from contextlib import suppress
+
+from starling._errors import InvalidRequest, LockHeld, LockLost, OutcomeUnknown, StarlingError, Unavailable
+from starling._operations import Key, Operations
+from starling._steps import Sleep, Steps
+from starling._strict_operations import release, renew, try_acquire
+
+MAX_RENEWAL_TIMEOUT = 5.0
+
+
+class Lease:
+    def __init__(self, operations: Operations, name: Key, token: int, duration: float, sent: float) -> None:
+        self.token = token
+        self._operations, self._name, self._duration, self._sent = operations, name, duration, sent
+        self._has_ended = False
+        self._failure: Exception | None = None
+
+    def left(self) -> float:
+        """The remaining time. Once this is 0 it stays 0, even if a late renewal succeeds."""
+        left = self._sent + self._duration - time.monotonic()
+        if left <= 0:
+            self._has_ended = True
+        return 0.0 if self._has_ended else left
+
+    def until_renewal(self) -> float:
+        return max(self.left() - self._duration * 2 / 3, _pause())
+
+    def lost(self) -> LockLost:
+        error = LockLost("the lock is no longer held: stop the work that it protects")
+        error.__cause__ = self._failure
+        return error
+
+    def renew(self) -> Steps[None]:
+        sent, left = time.monotonic(), self.left()
+        if not left:
+            return
+        try:
+            yield from renew(self._operations, self._name, self.token, timeout=min(left, MAX_RENEWAL_TIMEOUT))
+        except LockLost as error:
+            self._failure, self._has_ended = error, True
+        except Exception as error:
+            # No caller would see the error, which may also come from a `token` function. The next renewal may succeed.
+            self._failure = error
+        else:
+            if self.left():
+                self._failure, self._sent = None, sent
+
+    def end(self) -> bool:
+        """Returns whether the lock was held until now."""
+        was_held, self._has_ended = self.left() > 0, True
+        return was_held
+
+    def release(self) -> Steps[None]:
+        # After a failure, rivals only have to wait for the duration.
+        with suppress(StarlingError):
+            yield from release(self._operations, self._name, self.token)
+
+
+def acquire(operations: Operations, name: Key, holder: str | None, duration: float, wait: float) -> Steps[Lease]:
+    if not wait >= 0:
+        raise InvalidRequest("wait is a number of seconds, from 0 to math.inf")
+    holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder
+    end = time.monotonic() + wait
+    while True:
+        try:
+            return (yield from _acquire_once(operations, name, holder, duration))
+        except (LockHeld, LockLost, Unavailable, OutcomeUnknown):
+            if (left := end - time.monotonic()) <= 0:
+                raise
+        yield Sleep(min(_pause(), left))
+
+
+def _acquire_once(operations: Operations, name: Key, holder: str, duration: float) -> Steps[Lease]:
+    sent = time.monotonic()
+    token = yield from try_acquire(operations, name, holder, duration)
+    # A failover may have used up most of the duration.
+    if time.monotonic() - sent > duration / 3:
+        sent = time.monotonic()
+        yield from renew(operations, name, token)
+    lease = Lease(operations, name, token, duration, sent)
+    if not lease.left():
+        raise LockLost("the lock ran out before the answer arrived: raise the duration")
+    return lease
+
+
+def _pause() -> float:
+    return random.uniform(0.025, 0.25)

@@ -1,0 +1,103 @@
+"""Exact arithmetic and the single calls of locks, as steps."""
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TypeVar
+
+from starling._integrity import Unexpected
+from starling._objects import expect_status, key_bytes
+from starling._operations import Key, Operations, Ttl, seconds_of, strict_identity
+from starling._retry import Request
+from starling._steps import Response, Steps
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class LockState:
+    """What a read shows of a lock."""
+
+    holder: str | None
+    """None after a release. A holder that has stopped renewing stays until another one takes over."""
+    token: int
+    duration: float
+    renewals: int
+
+
+def add(
+    operations: Operations,
+    key: Key,
+    by: int = 1,
+    *,
+    min: int | None = None,
+    max: int | None = None,
+    ttl: Ttl | None = None,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Steps[int]:
+    """Adds to the decimal integer in the key, and returns the sum. Raises `OutOfBounds` if the sum passes a bound.
+
+    A key without a value counts as 0, and only such a key takes the `ttl`.
+    """
+    query = {"by": by, "min": min, "max": max, "ttl": seconds_of(ttl)}
+    return _send(operations, "add", key, query, idempotency_key, timeout, lambda done: _number_of(done, "value"))
+
+
+def try_acquire(
+    operations: Operations,
+    name: Key,
+    holder: str,
+    duration: float,
+    *,
+    idempotency_key: str | None = None,
+    timeout: float | None = None,
+) -> Steps[int]:
+    """Returns the fencing token, or raises `LockHeld`. Count the seconds of `duration` from before the first call."""
+    path, query = "lock/acquire", {"holder": holder, "duration": duration}
+    return _send(operations, path, name, query, idempotency_key, timeout, lambda done: _number_of(done, "token"))
+
+
+def renew(operations: Operations, name: Key, token: int, *, timeout: float | None = None) -> Steps[None]:
+    """Keeps the lock for another duration, counted from before this call. Raises `LockLost`."""
+    return _send(operations, "lock/renew", name, {"token": token}, None, timeout, _expect_no_content)
+
+
+def release(operations: Operations, name: Key, token: int, *, timeout: float | None = None) -> Steps[None]:
+    """Frees the lock. Raises `LockLost` if another holder has taken over."""
+    return _send(operations, "lock/release", name, {"token": token}, None, timeout, _expect_no_content)
+
+
+def show(operations: Operations, name: Key, *, timeout: float | None = None) -> Steps[LockState | None]:
+    """Reads a lock. None if it was never acquired, or was deleted."""
+    value = (yield from operations.get(name, timeout=timeout)).value
+    if value is None:
+        return None
+    lock = json.loads(value)
+    return LockState(lock["holder"], lock["token"], lock["duration_ms"] / 1000, lock["renewals"])
+
+
+def _send(
+    operations: Operations,
+    path: str,
+    key: Key,
+    arguments: Mapping[str, object],
+    idempotency_key: str | None,
+    timeout: float | None,
+    parse: Callable[[Response], T],
+) -> Steps[T]:
+    query = {"bucket": operations.bucket, "key": key_bytes(key), **arguments}
+    request = Request("POST", f"/v1/{path}", query, strict_identity(idempotency_key), b"", feature="strict buckets")
+    return operations.router.send(request, operations.router.deadline(timeout), parse)
+
+
+def _number_of(response: Response, name: str) -> int:
+    expect_status(response, 200)
+    number = json.loads(response.body)[name]
+    if not isinstance(number, int):
+        raise Unexpected(f"the {name} in the answer is not an integer")
+    return number
+
+
+def _expect_no_content(response: Response) -> None:
+    expect_status(response, 204)

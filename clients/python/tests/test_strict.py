@@ -1,0 +1,170 @@
+"""Strict buckets and locks, with a real node."""
+
+import asyncio
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cluster import WAIT_LIMIT, eventually
+from starling import (
+    AsyncClient,
+    Client,
+    ConditionNotMet,
+    Delete,
+    InvalidRequest,
+    LockHeld,
+    LockLost,
+    OutcomeUnknown,
+    OutOfBounds,
+    Put,
+    RequestForgotten,
+    Unavailable,
+)
+
+# Long timeouts, so that a busy machine does not fail a test.
+PATIENT = {"timeout": 60, "patience": 60}
+
+
+@pytest.fixture
+def client(node):
+    with Client(node, **PATIENT) as client:
+        yield client
+
+
+@pytest.fixture
+def proxied(proxy):
+    with Client(proxy.url, **PATIENT) as client:
+        yield client
+
+
+@pytest.fixture
+def attempts(proxy):
+    """The headers of all requests. Every other answer is lost, beginning with the first."""
+    seen = []
+
+    def lose(answer):
+        if len(seen) % 2:
+            answer.line, answer.headers = 502, {}
+
+    proxy.change_request, proxy.change_answer = lambda request: seen.append(request.headers), lose
+    return seen
+
+
+def test_a_context_is_a_condition_and_a_write_without_one_overwrites(client, name):
+    users = client.strict(name)
+    first = users.put("k", "a", if_absent=True)
+    users.put("k", "b", ttl=3600)
+    with pytest.raises(ConditionNotMet):
+        users.put("k", "c", context=first.context)
+    with pytest.raises(ConditionNotMet):
+        users.delete("k", context=first.context)
+    assert users.update("k", lambda value: value + b"c").expires_at
+    assert users.get("k", stale=True).text == "bc" and client.bucket(name).get("k").value is None
+    assert list(users.keys()) == ["k"] and name in client.buckets("strict")
+    assert users.delete("k", context=users.get("k").context) and not users.delete("k")
+    with pytest.raises(InvalidRequest):
+        users.ensure_overwriting()
+
+
+def test_an_add_whose_answer_is_lost_counts_once_and_only_its_first_attempt_says_so(proxied, attempts, name):
+    assert proxied.strict(name).add("k", 2**62 + 1) == 2**62 + 1
+    (key,) = {headers["idempotency-key"] for headers in attempts}
+    assert re.fullmatch("57a1d0c5[0-9a-f]{24}", key)
+    assert proxied.strict(name).add("k", 2**62 + 1, idempotency_key=key) == 2**62 + 1
+    assert [headers["x-starling-first-attempt"] for headers in attempts] == ["true", "false", "false", "false"]
+
+
+def test_a_verdict_after_a_lost_answer_is_definite_only_for_a_dated_id(proxied, attempts, name):
+    stock = proxied.strict(name)
+    assert not stock.delete("k")
+    stock.put("k", "0", if_absent=True)
+    with pytest.raises(ConditionNotMet):
+        stock.put("k", "1", if_absent=True)
+    with pytest.raises(OutOfBounds):
+        stock.add("k", -1, min=0)
+    with pytest.raises(OutcomeUnknown):
+        stock.add("k", -1, min=0, idempotency_key="undated")
+    with pytest.raises(RequestForgotten):
+        stock.add("k", idempotency_key="57a1d0c5000000000001000000000001")
+
+
+def test_bulk_writes_keep_their_verdicts_after_a_lost_answer(client, proxied, attempts, name):
+    a, b, again = proxied.strict(name).put_many([Put(key, "v", if_absent=True) for key in "aba"])
+    assert b.context and isinstance(again, ConditionNotMet)
+    proxied.strict(name).put_many([Delete("a", a.context)])
+    assert [read.text for read in client.strict(name).get_many(["a", "b"])] == [None, "v"]
+    assert [entry.key for entry in client.strict(name).scan()] == ["b"]
+
+
+def test_a_closed_partition_is_unavailable(proxied, proxy, name):
+    def close(answer):
+        answer.line, answer.headers = 503, {"x-starling-error": "partition_closed"}
+
+    proxy.change_answer = close
+    with pytest.raises(Unavailable):
+        proxied.strict(name).add("k")
+    assert proxy.methods == ["POST"]
+
+
+def test_holders_take_turns_with_rising_tokens(client, name):
+    tokens = []
+
+    def work(_):
+        with client.locks().lock(name, duration=600) as lock:
+            tokens.append(lock.token)
+            with pytest.raises(LockHeld), client.locks().lock(name, wait=0):
+                pass
+            tokens.append(lock.token)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(work, range(4)))
+    assert tokens == sorted(tokens) and len(set(tokens)) == 4
+
+
+def test_a_guard_renews_beyond_its_duration_and_an_error_releases_it(client, name):
+    locks = client.locks()
+    assert locks.show(name) is None
+    with pytest.raises(KeyError), locks.lock(name, holder="me", duration=4) as lock:
+        eventually("the lock is renewed", lambda: lock.check() or locks.show(name).renewals > 3)
+        assert not lock.wait_lost(0.01) and locks.show(name).holder == "me"
+        raise KeyError
+    assert not lock.is_held and locks.show(name).holder is None
+
+
+def test_a_holder_whose_renewal_hangs_gives_up_before_a_rival_takes_over(client, proxied, proxy, name):
+    healed = threading.Event()
+    with pytest.raises(LockLost), proxied.locks().lock(name, duration=2) as lock:
+        proxy.change_request = lambda _: healed.wait(WAIT_LIMIT)
+        with client.locks().lock(name, duration=600) as rival:
+            was_held = lock.is_held
+            healed.set()
+    assert not was_held and lock.wait_lost() and rival.token > lock.token
+
+
+def test_an_async_guard_renews_notices_a_loss_and_is_released_by_a_cancellation(node, name):
+    async def hold(locks, held):
+        async with locks.lock(name, duration=600) as lock:
+            held.set()
+            await lock.wait_lost()
+
+    async def use():
+        async with AsyncClient(node, **PATIENT) as client:
+            assert sorted(await asyncio.gather(*(client.strict(name).add("k") for _ in range(3)))) == [1, 2, 3]
+            locks, held = client.locks(), asyncio.Event()
+            with pytest.raises(LockLost) as lost:
+                async with locks.lock(name, duration=4) as lock:
+                    while not (await locks.show(name)).renewals:
+                        assert not await lock.wait_lost(0.1)
+                    await locks.release(name, lock.token)
+                    assert await lock.wait_lost(WAIT_LIMIT)
+            assert isinstance(lost.value.__cause__, LockLost)
+
+            holder = asyncio.create_task(hold(locks, held))
+            await asyncio.wait_for(held.wait(), WAIT_LIMIT)
+            holder.cancel()
+            await asyncio.wait([holder])
+            assert (await locks.show(name)).holder is None and len(asyncio.all_tasks()) == 1
+
+    asyncio.run(use())
