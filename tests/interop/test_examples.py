@@ -1,11 +1,13 @@
 """The examples serve parallel requests while a node is killed."""
 
+import json
 import re
+import signal
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import httpx
 import pytest
@@ -32,12 +34,18 @@ def client(cluster):
         yield client
 
 
+def environment(cluster, **variables):
+    ours = {"STARLING_URLS": ",".join(cluster.urls), "PORT": "0", "PYTHONPATH": str(ROOT / "clients/python/src")}
+    return cluster.env | ours | variables
+
+
 @contextmanager
 def serving(cluster, log, *command, **variables):
     """Runs a server, and yields an HTTP client for it."""
-    ours = {"STARLING_URLS": ",".join(cluster.urls), "PORT": "0", "PYTHONPATH": str(ROOT / "clients/python/src")}
     with log.open("w") as output:
-        server = subprocess.Popen(command, cwd=ROOT, env=cluster.env | ours | variables, stdout=output, stderr=output)
+        server = subprocess.Popen(
+            command, cwd=ROOT, env=environment(cluster, **variables), stdout=output, stderr=output
+        )
 
     def address():
         assert server.poll() is None
@@ -82,7 +90,7 @@ def while_killing(cluster, node, request):
     return results
 
 
-@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs"])
+@pytest.mark.parametrize("name", ["sessions.py", "rate-limiter.mjs", "cart.rs", "job.py"])
 def test_an_example_has_fewer_than_80_lines(name):
     assert len((ROOT / "examples" / name).read_text().splitlines()) < 80
 
@@ -146,3 +154,33 @@ def test_the_cart_keeps_each_addition_and_a_removed_item_stays_away(cluster, cli
     items = eventually("all replicas answer", read_all_replicas).value.counters
     assert list(items) == ["figs"] and codes.count(0) <= items["figs"] <= len(codes)
     assert re.fullmatch(r"\d+ figs\n", cart("show").stdout)
+
+
+def test_each_step_of_a_job_is_recorded_once_although_its_worker_is_paused(cluster, client, tmp_path):
+    steps, logs = 30, [tmp_path / f"log{worker}" for worker in range(3)]
+    env = environment(cluster, STEPS=str(steps), LOCK_SECONDS="3")
+
+    def recorded(log):
+        return [
+            (int(step), int(token)) for step, token in re.findall(r"step (\d+) with token (\d+)\n", log.read_text())
+        ]
+
+    with ExitStack() as stack:
+        workers = {}
+        for log in logs:
+            command, output = [sys.executable, "examples/job.py", "monday"], stack.enter_context(log.open("w"))
+            workers[log] = stack.enter_context(subprocess.Popen(command, cwd=ROOT, env=env, stdout=output))
+            stack.callback(workers[log].kill)
+        first = eventually("a worker has begun", lambda: next(filter(recorded, logs), None))
+        workers[first].send_signal(signal.SIGSTOP)
+        cluster.kill(first_primary(cluster, "locks", "monday", "--type", "locks"))
+        eventually("another worker continues", lambda: any(recorded(log) for log in logs if log != first))
+        workers[first].send_signal(signal.SIGCONT)
+        assert [worker.wait(WAIT_LIMIT) for worker in workers.values()] == [0, 0, 0]
+
+    numbers, tokens = zip(*sorted(step for log in logs for step in recorded(log)), strict=True)
+    # A worker does not print a step whose record has an unknown outcome.
+    unknown = sum(log.read_text().count("interrupted: outcome unknown") for log in logs)
+    assert steps - unknown <= len(set(numbers)) == len(numbers) and list(tokens) == sorted(tokens)
+    assert json.loads(client.strict("jobs").get("monday").text)["steps"] == steps
+    assert "interrupted" in first.read_text()
