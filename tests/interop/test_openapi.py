@@ -28,7 +28,7 @@ BEYOND_SCHEMAS = [
     # Contexts and cursors are opaque.
     r"is not base64|context|the parameter cursor is|not a cursor of a feed",
     # The number of partitions depends on the cluster, and a schema cannot order two parameters.
-    r"cannot (scan|watch) the partitions|comes after the last partition",
+    r"cannot (scan|watch) the partitions|comes after the last partition|is above the upper bound",
     # A bulk request may contain invalid base64, or name a key twice.
     r"the body is wrong at .*\"(keys|writes)\"|the same key",
     # Headers with a grammar of their own, or that exclude each other.
@@ -42,6 +42,8 @@ BEYOND_SCHEMAS = [
     r"was used before|siblings",
     # What a write may contain depends on the type of its bucket, and a confirmation needs a header.
     r"the update is (wrong|empty)|counters, sets and maps (are changed|have no)|64 bits|confirm=true needs",
+    # Strict keys and locks refuse some writes.
+    r"cannot be exact|a lock cannot be put",
     # Properties depend on the cluster, and on each other.
     r'^\{"errors":',
 ]
@@ -76,8 +78,8 @@ CONFIG = {
 SCHEMA = schemathesis.openapi.from_dict(closed(DOCUMENT), config=schemathesis.Config.from_dict(CONFIG))
 # Alias routes have the same handlers and parameters as other routes, so a few examples suffice for them.
 ALIASES = r"/types/\{type\}/buckets|/counters/|/keys/$|^POST .*\{key\}|^(POST|HEAD) /v1/object"
-# Each generated request for an overwriting bucket would cost a ring change.
-GENERATED = SCHEMA.exclude(name_regex=f"{ALIASES}|/overwriting$")
+# Each generated request for an overwriting bucket would cost a ring change. An acquire could wait for a minute.
+GENERATED = SCHEMA.exclude(name_regex=f"{ALIASES}|/overwriting$|/acquire$")
 
 
 @pytest.fixture(scope="module")
@@ -181,6 +183,21 @@ def test_answers_about_data_types_fit_the_document(cluster: Cluster) -> None:
     check(case, case.call(base_url=node, timeout=60))
 
 
+def test_answers_about_strict_keys_and_locks_fit_the_document(cluster: Cluster) -> None:
+    node, bucket, named = cluster.urls[0], "/types/{type}/buckets/{bucket}", {"bucket": "filled", "key": "k"}
+    ask(node, "POST /v1/add", 200, query=named | {"by": 1})
+    ask(node, "POST /v1/add", 409, query=named | {"by": 1, "max": 1})
+    acquire = named | {"holder": "me", "duration": "1h", "wait": 1}
+    token = ask(node, "POST /v1/lock/acquire", 200, query=acquire).json()["token"]
+    ask(node, "POST /v1/lock/acquire", 409, query=acquire)
+    for verb, status in [("renew", 204), ("release", 204), ("renew", 409)]:
+        ask(node, f"POST /v1/lock/{verb}", status, query=named | {"token": token})
+    for name in ["strict", "locks"]:
+        ask(node, f"GET {bucket}/keys/{{key}}", 200, "k", name)
+        ask(node, f"GET {bucket}/props", 200, "", name)
+        ask(node, "GET /v1/locate", 200, query=named | {"type": name})
+
+
 def test_answers_about_a_dead_node_and_a_ring_change_fit_the_document() -> None:
     with Cluster(4) as cluster:
         node = cluster.urls[0]
@@ -256,6 +273,9 @@ def check(case: schemathesis.Case, response: schemathesis.Response) -> None:
     # Whether a bucket has a feed, or a key remembers an update, depends on earlier requests.
     if response.headers.get("x-starling-error") in (["feed_off"], ["unconfirmed"]):
         excluded += [checks.positive_data_acceptance, checks.negative_data_rejection]
+    # So does the verdict of a strict key.
+    if response.headers.get("x-starling-error") in (["out_of_bounds"], ["not_a_number"], ["lock_lost"], ["lock_held"]):
+        excluded.append(checks.positive_data_acceptance)
     # The body is optional, which OpenAPI cannot say.
     if response.status_code == 201 and not response.content:
         excluded.append(checks.content_type_conformance)

@@ -338,6 +338,46 @@ def test_a_counter_is_listed_beside_its_plain_namesake_and_keeps_all_digits(page
     assert key.read().json() == 7
 
 
+def test_a_strict_key_is_created_edited_and_deleted_but_no_unseen_value_is_lost(page: Page, cluster: Cluster) -> None:
+    key = Key(cluster, "stock", "figs", "strict")
+    page.goto(Key(cluster, "stock", "plain").page)
+    open_new_key(page, "strict value", "stock", "figs")
+    press(page, "Add a value")
+    field(page, "Value").fill("3")
+    press(page, "Save", "Saved")
+    expect(page.locator("#bucket-rules")).to_contain_text("linearizable")
+    expect(page.get_by_role("link", name="figs", exact=True)).to_be_visible()
+    press(page, "Edit")
+    field(page, "Value").fill("5")
+    key.add("4")
+    press(page, "Save", "nothing was written")
+    assert key.read().text == "4"
+    press(page, "Save", "Saved")
+    download = page.get_by_role("link", name="Download").get_attribute("href")
+    assert httpx.get(f"{cluster.urls[0]}/{download}").text == "5"
+    press(page, "Delete…")
+    press(page, "Delete the key", "Deleted")
+    assert key.read().status_code == 404
+
+
+def test_a_lock_shows_its_holder_and_can_be_deleted_once_it_is_free(page: Page, cluster: Cluster) -> None:
+    def call(verb: str, **arguments: str) -> httpx.Response:
+        query = {"bucket": "jobs", "key": "report", **arguments}
+        return httpx.post(f"{cluster.urls[0]}/v1/lock/{verb}", params=query).raise_for_status()
+
+    token = str(call("acquire", holder=MARKUP, duration="1h").json()["token"])
+    page.goto(f"{cluster.urls[0]}/#/data")
+    page.get_by_label("Bucket", exact=True).select_option(label="jobs (locks)")
+    page.get_by_role("link", name="report").click()
+    expect(page.locator("#object")).to_contain_text(MARKUP)
+    expect(page.locator("#object")).to_contain_text(token)
+    expect(page.locator("#actions").get_by_role("button")).to_have_count(0)
+    call("release", token=token)
+    expect(page.locator("#object")).to_contain_text("free")
+    press(page, "Delete…")
+    press(page, "Delete the key", "Deleted")
+
+
 def test_an_increment_without_an_answer_is_not_repeated(page: Page, cluster: Cluster) -> None:
     key = Key(cluster, "hits", "lost", "counters")
     page.goto(key.page)
