@@ -9,6 +9,7 @@ use starling_core::report::{Outcome, ReplicaReport, Role};
 /// A short reason that is the same for similar errors.
 pub fn classify_error(error: &ClientError) -> String {
     let text = match error {
+        ClientError::ReadQuorumNotMet { replicas, .. } if replicas.is_empty() => "too few replicas",
         ClientError::ReadQuorumNotMet { counted, replicas, .. } => return missed_quorum(*counted, replicas),
         ClientError::WriteQuorumNotMet { acknowledged, replicas, .. } => return missed_quorum(*acknowledged, replicas),
         ClientError::Unavailable { .. } => "no node could serve it",

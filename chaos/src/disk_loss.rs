@@ -46,17 +46,24 @@ impl DiskLossGate {
     }
 
     /// Runs the recovery checks, forever.
-    pub async fn watch_recovery(&self, cluster: &TestCluster) {
+    pub async fn watch_recovery(&self, cluster: &TestCluster, recorder: &Recorder) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut recovery = self.0.lock().await;
             if let Some(check) = recovery.as_mut()
                 && let Ok((client, members)) = cluster.members().await
                 && check.run_once(&client, &members).await
+                && (recorder.strict_workload().is_none() || all_members_vote(cluster).await)
                 && let Ok(true) = cluster.restore_other_data().await
             {
                 *recovery = None;
             }
         }
     }
+}
+
+/// A node votes on strict keys only when it has all its data. Losing another disk before then would close partitions.
+async fn all_members_vote(cluster: &TestCluster) -> bool {
+    cluster.wait_until_healthy().await.is_ok()
+        && cluster.wait_until_settled(cluster.newest_version().await).await.is_ok()
 }

@@ -100,6 +100,10 @@ pub enum InvalidExperiment {
     LastWriteWinsNeedsOwnNodes,
     #[error("{0} merge concurrent updates: leave out --last-write-wins, or choose another workload")]
     LastWriteWinsNeedsPlainValues(Workload),
+    #[error(
+        "strict keys always use a majority of their primaries: leave out --r, --w, --pr, --pw and --last-write-wins"
+    )]
+    StrictTakesNoOptions,
     #[error("`{0}` is for nodes that are started for the experiment: the ring of an existing cluster is not changed")]
     NeedsOwnNodes(Fault),
     #[error("containers keep their volumes: `wipe` needs nodes started for the experiment or by `starling local`")]
@@ -145,6 +149,9 @@ impl Experiment {
             && let Some(twice) = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name))
         {
             return Err(InvalidExperiment::NamedTwice(twice.1.clone()));
+        }
+        if self.last_write_wins && self.workload == Workload::Strict {
+            return Err(InvalidExperiment::StrictTakesNoOptions);
         }
         if self.last_write_wins && self.target != Target::Own {
             return Err(InvalidExperiment::LastWriteWinsNeedsOwnNodes);
@@ -208,10 +215,16 @@ impl Experiment {
     }
 
     /// # Errors
-    /// [`InvalidExperiment::Level`].
+    /// [`InvalidExperiment::Level`] or [`InvalidExperiment::StrictTakesNoOptions`].
     pub fn levels(&self) -> Result<Levels, InvalidExperiment> {
         let level = |text: &str| text.parse().map_err(|error| InvalidExperiment::Level(format!("{error}")));
-        Ok(Levels { r: level(&self.r)?, pr: level(&self.pr)?, w: level(&self.w)?, pw: level(&self.pw)? })
+        let levels @ [r, pr, w, pw] = [level(&self.r)?, level(&self.pr)?, level(&self.w)?, level(&self.pw)?];
+        if self.workload != Workload::Strict {
+            return Ok(Levels { r, pr, w, pw });
+        }
+        let majority = Levels { r: Level::Quorum, pr: Level::Quorum, w: Level::Quorum, pw: Level::Quorum };
+        let is_majority = levels.iter().all(|level| matches!(level, Level::Default | Level::Quorum));
+        is_majority.then_some(majority).ok_or(InvalidExperiment::StrictTakesNoOptions)
     }
 }
 
@@ -247,10 +260,11 @@ pub enum Workload {
     Counters,
     Sets,
     Maps,
+    Strict,
 }
 
 impl Workload {
-    pub const ALL: [Workload; 8] = [
+    pub const ALL: [Workload; 9] = [
         Workload::Set,
         Workload::Register,
         Workload::Counter,
@@ -259,6 +273,7 @@ impl Workload {
         Workload::Counters,
         Workload::Sets,
         Workload::Maps,
+        Workload::Strict,
     ];
 
     pub fn name(self) -> &'static str {
@@ -271,6 +286,7 @@ impl Workload {
             Workload::Counters => "counters",
             Workload::Sets => "sets",
             Workload::Maps => "maps",
+            Workload::Strict => "strict",
         }
     }
 }
@@ -287,6 +303,7 @@ impl Workload {
             Workload::Counters => "keys of the type `counters` are incremented and deleted: page views",
             Workload::Sets => "keys of the type `sets` gain and lose elements: tags",
             Workload::Maps => "keys of the type `maps` gain and lose fields of all kinds: carts",
+            Workload::Strict => "compare-and-set, bounded adds and locks, all linearizable: user names",
         }
     }
 
@@ -298,6 +315,7 @@ impl Workload {
             Workload::Counters => BucketType::Counters,
             Workload::Sets => BucketType::Sets,
             Workload::Maps => BucketType::Maps,
+            Workload::Strict => BucketType::Strict,
         }
     }
 

@@ -31,6 +31,13 @@ pub struct LiveNode {
     pub is_full: bool,
 }
 
+impl LiveNode {
+    /// A node that lacks data does not vote on strict keys.
+    fn accepts_writes_of(&self, key: &ObjectKey) -> bool {
+        !(self.is_full || (self.lacks_data && key.bucket().is_strict()))
+    }
+}
+
 impl Forecast {
     /// Makes a forecast. `unreachable` has one set for each client: the nodes that the client cannot reach. If it is
     /// empty, every client reaches all nodes.
@@ -63,13 +70,15 @@ impl Forecast {
             ring.written().all(|layout| {
                 let Ok(quorum) = Quorum::of_write(w, pw, layout.replicas_of(key.bucket())) else { return false };
                 let primaries = layout.primaries_of(key);
-                let accepting = side.iter().filter(|node| !live_nodes[*node].is_full);
+                let accepting = side.iter().filter(|node| live_nodes[*node].accepts_writes_of(key));
                 let (primary, others): (Vec<&NodeId>, Vec<&NodeId>) =
                     accepting.partition(|node| primaries.contains(node));
                 quorum.is_met(Tally { primaries: primary.len(), fallbacks: others.len() })
             })
         });
-        Forecast { reads, writes }
+        // A read of a strict key writes the value back if the replicas differ, as they do after a failed write.
+        let is_strict = keys.iter().any(|key| key.bucket().is_strict());
+        Forecast { reads: if is_strict { reads.min(writes) } else { reads }, writes }
     }
 }
 

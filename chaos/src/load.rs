@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
-use starling_client::{Client, ClientError};
+use rand::rngs::StdRng;
+use starling_checker::Call;
+use starling_client::{Client, ClientError, Error};
 use starling_core::name::BucketName;
 use starling_core::quorum::Level;
-use starling_recorder::{ContextChoice, Recorder, Session, TypedRequest};
+use starling_recorder::{ContextChoice, Recorder, Session, StrictOptions, StrictSession, TypedRequest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -78,7 +80,7 @@ impl Load {
             };
             // Each round of a worker makes two requests.
             let interval = Duration::from_secs(2) * count / options.rate;
-            workers.spawn(worker.run(interval, stopped.clone()));
+            workers.spawn(worker.run(recorder.strict_session(), interval, stopped.clone()));
         }
         Ok(Load { stop, workers })
     }
@@ -93,6 +95,11 @@ impl Load {
 /// All keys that the clients use. Typed keys keep changing, so for them these keys are only a sample of the ring.
 pub fn keys(workload: Workload) -> impl Iterator<Item = String> {
     (0..KEYS).map(move |number| key(workload, number))
+}
+
+/// The keys of the workload `strict`. At the default rate, each key gets about ten requests a second.
+pub fn strict_options(bucket: String) -> StrictOptions {
+    StrictOptions { bucket, registers: 30, counters: 12, locks: 8, ..StrictOptions::default() }
 }
 
 fn key(workload: Workload, number: u32) -> String {
@@ -110,7 +117,7 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(self, interval: Duration, mut stopped: watch::Receiver<bool>) {
+    async fn run(self, mut strict: Option<StrictSession>, interval: Duration, mut stopped: watch::Receiver<bool>) {
         let mut rounds = tokio::time::interval(interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::time::sleep(interval.mul_f64(rand::random())).await;
@@ -119,9 +126,10 @@ impl Worker {
                 _ = stopped.wait_for(|stopped| *stopped) => return,
                 _ = rounds.tick() => {}
             }
-            match &self.typed {
-                Some(keys) => self.read_and_write_typed(keys).await,
-                None => self.read_and_write().await,
+            match (&mut strict, &self.typed) {
+                (Some(session), _) => self.call_strict_keys(session).await,
+                (None, Some(keys)) => self.read_and_write_typed(keys).await,
+                (None, None) => self.read_and_write().await,
             }
         }
     }
@@ -144,7 +152,9 @@ impl Worker {
             }
             Workload::Counter => put.if_unchanged(read.context()),
             Workload::Set | Workload::Register | Workload::Delete | Workload::Mixed => put.context(read.context()),
-            Workload::Counters | Workload::Sets | Workload::Maps => unreachable!("these workloads have typed keys"),
+            Workload::Counters | Workload::Sets | Workload::Maps | Workload::Strict => {
+                unreachable!("these workloads have typed keys")
+            }
         };
         let write = write.w(w).pw(pw).timeout(REQUEST_TIMEOUT);
         drop(self.measure(is_strict, RequestKind::Write, write.into_future()).await);
@@ -169,6 +179,17 @@ impl Worker {
         drop(self.measure(is_strict, RequestKind::Write, write.write(change, context)).await);
     }
 
+    /// Makes two random calls on strict keys or locks.
+    async fn call_strict_keys(&self, session: &mut StrictSession) {
+        let mut rng: StdRng = rand::make_rng();
+        for _ in 0..2 {
+            let started = Instant::now();
+            let step = session.step(&self.client, &mut rng, REQUEST_TIMEOUT).await;
+            let kind = if step.operation.call == Call::Get { RequestKind::Read } else { RequestKind::Write };
+            self.count(kind, started, step.error.as_ref().map(Error::details));
+        }
+    }
+
     /// The levels for the key with this number, and whether it is one of the keys with strict quorums.
     fn levels_of(&self, number: u32) -> (Levels, bool) {
         let levels @ Levels { pr, pw, .. } = self.options.levels;
@@ -184,17 +205,21 @@ impl Worker {
     ) -> Result<T, ClientError> {
         let started = Instant::now();
         let result = request.await;
-        let metrics = &self.options.metrics;
-        let outcome = result.as_ref().map_or_else(outcome_of, |_| RequestOutcome::Answered);
+        let error = result.as_ref().err();
         if is_strict {
-            metrics.record_strict(outcome);
-            return result;
-        }
-        metrics.record(kind, started.elapsed(), outcome);
-        if let (Err(error), RequestOutcome::Refused | RequestOutcome::Unknown) = (&result, outcome) {
-            metrics.record_reason(kind, classify_error(error));
+            self.options.metrics.record_strict(error.map_or(RequestOutcome::Answered, outcome_of));
+        } else {
+            self.count(kind, started, error);
         }
         result
+    }
+
+    fn count(&self, kind: RequestKind, started: Instant, error: Option<&ClientError>) {
+        let (metrics, outcome) = (&self.options.metrics, error.map_or(RequestOutcome::Answered, outcome_of));
+        metrics.record(kind, started.elapsed(), outcome);
+        if let (Some(error), RequestOutcome::Refused | RequestOutcome::Unknown) = (error, outcome) {
+            metrics.record_reason(kind, classify_error(error));
+        }
     }
 }
 

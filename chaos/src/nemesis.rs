@@ -33,7 +33,7 @@ impl Nemesis {
         let (stop, stopped) = watch::channel(false);
         let disk_loss = DiskLossGate::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_recovery(disk_loss.clone(), Arc::clone(cluster), stopped.clone()));
+        tasks.spawn(watch_recovery(disk_loss.clone(), Arc::clone(cluster), recorder.clone(), stopped.clone()));
         for kind in FaultKind::ALL {
             let injector = Injector {
                 cluster: Arc::clone(cluster),
@@ -65,9 +65,14 @@ impl Nemesis {
     }
 }
 
-async fn watch_recovery(disk_loss: DiskLossGate, cluster: Arc<TestCluster>, mut stopped: watch::Receiver<bool>) {
+async fn watch_recovery(
+    disk_loss: DiskLossGate,
+    cluster: Arc<TestCluster>,
+    recorder: Recorder,
+    mut stopped: watch::Receiver<bool>,
+) {
     tokio::select! {
-        () = disk_loss.watch_recovery(&cluster) => {}
+        () = disk_loss.watch_recovery(&cluster, &recorder) => {}
         _ = stopped.wait_for(|is_stopped| *is_stopped) => {}
     }
 }

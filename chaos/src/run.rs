@@ -5,15 +5,16 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use starling_core::name::{BucketName, ObjectKey};
+use starling_client::Error;
+use starling_core::name::{BucketName, BucketType, ObjectKey};
 use starling_proto::BUILD;
-use starling_recorder::{Convergence, Recorder, VerdictError, retry_until};
+use starling_recorder::{Convergence, Recorder, StrictWorkload, VerdictError, retry_until};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
-use crate::experiment::{Experiment, Levels, Target};
+use crate::experiment::{Experiment, Levels, Target, Workload};
 use crate::healing::HEALING_LIMIT;
 use crate::injection::InjectionLog;
-use crate::load::{Load, LoadOptions, keys};
+use crate::load::{Load, LoadOptions, keys, strict_options};
 use crate::metrics::{Metrics, SecondStats};
 use crate::monitor::Monitor;
 use crate::nemesis::Nemesis;
@@ -165,6 +166,9 @@ impl<'a> Run<'a> {
         // In an existing cluster, use a new bucket each time. Otherwise the checker would report the values of an
         // earlier experiment as written by nobody.
         let bucket = if is_own { BUCKET.to_owned() } else { format!("{BUCKET}-{started_at}") };
+        if experiment.workload == Workload::Strict {
+            recorder.add_strict_workload(strict_options(bucket.clone()));
+        }
         let bucket = BucketName::from_str(&bucket).expect("letters and digits are a name");
         Ok(Run {
             experiment,
@@ -200,7 +204,10 @@ impl<'a> Run<'a> {
 
     async fn monitor(&self) -> Result<Monitor<'a>, ChaosError> {
         let key = |key| ObjectKey::new(self.bucket.clone(), key).ok();
-        let keys = keys(self.experiment.workload).filter_map(key).collect();
+        let keys = match self.recorder.strict_workload() {
+            Some(strict) => strict.present_keys(),
+            None => keys(self.experiment.workload).filter_map(key).collect(),
+        };
         Ok(Monitor::new(self.cluster, self.cluster.ring().await?, keys, self.levels, self.colocated_with()))
     }
 
@@ -273,9 +280,15 @@ impl<'a> Run<'a> {
 
     async fn delete_all_keys(&self) -> Result<(), ChaosError> {
         let client = self.cluster.client().await?;
-        let bucket = client.bucket_named(self.bucket.clone());
-        for key in self.recorder.keys() {
-            bucket.delete(key.key().clone()).await?;
+        let (locks, strict) = (client.locks(self.bucket.as_str())?, self.recorder.strict_workload());
+        let strict_keys: Vec<ObjectKey> = strict.iter().flat_map(StrictWorkload::keys).collect();
+        for key in self.recorder.keys().into_iter().chain(strict_keys) {
+            if key.bucket().bucket_type() == BucketType::Locks {
+                // Only a released lock can be deleted.
+                let guard = locks.lock(key.key().clone()).await.map_err(Error::into_details)?;
+                guard.release().await.map_err(Error::into_details)?;
+            }
+            client.bucket_named(key.bucket().clone()).delete(key.key().clone()).await?;
         }
         Ok(())
     }

@@ -51,6 +51,20 @@ fn counters_sets_and_maps_keep_their_promises() {
 }
 
 #[test]
+fn strict_keys_and_locks_are_linearizable() {
+    let run = ["chaos", "run", "--seed", "3", "--nodes", "3", "--duration", "6s", "--rate", "200", "--split-clients"];
+    let strict = ["--faults", "kill,partition", "--workload", "strict"];
+    let outcome = Starling::without_cluster().json(0, &[&run[..], &strict].concat());
+    assert_eq!(outcome["finding"], "kept", "{outcome}");
+    for promise in ["linearizable", "one holder at a time"] {
+        assert!(
+            list(&outcome["promises"]).iter().any(|tested| text(&tested["promise"]).contains(promise)),
+            "{outcome}"
+        );
+    }
+}
+
+#[test]
 fn connections_that_die_silently_break_no_promise() {
     let run = ["chaos", "run", "--seed", "4", "--duration", "10s", "--rate", "100", "--faults", "silence"];
     let outcome = Starling::without_cluster().json(0, &run);
@@ -111,6 +125,7 @@ fn an_invalid_experiment_is_refused() {
     assert!(refused(&["--containers", "n1,n2,n1"]).contains("n1 is named twice"));
     assert!(refused(&["--containers", "n1,n2,n3", "--faults", "wipe"]).contains("keep their volumes"));
     assert!(refused(&["--workload", "maps", "--last-write-wins"]).contains("maps merge concurrent updates"));
+    assert!(refused(&["--workload", "strict", "--r", "one"]).contains("always use a majority"));
     assert!(refused(&["--local", "/nowhere"]).contains("no cluster"));
 }
 

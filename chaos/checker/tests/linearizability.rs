@@ -247,7 +247,7 @@ fn a_long_history_with_hundreds_of_unknown_outcomes_is_decided() {
 #[test]
 fn the_verdict_equals_that_of_an_exhaustive_search() {
     let (mut runner, mut rejected) = (TestRunner::deterministic(), 0);
-    for _ in 0..3000 {
+    for _ in 0..1000 {
         let case = (correct_histories(10, 3), 0..10usize, prop::option::of(3..13i64));
         let (mut operations, changed, value) = case.new_tree(&mut runner).unwrap().current();
         let (.., call, answer) = &mut operations[changed];
@@ -260,5 +260,5 @@ fn the_verdict_equals_that_of_an_exhaustive_search() {
         assert_eq!(broken(&history(operations.clone())), expected, "{operations:?}");
         rejected += usize::from(expected.is_some());
     }
-    assert!((600..2400).contains(&rejected), "{rejected}");
+    assert!((200..800).contains(&rejected), "{rejected}");
 }

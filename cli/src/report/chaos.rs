@@ -297,6 +297,9 @@ impl Report for ChaosReport {
             };
             page.next(format!("its keys are still there: `starling delete-all {bucket}` deletes them"));
         }
+        if let (Some(bucket), BucketType::Strict) = (&self.left_behind, self.bucket_type) {
+            page.next(format!("so are its locks: `starling keys {bucket} --type locks` lists them"));
+        }
         page.blank();
         let facts = [("page:", &self.page), ("data and logs:", &self.kept), ("again:", &Some(self.command.clone()))];
         for (name, fact) in facts.into_iter().filter_map(|(name, fact)| Some((name, fact.as_ref()?))) {
