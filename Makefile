@@ -146,7 +146,7 @@ mutants: setup   ## Which small changes of the code does no test notice? [FILES=
 bench: setup     ## Starling beside a bare cluster, one RocksDB, etcd and Valkey: an hour, writes docs/reference/performance.md
 	cargo build --release --package starling-cli --package starling-node --package starling-baseline
 	target/release/starling-baseline compare --rounds 7 --seconds 1.5 --open \
-		--scenarios bulk,peers,steady,feed,backup,counter,growth,faults,large --write docs/reference/performance.md
+		--scenarios bulk,peers,steady,feed,backup,counter,strict,growth,faults,large --write docs/reference/performance.md
 
 microbench: setup ## Single steps, such as a synced commit, each beside its lower bound
 	cargo bench --workspace

@@ -6,6 +6,7 @@ mod counter;
 mod feed;
 mod peers;
 mod steady;
+mod strict;
 
 use std::path::Path;
 
@@ -33,6 +34,8 @@ pub enum Scenario {
     Backup,
     /// Increments of one counter, beside puts to different keys
     Counter,
+    /// Compare-and-set, reads and adds in a strict bucket, and the pause after a node fails, beside etcd
+    Strict,
     /// Clusters of 3, 5, 9 and 15 nodes
     Growth,
     /// One of three nodes is paused, or has a slow disk
@@ -87,6 +90,7 @@ impl Scenario {
             Scenario::Feed => feed::measure(load).await,
             Scenario::Backup => bulk::backup::measure(load, args, data).await,
             Scenario::Counter => counter::measure(load).await,
+            Scenario::Strict => strict::measure(load, data).await,
             Scenario::Growth => conditions::growth(load).await,
             Scenario::Faults => conditions::faults(load).await,
             Scenario::Large => conditions::large(load, data).await,

@@ -62,7 +62,7 @@ pub async fn measure(args: &LoadArgs, data: &Path) -> anyhow::Result<Outcome> {
     Ok(Outcome { sizes, aims: aims(&samples), details: tables(&samples), samples })
 }
 
-fn note(peer: Name, version: Option<&str>) -> String {
+pub fn note(peer: Name, version: Option<&str>) -> String {
     match version {
         Some(version) => format!("{} {version}.", peer.text()),
         None => format!("{} was not found on the PATH, so it was not measured.", peer.text()),

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use starling_load::{Store, StoreError, Values};
 
 use crate::process::{Process, free_addresses};
-use crate::systems::grpc::{Channel, Field, field};
+use crate::systems::grpc::{Channel, Field, field, put_bytes, put_number};
 use crate::systems::{NODES, Name, System, failed, found, key_name, version_of};
 
 const PROGRAM: &str = "etcd";
@@ -21,16 +21,29 @@ const RESPONSE_HEADER: u64 = 1;
 const HEADER_MEMBER_ID: u64 = 2;
 const STATUS_LEADER: u64 = 4;
 const RANGE_KVS: u64 = 2;
+const HEADER_REVISION: u64 = 3;
+const PUT_KEY: u64 = 1;
+const PUT_VALUE: u64 = 2;
+const COMPARE_TARGET: u64 = 2;
+const COMPARE_KEY: u64 = 3;
+const COMPARE_MOD_REVISION: u64 = 6;
+const REQUEST_PUT: u64 = 2;
+const TXN_SUCCEEDED: u64 = 2;
+/// The value of `CompareTarget` that selects the revision of a key's last write.
+const TARGET_MOD: u64 = 2;
 
 pub struct Etcd {
     processes: Vec<Process>,
+    addresses: Vec<SocketAddr>,
+    /// The position of the leader in both lists.
+    leader: usize,
     client: Client,
 }
 
 /// All clients share one connection, as those of etcd's own library do. It goes to the leader, which saves a hop.
 #[derive(Clone)]
 pub struct Client {
-    leader: Channel,
+    channel: Channel,
     values: Values,
 }
 
@@ -47,10 +60,49 @@ impl Etcd {
         let start = |member: usize| Process::start(&mut command(dir, member, for_clients[member], for_peers));
         let mut processes: Vec<Process> = (0..NODES).map(start).collect::<anyhow::Result<_>>()?;
         let mut leader = None;
-        for (process, address) in processes.iter_mut().zip(for_clients) {
-            leader = leader.or(process.connect(|| connect_if_leader(*address)).await?);
+        for (member, (process, address)) in processes.iter_mut().zip(for_clients).enumerate() {
+            leader = leader.or(process.connect(|| connect_if_leader(*address)).await?.zip(Some(member)));
         }
-        Ok(Etcd { processes, client: Client { leader: leader.context("etcd has no stable leader")?, values } })
+        let (channel, leader) = leader.context("etcd has no stable leader")?;
+        Ok(Etcd { processes, addresses: for_clients.to_vec(), leader, client: Client { channel, values } })
+    }
+
+    pub fn leader_pid(&self) -> u32 {
+        self.processes[self.leader].pid()
+    }
+
+    /// A client of each follower.
+    pub async fn followers(&self) -> io::Result<Vec<Client>> {
+        let mut clients = Vec::new();
+        for member in (0..NODES).filter(|member| *member != self.leader) {
+            clients.push(Client { channel: Channel::open(self.addresses[member]).await?, ..self.client.clone() });
+        }
+        Ok(clients)
+    }
+}
+
+impl Client {
+    pub async fn overwrite(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError<()>> {
+        self.channel.call("etcdserverpb.KV/Put", &[key, value]).await.map(drop).map_err(failed)
+    }
+
+    /// Writes a random value if the key's last write has this revision, which is 0 for an absent key. Returns the new revision.
+    pub async fn compare_and_set(&mut self, key: &[u8], revision: u64) -> Result<u64, StoreError<()>> {
+        let (mut compare, mut put, mut success) = (Vec::new(), Vec::new(), Vec::new());
+        put_number(&mut compare, COMPARE_TARGET, TARGET_MOD);
+        put_bytes(&mut compare, COMPARE_KEY, key);
+        put_number(&mut compare, COMPARE_MOD_REVISION, revision);
+        put_bytes(&mut put, PUT_KEY, key);
+        put_bytes(&mut put, PUT_VALUE, &self.values.random());
+        put_bytes(&mut success, REQUEST_PUT, &put);
+        let reply = self.channel.call("etcdserverpb.KV/Txn", &[&compare, &success]).await.map_err(failed)?;
+        if field(reply.clone(), TXN_SUCCEEDED) == Some(Field::Number(1))
+            && let Some(Field::Bytes(header)) = field(reply, RESPONSE_HEADER)
+            && let Some(Field::Number(revision)) = field(header, HEADER_REVISION)
+        {
+            return Ok(revision);
+        }
+        Err(failed("the key has another revision"))
     }
 }
 
@@ -95,12 +147,12 @@ impl Store for Client {
     type ErrorKind = ();
 
     async fn get(&mut self, key: u64) -> Result<(), StoreError<()>> {
-        let range = self.leader.call("etcdserverpb.KV/Range", &[&key_name(key)]).await.map_err(failed)?;
+        let range = self.channel.call("etcdserverpb.KV/Range", &[&key_name(key)]).await.map_err(failed)?;
         found(key, field(range, RANGE_KVS))
     }
 
     async fn put(&mut self, key: u64) -> Result<(), StoreError<()>> {
         let value = self.values.random();
-        self.leader.call("etcdserverpb.KV/Put", &[&key_name(key), &value]).await.map(drop).map_err(failed)
+        self.overwrite(&key_name(key), &value).await
     }
 }

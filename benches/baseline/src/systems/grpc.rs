@@ -83,12 +83,23 @@ pub fn field(mut message: Bytes, number: u64) -> Option<Field> {
     }
 }
 
+/// Appends a field that holds bytes or a message.
+pub fn put_bytes(message: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+    put_varint(message, number << 3 | LENGTH_DELIMITED);
+    put_varint(message, bytes.len() as u64);
+    message.extend_from_slice(bytes);
+}
+
+/// Appends a field that holds an integer or an enum.
+pub fn put_number(message: &mut Vec<u8>, number: u64, value: u64) {
+    put_varint(message, number << 3 | VARINT);
+    put_varint(message, value);
+}
+
 fn encode(fields: &[&[u8]]) -> Bytes {
     let mut frame = vec![0; PREFIX_BYTES];
     for (number, field) in (1..).zip(fields) {
-        put_varint(&mut frame, number << 3 | LENGTH_DELIMITED);
-        put_varint(&mut frame, field.len() as u64);
-        frame.extend_from_slice(field);
+        put_bytes(&mut frame, number, field);
     }
     let length = (frame.len() - PREFIX_BYTES) as u32;
     frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());

@@ -18,8 +18,8 @@ use starling_load::{Store, StoreError};
 pub use bare::BareCluster;
 pub use commit::GroupCommit;
 pub use echo::EchoServer;
-pub use etcd::Etcd;
-pub use starling::{BUCKET, Fault, Setup, StarlingCluster};
+pub use etcd::{Client as EtcdClient, Etcd};
+pub use starling::{BUCKET, Client as StarlingClient, Fault, Setup, StarlingCluster};
 pub use valkey::Valkey;
 
 use crate::process::version_line;

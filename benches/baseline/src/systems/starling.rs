@@ -73,7 +73,7 @@ pub struct StarlingCluster {
 
 pub struct Client {
     r: Level,
-    bucket: Bucket,
+    pub bucket: Bucket,
     contexts: Arc<Contexts>,
     values: Values,
 }
@@ -111,6 +111,13 @@ impl StarlingCluster {
         let bucket = starling_client::Client::connect(addresses.clone()).await?.bucket(BUCKET)?;
         let contexts = Arc::new(Contexts((0..keys).map(|_| Mutex::default()).collect()));
         Ok(StarlingCluster { nodes: Mutex::new(nodes), addresses, pids, r: Level::Default, bucket, contexts, values })
+    }
+
+    /// Starts three nodes whose clients use a strict bucket.
+    pub async fn start_strict(keys: u64, values: Values) -> anyhow::Result<StarlingCluster> {
+        let cluster = StarlingCluster::start(Setup::default(), keys, values).await?;
+        let bucket = starling_client::Client::connect(cluster.addresses.clone()).await?.strict(BUCKET)?;
+        Ok(StarlingCluster { bucket, ..cluster })
     }
 
     /// The directory that contains the data directories of all nodes.

@@ -1,0 +1,96 @@
+//! The longest time that a write waits after one node of three is killed or stopped.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use futures::future::try_join_all;
+use rustix::process::{Pid, Signal, kill_process};
+use starling_load::Store;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::CLIENTS;
+use crate::aims::{Aim, Bound};
+use crate::args::LoadArgs;
+use crate::report::{markdown, median, number};
+use crate::scenarios::Outcome;
+use crate::systems::{Etcd, NODES, StarlingCluster, System as _};
+
+const FAULTS: [(&str, Signal); 2] = [("`kill -9`", Signal::KILL), ("SIGSTOP", Signal::STOP)];
+const BEFORE_FAULT: Duration = Duration::from_secs(2);
+const AFTER_FAULT: Duration = Duration::from_secs(5);
+/// The time between two writes of a client. The load is light, so that a pause is not a wait for the CPU.
+const INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// etcd never answers a write that a follower has forwarded to the failed leader, so its clients retry after this time.
+const ETCD_PATIENCE: Duration = Duration::from_millis(100);
+/// A longer pause ends the benchmark with an error.
+const PAUSE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Each trial has a new cluster, so that no node and no client remembers an earlier fault.
+pub async fn measure(args: &LoadArgs, data: &Path, outcome: &mut Outcome) -> anyhow::Result<()> {
+    let mut rows = vec![["fault", "Starling: n1, n2, n3", "etcd: the leader, three times"].map(str::to_owned).to_vec()];
+    for (fault, signal) in FAULTS {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for node in 0..NODES {
+            ours.push(starling_trial(node, signal, args).await?);
+            theirs.push(etcd_trial(signal, args, tempfile::tempdir_in(data)?.path()).await?);
+            eprintln!("pause after {fault}: Starling {:.0} ms, etcd {:.0} ms", ours[node], theirs[node]);
+        }
+        let (worst, typical) =
+            (ours.iter().copied().fold(0.0, f64::max), median(theirs.iter().copied()).unwrap_or(0.0));
+        let name = format!("longest pause after {fault} of any node, beside etcd's leader: ms");
+        outcome.aims.push(Aim::new(name, worst, typical, Bound::AtMost(0.25)));
+        let list = |pauses: Vec<f64>| pauses.into_iter().map(number).collect::<Vec<_>>().join("; ");
+        rows.push(vec![fault.to_owned(), list(ours), list(theirs)]);
+    }
+    outcome.details += &format!("**Longest pause, ms**\n\n{}", markdown(&rows));
+    Ok(())
+}
+
+async fn starling_trial(node: usize, signal: Signal, args: &LoadArgs) -> anyhow::Result<f64> {
+    let cluster = StarlingCluster::start_strict(CLIENTS as u64, args.values()).await?;
+    // The client library turns to another node by itself.
+    longest_pause(cluster.clients(CLIENTS).await?, PAUSE_LIMIT, cluster.pids()[node], signal).await
+}
+
+/// The clients use only the followers, so they lose no time in finding a member that works.
+async fn etcd_trial(signal: Signal, args: &LoadArgs, dir: &Path) -> anyhow::Result<f64> {
+    let etcd = Etcd::start(dir, args.values()).await?;
+    let clients = etcd.followers().await?.into_iter().cycle().take(CLIENTS).collect();
+    longest_pause(clients, ETCD_PATIENCE, etcd.leader_pid(), signal).await
+}
+
+/// Returns milliseconds. Each client has its own key, so the keys of healthy nodes cannot hide a pause.
+async fn longest_pause(clients: Vec<impl Store>, patience: Duration, pid: u32, signal: Signal) -> anyhow::Result<f64> {
+    let pid = Pid::from_raw(pid.try_into()?).context("a process has no id")?;
+    let fault_at = Instant::now() + BEFORE_FAULT;
+    let fault = async {
+        sleep_until(fault_at).await;
+        anyhow::Ok(kill_process(pid, signal)?)
+    };
+    let writers = try_join_all((0..).zip(clients).map(|(key, client)| slowest_write(client, key, patience, fault_at)));
+    let (pauses, ()) = tokio::try_join!(writers, fault)?;
+    Ok(pauses.into_iter().max().unwrap_or_default().as_secs_f64() * 1e3)
+}
+
+/// The longest time after the fault from the first attempt of a write to its acknowledgement.
+async fn slowest_write(
+    mut client: impl Store,
+    key: u64,
+    patience: Duration,
+    fault_at: Instant,
+) -> anyhow::Result<Duration> {
+    let mut slowest = Duration::ZERO;
+    sleep(INTERVAL.mul_f64(key as f64 / CLIENTS as f64)).await;
+    while Instant::now() < fault_at + AFTER_FAULT {
+        let started = Instant::now().max(fault_at);
+        while !matches!(timeout(patience, client.put(key)).await, Ok(Ok(()))) {
+            ensure!(started.elapsed() < PAUSE_LIMIT, "a write has not succeeded within {PAUSE_LIMIT:?}");
+            sleep(RETRY_PAUSE).await;
+        }
+        slowest = slowest.max(started.elapsed());
+        sleep(INTERVAL).await;
+    }
+    Ok(slowest)
+}
