@@ -5,9 +5,10 @@ use std::time::Duration;
 use starling_core::report::{Outcome, Refusal, ReplicaReport, Role};
 use starling_proto::data::{Effect, OtherError, RequestError};
 use starling_proto::login::{Denied, DeniedKind};
+use starling_proto::strict::PARTITION_CLOSED;
 
 use crate::denial::permission_denied;
-use crate::error::{Attempt, ClientError, Error};
+use crate::error::{Attempt, ClientError, Error, ErrorKind};
 
 /// How long a node that refused a request is tried last.
 pub(crate) const PENALTY: Duration = Duration::from_secs(2);
@@ -42,6 +43,14 @@ pub(crate) enum AttemptError {
 }
 
 impl AttemptError {
+    /// Whether a write may have been carried out by this attempt.
+    pub fn may_have_written(&self) -> bool {
+        matches!(
+            self,
+            AttemptError::Unknown(_) | AttemptError::MissedQuorum { error: ClientError::WriteQuorumNotMet { .. }, .. }
+        ) || matches!(self, AttemptError::Final(error) if error.kind() == ErrorKind::OutcomeUnknown)
+    }
+
     /// Whether the attempt put load on a node, so that its retry is charged to the retry budget. A retry after an ended
     /// login is free: the login ends for all requests on the connection at once, and none of them has reached a replica.
     pub fn is_costly(&self) -> bool {
@@ -79,6 +88,9 @@ pub(crate) fn classify(error: RequestError, address: &str) -> (AttemptError, Opt
 fn classify_other(OtherError { kind, message, effect, .. }: OtherError, address: &str) -> AttemptError {
     let details = match effect {
         Effect::TryElsewhere => return AttemptError::NotDone(message),
+        Effect::NothingDone if kind == PARTITION_CLOSED => {
+            ClientError::Unavailable { tried: vec![Attempt { address: address.to_owned(), reason: message }] }
+        }
         Effect::NothingDone => ClientError::Invalid(message),
         Effect::OutcomeUnknown => {
             let tried = vec![Attempt { address: address.to_owned(), reason: message }];

@@ -45,6 +45,8 @@ impl ClientBuilder {
     /// How long to wait for a silent node before another node is tried; 750 ms by default. The wait doubles with each silent node
     /// of a request, and does not count the time in which a large value is being transferred. With a short patience, more writes
     /// end with an unknown outcome.
+    ///
+    /// A single request for a strict key also goes to a second node after 2/15 of the patience, or later if answers are slow.
     pub fn patience(self, patience: Duration) -> ClientBuilder {
         ClientBuilder { patience, ..self }
     }

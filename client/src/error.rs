@@ -10,6 +10,7 @@ use starling_core::quorum::{Quorum, Tally};
 use starling_core::report::ReplicaReport;
 use starling_proto::data::UPGRADE_NEEDED;
 use starling_proto::feed::CURSOR_EXPIRED;
+use starling_proto::strict::{LOCK_HELD, LOCK_LOST, NOT_A_NUMBER, OUT_OF_BOUNDS, PARTITION_CLOSED, REQUEST_FORGOTTEN};
 
 /// Why a request failed. Unlike [`ClientError`], this type can gain kinds and data in later releases.
 ///
@@ -57,6 +58,12 @@ pub enum ErrorKind {
     CursorExpired,
     /// An increment has counted once or not at all. Repeating it may count it twice, even with the same request id.
     IncrementUnknown,
+    /// The sum of an addition would be outside its bounds.
+    OutOfBounds,
+    /// The lock has a holder. Try again later.
+    LockHeld,
+    /// The token no longer holds the lock. Stop the work that the lock protects.
+    LockLost,
 }
 
 impl ErrorKind {
@@ -95,8 +102,21 @@ impl Error {
         match self.kind {
             ErrorKind::Unsupported => "nothing was done; upgrade the nodes",
             ErrorKind::IncrementUnknown => "the increment may have counted, and repeating it may count it twice",
-            _ => self.details.advice(),
+            ErrorKind::OutOfBounds => "nothing was added; the key keeps its number",
+            ErrorKind::LockHeld => "wait longer for the lock, or try again later",
+            ErrorKind::LockLost => "stop the work that the lock protects, and acquire the lock again",
+            _ => match self.code() {
+                Some(PARTITION_CLOSED) => "nothing was done; `starling doctor` says how to reopen the partition",
+                Some(REQUEST_FORGOTTEN) => "the write may have happened; read the key, and check this machine's clock",
+                _ => self.details.advice(),
+            },
         }
+    }
+
+    /// Whether the state of the key has refused the request.
+    pub(crate) fn is_verdict(&self) -> bool {
+        self.kind == ErrorKind::ConditionNotMet
+            || matches!(self.code(), Some(OUT_OF_BOUNDS | NOT_A_NUMBER | LOCK_HELD | LOCK_LOST))
     }
 
     pub(crate) fn with_code(details: ClientError, code: String) -> Error {
@@ -104,6 +124,9 @@ impl Error {
         let kind = match code.as_str() {
             CURSOR_EXPIRED => ErrorKind::CursorExpired,
             UPGRADE_NEEDED => ErrorKind::Unsupported,
+            OUT_OF_BOUNDS => ErrorKind::OutOfBounds,
+            LOCK_HELD => ErrorKind::LockHeld,
+            LOCK_LOST => ErrorKind::LockLost,
             _ => error.kind,
         };
         Error { kind, code: Some(code), ..error }

@@ -123,6 +123,12 @@ impl Get {
         self
     }
 
+    /// Reads only one replica, like `r(Level::One)`. A strict key then needs no majority. But its value may be old, or come
+    /// from a write that never takes effect.
+    pub fn stale(self) -> Get {
+        self.r(Level::One)
+    }
+
     /// How many of the replicas that answer have to be primaries.
     pub fn pr(mut self, pr: Level) -> Get {
         self.pr = pr;
@@ -156,11 +162,17 @@ impl Get {
         let timeout = self.timeout;
         let (client, get) = self.into_request()?;
         let context = client.request(Target::Key(get.key.clone()), Access::Read, timeout);
+        let is_strict = get.key.bucket().is_strict();
         let call = move |node: Connection, context| {
             let get = get.clone();
             async move { node.get(context, get).await }
         };
-        let Reply { answer, via, .. } = client.router.call(&context, call).await?;
+        let Reply { answer, via, .. } = match is_strict {
+            true => {
+                Box::pin(client.router.call_hedged(&context, 0, move |node, context, _| call(node, context))).await?
+            }
+            false => client.router.call(&context, call).await?,
+        };
         Ok(Fetched::new(answer, via))
     }
 

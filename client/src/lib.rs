@@ -19,10 +19,11 @@
 //! budget limits retries. Each write has a request id, so a repeated write happens once. [`Client::builder`] sets the
 //! time limits.
 //!
-//! The counters, sets and maps of [`datatype`] need no merge in the application.
+//! The counters, sets and maps of [`datatype`] need no merge in the application. [`Client::strict`] offers linearizable
+//! keys, and [`Client::locks`] offers locks.
 //!
-//! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock that uses
-//! conditional writes.
+//! `examples/shop.rs` is a complete program: a shopping cart that merges concurrent changes, and a stock in a
+//! strict bucket.
 //!
 //! # Errors
 //!
@@ -100,6 +101,7 @@ mod error;
 mod first_answer;
 mod get;
 mod keys;
+mod locks;
 mod many;
 mod overwriting;
 mod put;
@@ -107,6 +109,7 @@ mod retry;
 pub mod ring_change;
 mod router;
 pub mod scan;
+mod strict;
 pub mod watch;
 
 pub use bucket::Bucket;
@@ -120,6 +123,7 @@ pub use control::ControlClient;
 pub use error::{Attempt, ClientError, Error, ErrorKind};
 pub use get::{Fetched, Get};
 pub use keys::Keys;
+pub use locks::{Acquire, LockGuard, Locks};
 pub use many::{DEFAULT_BULK_CONCURRENCY, DEFAULT_CONCURRENCY, KeyedRequest, Many};
 pub use put::{Delete, MAX_PAYLOAD_BYTES, Put, Stored};
 pub use router::bulk::Batcher;
@@ -133,6 +137,7 @@ pub use starling_proto as proto;
 pub use starling_proto::login::Login;
 pub use starling_proto::trace::Trace;
 pub use starling_security::{ClientFiles, ClientTls, LoginSource, SecurityError, read_secret};
+pub use strict::Add;
 
 /// Compiles the examples of the guide.
 #[cfg(doctest)]

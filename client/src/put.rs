@@ -1,7 +1,8 @@
 //! Writes: puts and deletes.
 
 use std::future::IntoFuture;
-use std::time::Duration;
+use std::sync::OnceLock;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,6 +14,8 @@ use starling_core::name::{BucketName, ObjectKey};
 use starling_core::object::Value;
 use starling_core::quorum::{Level, Quorum, Tally};
 use starling_core::report::ReplicaReport;
+use starling_core::strict::Operation;
+use starling_core::wall::WallTime;
 use starling_proto::connection::{MAX_MESSAGE_BYTES, payload_of};
 use starling_proto::data::{Expiry, PutOptions, PutReply, PutRequest, Ttl};
 
@@ -94,6 +97,12 @@ impl Stored {
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
+
+    /// The result of an [`Operation`].
+    pub(crate) fn number<N: TryFrom<i64>>(self) -> Result<N, Error> {
+        let missing = || ClientError::Internal { address: self.via, reason: "sent no valid number".to_owned() }.into();
+        self.reply.options.number.and_then(|number| N::try_from(number).ok()).ok_or_else(missing)
+    }
 }
 
 /// What a put and a delete have in common.
@@ -104,7 +113,8 @@ struct PendingWrite {
     ttl: Ttl,
     context: Option<Context>,
     condition: Option<Condition>,
-    request: RequestId,
+    /// The id of a strict write has a date, so it is made as late as possible.
+    request: OnceLock<RequestId>,
     w: Level,
     pw: Level,
     r: Level,
@@ -115,6 +125,7 @@ struct PendingWrite {
 
 impl PendingWrite {
     fn new(bucket: Bucket, key: Bytes, value: Value) -> PendingWrite {
+        let is_strict = bucket.name.is_strict();
         PendingWrite {
             timeout: bucket.client.timeout,
             bucket,
@@ -123,18 +134,26 @@ impl PendingWrite {
             ttl: Ttl::BucketDefault,
             context: None,
             condition: None,
-            request: RequestId(rand::random()),
+            request: if is_strict { OnceLock::new() } else { RequestId(rand::random()).into() },
             w: Level::Default,
             pw: Level::Default,
             r: Level::Default,
-            options: PutOptions::default(),
+            options: PutOptions { first_attempt: is_strict, ..PutOptions::default() },
             batcher: None,
         }
+    }
+
+    fn request_id(&self) -> RequestId {
+        let now = || WallTime(0).after(UNIX_EPOCH.elapsed().unwrap_or_default());
+        *self.request.get_or_init(|| RequestId::dated(now(), rand::random()))
     }
 
     async fn send(self) -> Result<Stored, Error> {
         let timeout = self.timeout;
         let (client, put) = self.into_request()?;
+        if put.key.bucket().is_strict() {
+            return Box::pin(send_strict(client, put, timeout)).await;
+        }
         let (context, request) = (client.request(target_of(&put), Access::Write, timeout), put.request_id);
         let call = move |node: Connection, context| {
             let put = put.clone();
@@ -144,13 +163,14 @@ impl PendingWrite {
     }
 
     async fn send_through(self, batcher: Batcher) -> Result<Stored, Error> {
-        let (timeout, request) = (self.timeout, self.request);
+        let (timeout, request) = (self.timeout, self.request_id());
         let (client, put) = self.into_request()?;
         Ok(Stored::new(batcher.put(client, put, timeout).await?, request))
     }
 
     fn into_request(self) -> Result<(Client, PutRequest), ClientError> {
-        let PendingWrite { bucket, key, value, ttl, context, condition, request, w, pw, r, mut options, .. } = self;
+        let request = self.request_id();
+        let PendingWrite { bucket, key, value, ttl, context, condition, w, pw, r, mut options, .. } = self;
         let key = ObjectKey::new(bucket.name, key).map_err(invalid)?;
         check_payload(key.key(), &value)?;
         options.read_expiry = context.as_ref().and_then(|context| context.expires).filter(|_| ttl == Ttl::Keep);
@@ -158,6 +178,17 @@ impl PendingWrite {
         let put = PutRequest { context, w, pw, r, ttl, condition, options, ..PutRequest::new(key, value, request) };
         Ok((bucket.client, put))
     }
+}
+
+async fn send_strict(client: Client, put: PutRequest, timeout: Duration) -> Result<Stored, Error> {
+    let request = client.request(Target::Key(put.key.clone()), Access::StrictWrite, timeout);
+    let (id, bytes) = (put.request_id, put.value.size());
+    let call = move |node: Connection, context, is_first: bool| {
+        let mut put = put.clone();
+        put.options.first_attempt &= is_first;
+        async move { node.put(context, put).await }
+    };
+    Ok(Stored::new(client.router.call_hedged(&request, bytes, call).await?, id))
 }
 
 fn target_of(put: &PutRequest) -> Target {
@@ -180,6 +211,7 @@ macro_rules! write_options {
     ($name:ident) => {
         impl $name {
             /// The context of an earlier read of this key, if there is one. The write replaces what that read returned.
+            /// In a strict bucket, a context makes the write conditional, like [`Put::if_unchanged`].
             pub fn context(mut self, context: impl Into<Option<Context>>) -> $name {
                 self.0.context = context.into();
                 self
@@ -199,13 +231,14 @@ macro_rules! write_options {
 
             /// Sets the id of this write, which is random by default. To repeat an earlier write safely, use its id.
             pub fn request(mut self, request: RequestId) -> $name {
-                self.0.request = request;
+                self.0.request = request.into();
+                self.0.options.first_attempt = false;
                 self
             }
 
             /// The id of this write. Keep it if you want to repeat the write later.
             pub fn request_id(&self) -> RequestId {
-                self.0.request
+                self.0.request_id()
             }
 
             /// The time limit of the request, including retries.
@@ -268,6 +301,11 @@ impl Put {
         PendingWrite { value: Value::live(value), ..self.0 }.into_request().map(|(client, put)| (client, put, timeout))
     }
 
+    pub(crate) fn operation(mut self, operation: Operation) -> Put {
+        self.0.options.operation = Some(Box::new(operation));
+        self
+    }
+
     /// Stores metadata with the value. HTTP clients see it as headers.
     ///
     /// ```no_run
@@ -313,7 +351,7 @@ impl Put {
     /// Writes only if the key has no value: it was never written, was deleted, or has expired. Otherwise the result is
     /// [`ClientError::ConditionNotMet`], and nothing is written.
     ///
-    /// Starling is eventually consistent, so this is not a lock. If several clients write at the same time, only one
+    /// In a [strict bucket](Client::strict), the condition is exact. In a plain bucket, only one of several concurrent writers
     /// succeeds as long as all nodes agree on the first reachable primary of the key. Otherwise more than one can
     /// succeed, and their values become siblings ([`Stored::siblings`]). [`starling_core::condition`] has the details.
     ///
@@ -364,6 +402,13 @@ write_options!(Delete);
 impl Delete {
     pub(crate) fn new(bucket: Bucket, key: Bytes) -> Delete {
         Delete(PendingWrite::new(bucket, key, Value::Tombstone))
+    }
+
+    /// Deletes a strict key only if it still has the value of the read with this context. Otherwise the result is
+    /// [`ClientError::ConditionNotMet`].
+    pub fn if_unchanged(mut self, context: impl Into<Option<Context>>) -> Delete {
+        (self.0.context, self.0.condition) = (context.into(), Some(Condition::Unchanged));
+        self
     }
 
     /// How many replicas have to answer the read that a delete without context starts with.

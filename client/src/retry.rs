@@ -17,7 +17,7 @@
 //! - **Denials.** A denied login or request ends the request. If only the login of an open connection has ended, the node
 //!   is dialled once more, because the certificate may have been renewed. A node without a good certificate is passed over.
 //! - **Outcome.** Once an attempt of a write may have been carried out, a later refusal does not mean that nothing was
-//!   written. The error then says that the outcome is unknown.
+//!   written. The error then says that the outcome is unknown. Only the verdict of a strict key stays definite.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -38,6 +38,8 @@ const QUORUM_RETRIES: usize = 1;
 pub(crate) enum Access {
     Read,
     Write,
+    /// A write of a strict key, whose verdict covers all attempts.
+    StrictWrite,
 }
 
 #[derive(Debug)]
@@ -82,9 +84,13 @@ impl RetryBudget {
         if self.withdraw() { RetryBudget::ONE_RETRY } else { RetryBudget(0.0) }
     }
 
+    pub fn has_retry(&self) -> bool {
+        self.0 >= 1.0
+    }
+
     /// Pays for a retry. False if the budget is used up.
     fn withdraw(&mut self) -> bool {
-        let is_enough = self.0 >= 1.0;
+        let is_enough = self.has_retry();
         if is_enough {
             self.0 -= 1.0;
         }
@@ -218,6 +224,16 @@ impl Retry {
         self.uncertain
     }
 
+    /// Takes the next node of this round, for an attempt beside the current one.
+    pub fn take_next_node(&mut self) -> Option<String> {
+        self.round.waiting.pop_front().filter(|_| !fault::is_on(Fault::NeverRetry))
+    }
+
+    /// Records an attempt whose answer is no longer needed.
+    pub fn abandon_attempt(&mut self) {
+        self.uncertain += 1;
+    }
+
     /// Records a failed attempt.
     pub fn failed(&mut self, address: String, error: AttemptError) {
         self.overloaded = None;
@@ -246,7 +262,10 @@ impl Retry {
                 self.round.waiting.push_front(address);
             }
             AttemptError::LoginEnded(error) => self.refused = Some(self.outcome_of(error.into())),
-            AttemptError::Final(error) => self.refused = Some(self.outcome_of(error)),
+            AttemptError::Final(error) => {
+                self.uncertain += u32::from(error.kind() == ErrorKind::OutcomeUnknown);
+                self.refused = Some(self.outcome_of(error));
+            }
         }
     }
 
@@ -304,13 +323,14 @@ impl Retry {
     /// unknown despite the refusal.
     fn outcome_of(&mut self, error: Error) -> Error {
         match self.access {
-            Access::Write if self.uncertain > 0 && error.kind() != ErrorKind::OutcomeUnknown => {
+            Access::StrictWrite if error.is_verdict() => error,
+            Access::Write | Access::StrictWrite if self.uncertain > 0 && error.kind() != ErrorKind::OutcomeUnknown => {
                 let tried = std::mem::take(&mut self.tried);
                 let reason = format!("an attempt was not answered, and its repetition was refused ({error})");
                 let missed_quorum = self.missed_quorum.take().filter(may_have_written);
                 missed_quorum.unwrap_or(ClientError::OutcomeUnknown { reason, tried }).into()
             }
-            Access::Write | Access::Read => error,
+            Access::Write | Access::StrictWrite | Access::Read => error,
         }
     }
 
@@ -321,7 +341,9 @@ impl Retry {
         let tried = std::mem::take(&mut self.tried);
         let error = match (self.uncertain > 0, limit, self.access, self.fault.take()) {
             (true, Limit::Deadline, ..) => ClientError::DeadlinePassed { tried },
-            (true, _, Access::Write, _) => ClientError::OutcomeUnknown { reason: limit.reason(), tried },
+            (true, _, Access::Write | Access::StrictWrite, _) => {
+                ClientError::OutcomeUnknown { reason: limit.reason(), tried }
+            }
             (_, _, _, Some(fault)) => return fault,
             (_, _, _, None) if let Some(retry_after) = self.overloaded => {
                 ClientError::Overloaded { retry_after, tried }

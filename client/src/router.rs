@@ -4,7 +4,7 @@
 //! Other requests go to any member. Nodes that failed are tried last until they answer again (`avoided.rs`,
 //! `recovery.rs`), and writes pass over a node that is much slower than the others (`slow_nodes.rs`).
 //! `retry.rs` decides when another node is tried and when the request fails; `refresh.rs` keeps the map
-//! of the cluster up to date. `bulk/` does the same for many requests in one call.
+//! of the cluster up to date. `bulk/` does the same for many requests in one call, and `hedge.rs` for strict keys.
 //!
 //! An attempt has one timeout for both dialling and the answer; the transfer of long messages does not count. The call
 //! itself carries the deadline of the whole request, so a slow node may still finish the write. The retry then finds
@@ -14,6 +14,7 @@
 
 mod avoided;
 pub(crate) mod bulk;
+mod hedge;
 mod recovery;
 mod refresh;
 mod slow_nodes;
@@ -42,6 +43,7 @@ use crate::error::{ClientError, Error, invalid};
 use crate::first_answer::first_answer;
 use crate::retry::{Access, Retry, RetryBudget, Step};
 use crate::router::avoided::AvoidedNodes;
+use crate::router::hedge::Latency;
 use crate::router::slow_nodes::SlowNodes;
 
 /// The nodes that can serve a request.
@@ -87,6 +89,7 @@ pub(crate) struct Router {
     pool: ConnectionPool,
     avoided: Mutex<AvoidedNodes>,
     slow_coordinators: Mutex<SlowNodes>,
+    strict_latency: Mutex<Latency>,
     budget: Mutex<RetryBudget>,
     /// When a node was last asked for a newer layout.
     layout_checked: Mutex<Instant>,
@@ -113,6 +116,7 @@ impl Router {
             pool,
             avoided: Mutex::default(),
             slow_coordinators: Mutex::default(),
+            strict_latency: Mutex::default(),
             budget: Mutex::new(RetryBudget::new()),
             layout_checked: Mutex::new(Instant::now()),
             addresses_checked: Mutex::default(),
@@ -179,15 +183,19 @@ impl Router {
                     }
                 }
                 Step::Pause { until, refresh } => {
-                    if refresh {
-                        Box::pin(self.refresh_map(request.deadline)).await;
-                    }
-                    tokio::time::sleep_until(until.into()).await;
+                    self.pause(request, until, refresh).await;
                     retry.begin_round(self.candidates(&request.target));
                 }
                 Step::GiveUp(error) => return Err(error),
             }
         }
+    }
+
+    async fn pause(&self, request: &RequestContext, until: Instant, refresh: bool) {
+        if refresh {
+            Box::pin(self.refresh_map(request.deadline)).await;
+        }
+        tokio::time::sleep_until(until.into()).await;
     }
 
     async fn attempt<T, F>(

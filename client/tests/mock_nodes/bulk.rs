@@ -25,21 +25,22 @@ pub struct Call {
     /// Empty for reads.
     pub ids: Vec<RequestId>,
     pub bytes: usize,
+    pub has_first_attempt: bool,
 }
 
 /// The results of a call, or `None` if the node does not answer.
 pub type Answer = Option<Result<Results<()>, RequestError>>;
 pub type Script = Arc<dyn Fn(Call) -> Answer + Send + Sync>;
 
-struct Cluster {
-    client: Client,
+pub struct Cluster {
+    pub client: Client,
     bucket: Bucket,
     /// Each call, with the address of its node.
     calls: Arc<Mutex<Vec<(String, Call)>>>,
 }
 
 /// The script gets each call with its number, from 0.
-async fn cluster(
+pub async fn cluster(
     nodes: u64,
     patience: Duration,
     script: impl Fn(usize, &Call) -> Answer + Send + Sync + 'static,
@@ -67,7 +68,7 @@ async fn cluster(
 }
 
 impl Cluster {
-    fn calls(&self) -> Vec<Call> {
+    pub fn calls(&self) -> Vec<Call> {
         self.calls.lock().unwrap().iter().map(|(_, call)| call.clone()).collect()
     }
 

@@ -8,4 +8,5 @@ mod failover;
 mod node;
 mod ring;
 mod ring_change;
+mod strict;
 mod versions;

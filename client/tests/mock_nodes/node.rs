@@ -224,7 +224,7 @@ impl DataService for MockNode {
         gets: Bulk<GetRequest>,
     ) -> Result<WithOptions<Results<GetReply>>, RequestError> {
         let keys = gets.body.iter().map(|get| get.key.clone()).collect();
-        let results = self.follow_script(Call { keys, ids: Vec::new(), bytes: 0 }).await?;
+        let results = self.follow_script(Call { keys, ids: Vec::new(), bytes: 0, has_first_attempt: false }).await?;
         let reply = |get: GetRequest| GetReply { context: Some(get.key.key().clone()), ..GetReply::default() };
         let replies = results.into_iter().zip(gets.body).map(|(result, get)| result.map(|()| reply(get)));
         Ok(replies.collect::<Vec<_>>().into())
@@ -237,7 +237,8 @@ impl DataService for MockNode {
     ) -> Result<WithOptions<Results<PutReply>>, RequestError> {
         let (keys, ids) = puts.body.iter().map(|put| (put.key.clone(), put.request_id)).unzip();
         let bytes = puts.body.iter().map(|put| put.value.size()).sum();
-        let results = self.follow_script(Call { keys, ids, bytes }).await?;
+        let has_first_attempt = puts.body.iter().any(|put| put.options.first_attempt);
+        let results = self.follow_script(Call { keys, ids, bytes, has_first_attempt }).await?;
         let reply = |()| PutReply {
             siblings: 1,
             context: None,

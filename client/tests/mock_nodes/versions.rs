@@ -170,7 +170,7 @@ async fn failing(failures: usize, failure: Result<RequestError, ServerError>) ->
 }
 
 fn later_error(effect: Effect) -> RequestError {
-    let (kind, message) = ("lock_held".to_owned(), "the lock is held by bob".to_owned());
+    let (kind, message) = ("queue_full".to_owned(), "the queue is full".to_owned());
     RequestError::Other(Box::new(OtherError { kind, message, effect, options: NoOptions {} }))
 }
 
@@ -181,8 +181,8 @@ async fn an_error_of_an_unknown_kind_arrives_in_words_and_says_whether_the_write
     {
         let (bucket, attempts) = failing(usize::MAX, Ok(later_error(effect))).await;
         let error = bucket.put("k", "v").send().await.unwrap_err();
-        assert_eq!((error.kind(), error.code(), *attempts.lock().unwrap()), (kind, Some("lock_held"), 1));
-        assert!(error.to_string().contains("the lock is held by bob"), "{error}");
+        assert_eq!((error.kind(), error.code(), *attempts.lock().unwrap()), (kind, Some("queue_full"), 1));
+        assert!(error.to_string().contains("the queue is full"), "{error}");
         let view = bucket.put("k", "v").await.unwrap_err();
         assert_eq!(matches!(view, ClientError::OutcomeUnknown { .. }), effect == Effect::OutcomeUnknown);
     }

@@ -30,6 +30,8 @@ pub(super) trait BulkRequest: Clone + Send + Sync + 'static {
     const ACCESS: Access;
 
     fn key(&self) -> &ObjectKey;
+    /// Records that a node may get another copy of this request.
+    fn mark_repeated(&mut self) {}
     /// The bytes of the key, the value and the context.
     fn bytes(&self) -> usize;
     /// Whether both requests need the same permissions, and wait for the same number of replicas.
@@ -52,13 +54,19 @@ impl BulkRequest for PutRequest {
         &self.key
     }
 
+    fn mark_repeated(&mut self) {
+        self.options.first_attempt = false;
+    }
+
     fn bytes(&self) -> usize {
         self.key.key().len() + self.value.size() + self.context.as_ref().map_or(0, |context| context.len())
     }
 
     fn has_same_needs(&self, other: &PutRequest) -> bool {
         // A condition needs the permission to read.
-        let needs = |put: &PutRequest| (put.condition.is_some(), put.w, put.pw, put.r);
+        let is_conditional =
+            |put: &PutRequest| put.condition.is_some() || (put.context.is_some() && put.key.bucket().is_strict());
+        let needs = |put: &PutRequest| (is_conditional(put), put.w, put.pw, put.r);
         needs(self) == needs(other)
     }
 
@@ -127,7 +135,12 @@ impl<Q: BulkRequest> Batch<Q> {
         let live_since = self.entries.iter().filter_map(|entry| entry.live_since).max();
         let until = self.began + patience(first.patience, self.time_left(), self.entries.len());
         let call = |node: Connection, context: CallContext| {
-            send(self.entries.iter().map(|entry| entry.request.clone()).collect(), node, context)
+            let mut requests: Vec<Q> = self.entries.iter().map(|entry| entry.request.clone()).collect();
+            if live_since.is_some() {
+                // The call may be sent over two connections at once.
+                requests.iter_mut().for_each(Q::mark_repeated);
+            }
+            send(requests, node, context)
         };
         let results = match client.router.attempt(&request, address, live_since, until, &call).await {
             Ok(None) => return Vec::new(),

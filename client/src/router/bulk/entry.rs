@@ -10,7 +10,7 @@ use super::call::BulkRequest;
 use crate::attempt::AttemptError;
 use crate::client::Client;
 use crate::error::Error;
-use crate::retry::{Retry, RetryBudget, Step};
+use crate::retry::{Access, Retry, RetryBudget, Step};
 use crate::router::{Reply, Target};
 
 type Answer<T> = Result<Reply<T>, Error>;
@@ -68,10 +68,15 @@ impl<Q: BulkRequest> Entry<Q> {
 
     /// Records the failure of the attempt that began at `began`.
     pub fn failed(&mut self, address: &str, began: Instant, error: AttemptError, allowance: RetryBudget) {
+        if !matches!(error, AttemptError::Unreachable(_)) {
+            self.request.mark_repeated();
+        }
         let mut retry = match self.retrying.take() {
             Some(retrying) => retrying.retry,
             None => {
-                let mut retry = Retry::new(Q::ACCESS, self.deadline, self.client.patience);
+                let is_strict_write = Q::ACCESS == Access::Write && self.request.key().bucket().is_strict();
+                let access = if is_strict_write { Access::StrictWrite } else { Q::ACCESS };
+                let mut retry = Retry::new(access, self.deadline, self.client.patience);
                 retry.begin_round_with(address, began, self.candidates());
                 retry
             }

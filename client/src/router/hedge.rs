@@ -1,0 +1,190 @@
+//! Sends a request for a strict key, and hedges it if its node is late.
+//!
+//! Any node may propose, and a key recognises a repeated write. So after a short delay, the request also goes to the next
+//! node. The first attempt keeps running, so a hedge never makes a request to a slow cluster fail. A node is avoided only if
+//! the hedge overtakes it. Each request gets one hedge, and one retry after an unanswered attempt, outside the retry budget.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
+use starling_proto::data::RequestError;
+use starling_proto::{CallContext, RpcError};
+
+use super::{Reply, RequestContext, Router};
+use crate::attempt::AttemptError;
+use crate::connection::{Connection, lock};
+use crate::error::Error;
+use crate::retry::{Retry, RetryBudget, Step};
+
+/// An answer is late if it takes this many times as long as usual.
+const LATENCY_FACTOR: u32 = 3;
+/// A node gets the time to replicate a value at 10 MB/s.
+const NANOS_PER_BYTE: u64 = 100;
+
+/// A moving average of the latency of strict requests.
+#[derive(Debug, Default)]
+pub(super) struct Latency(Duration);
+
+impl Latency {
+    fn note(&mut self, took: Duration) {
+        self.0 = (self.0 * 15 + took) / 16;
+    }
+
+    /// With the default patience, the delay is at least 100 ms.
+    fn hedge_delay(&self, patience: Duration, bytes: usize) -> Duration {
+        (patience / 15 * 2).max(self.0 * LATENCY_FACTOR) + Duration::from_nanos(bytes as u64 * NANOS_PER_BYTE)
+    }
+}
+
+/// An attempt that has ended.
+struct Ended<T> {
+    address: String,
+    result: Result<T, AttemptError>,
+}
+
+impl<T> Ended<T> {
+    fn is_verdict(&self) -> bool {
+        matches!(&self.result, Err(AttemptError::Final(error)) if error.is_verdict())
+    }
+
+    /// A key keeps no receipt when it refuses a first attempt, so a hedge may still be applied after that verdict.
+    fn unconfirmed(self) -> Ended<T> {
+        Ended {
+            result: Err(AttemptError::NotDone("refused the request while a copy was under way".to_owned())),
+            ..self
+        }
+    }
+
+    fn is_decided(&self) -> bool {
+        self.result.is_ok() || self.is_verdict()
+    }
+}
+
+impl Router {
+    /// Like [`Router::call`], for a request with a value of this many bytes. `call` also learns whether it sends the first
+    /// copy of the request.
+    pub async fn call_hedged<T, F>(
+        self: &Arc<Self>,
+        request: &RequestContext,
+        bytes: usize,
+        call: impl Fn(Connection, CallContext, bool) -> F,
+    ) -> Result<Reply<T>, Error>
+    where
+        F: Future<Output = Result<Result<T, RequestError>, RpcError>>,
+    {
+        let is_first = AtomicBool::new(true);
+        let call =
+            &|node: Connection, context: CallContext| call(node, context, is_first.swap(false, Ordering::Relaxed));
+        let attempt = |address: String, live_since: Option<Instant>, until: Instant| async move {
+            let began = Instant::now();
+            let result = self.attempt(request, &address, live_since, until, call).await;
+            let ended = Ended { address, result };
+            if ended.is_decided() {
+                lock(&self.strict_latency).note(began.elapsed());
+            }
+            ended
+        };
+        lock(&self.budget).deposit();
+        let mut retry = Retry::new(request.access, request.deadline, request.patience);
+        retry.begin_round(self.candidates(&request.target));
+        let (mut free_retry, mut may_hedge) = (RetryBudget::ONE_RETRY, true);
+        loop {
+            let (now, jitter) = (Instant::now(), rand::random_range(0.5..1.5));
+            let step = match retry.uncertain() > 0 && free_retry.has_retry() {
+                true => retry.next(now, jitter, &mut free_retry),
+                false => retry.next(now, jitter, &mut lock(&self.budget)),
+            };
+            let (address, live_since, until) = match step {
+                Step::Try { address, live_since, until } => (address, live_since, until),
+                Step::Pause { until, refresh } => {
+                    self.pause(request, until, refresh).await;
+                    retry.begin_round(self.candidates(&request.target));
+                    continue;
+                }
+                Step::GiveUp(error) => return Err(error),
+            };
+            if live_since.is_some() {
+                // The attempt may be sent over two connections at once.
+                is_first.store(false, Ordering::Relaxed);
+            }
+            let delay = lock(&self.strict_latency).hedge_delay(request.patience, bytes);
+            let mut first = pin!(attempt(address.clone(), live_since, until));
+            let early = tokio::time::timeout(delay, &mut first).await.ok();
+            let other = if early.is_none() && may_hedge { retry.take_next_node() } else { None };
+            let Ended { address, result } = match (early, other) {
+                (Some(ended), _) => ended,
+                (None, None) => first.await,
+                (None, Some(other)) => {
+                    may_hedge = false;
+                    is_first.store(false, Ordering::Relaxed);
+                    let hedge = Box::pin(attempt(other, live_since, request.deadline.min(until + delay)));
+                    self.race(&address, first, hedge, delay, &mut retry).await
+                }
+            };
+            match result {
+                Ok(answer) => return Ok(Reply { answer, via: address, uncertain: retry.uncertain() }),
+                Err(error) => retry.failed(address, error),
+            }
+        }
+    }
+
+    /// Returns the attempt that counts, and records the other attempt in `retry`.
+    async fn race<T>(
+        &self,
+        late_node: &str,
+        first: impl Future<Output = Ended<T>> + Unpin,
+        hedge: impl Future<Output = Ended<T>> + Unpin,
+        delay: Duration,
+        retry: &mut Retry,
+    ) -> Ended<T> {
+        let (mut first, hedge) = match select(first, hedge).await {
+            Either::Left((first, _)) if first.result.is_ok() => {
+                retry.abandon_attempt();
+                return first;
+            }
+            Either::Right((hedge, _)) if hedge.is_decided() => {
+                lock(&self.avoided).failed(late_node, Instant::now());
+                retry.abandon_attempt();
+                return hedge;
+            }
+            // The node of the hedge may be silent, and a retry confirms the verdict too.
+            Either::Left((first, hedge)) if first.is_verdict() => match tokio::time::timeout(delay, hedge).await {
+                Ok(hedge) => (first, hedge),
+                Err(_elapsed) => {
+                    retry.abandon_attempt();
+                    return first.unconfirmed();
+                }
+            },
+            Either::Left((first, hedge)) => (first, hedge.await),
+            Either::Right((hedge, first)) => (first.await, hedge),
+        };
+        let is_uncertain = |ended: &Ended<T>| ended.result.as_ref().is_err_and(AttemptError::may_have_written);
+        if first.is_verdict() && is_uncertain(&hedge) {
+            first = first.unconfirmed();
+        }
+        // An uncertain attempt is recorded first, because it changes the meaning of a later refusal.
+        let rank = |ended: &Ended<T>| (ended.result.is_ok(), ended.is_verdict(), !is_uncertain(ended));
+        let (counts, other) = if rank(&first) > rank(&hedge) { (first, hedge) } else { (hedge, first) };
+        if let Err(error) = other.result {
+            retry.failed(other.address, error);
+        }
+        counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::builder::DEFAULT_PATIENCE;
+
+    #[test]
+    fn the_delay_grows_with_the_latency_and_the_value() {
+        let mut latency = Latency::default();
+        assert_eq!([0, 1_000_000].map(|bytes| latency.hedge_delay(DEFAULT_PATIENCE, bytes).as_millis()), [100, 200]);
+        (0..20).for_each(|_| latency.note(Duration::from_millis(300)));
+        assert!(latency.hedge_delay(DEFAULT_PATIENCE, 0) > Duration::from_millis(600));
+    }
+}

@@ -1,0 +1,121 @@
+//! What strict buckets offer besides gets, puts and deletes: exact sums, and read-modify-write.
+
+use std::future::IntoFuture;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use starling_core::ids::RequestId;
+use starling_core::name::BucketType;
+use starling_core::strict::Operation;
+use starling_proto::deadline_in;
+
+use crate::error::invalid;
+use crate::{Bucket, Client, ClientError, Error, ErrorKind, Put, Stored};
+
+/// The pause after the first conflict of an update. It doubles up to [`MAX_PAUSE`], with jitter.
+const FIRST_PAUSE: Duration = Duration::from_millis(4);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+impl Client {
+    /// Opens a strict bucket, whose keys are linearizable and never have siblings. Each request needs a majority of the key's
+    /// primaries. A write with a context is conditional, and a write without a context overwrites.
+    ///
+    /// # Errors
+    /// [`ClientError::Invalid`] if the name is not valid for a bucket.
+    pub fn strict(&self, bucket: &str) -> Result<Bucket, ClientError> {
+        Ok(self.bucket_named(self.bucket(bucket)?.name.with_type(BucketType::Strict)))
+    }
+}
+
+impl Bucket {
+    /// Adds to the number in a strict key, and returns the sum. The value is decimal text, and a missing key counts as 0.
+    pub fn add(&self, key: impl Into<Bytes>, by: i64) -> Add {
+        Add { put: self.put(key, Bytes::new()), by, min: None, max: None }
+    }
+
+    /// Replaces the value of a strict key with the result of `change`, and keeps its metadata and expiry time. If another
+    /// client writes in between, `change` is called again with the new value. At most one of its results is stored.
+    ///
+    /// # Errors
+    /// [`ErrorKind::ConditionNotMet`] if other writers were faster until the client's timeout. [`ErrorKind::Invalid`] if the
+    /// bucket is not strict. Otherwise the errors of a get and a put.
+    pub async fn update<V: Into<Bytes>>(
+        &self,
+        key: impl Into<Bytes>,
+        mut change: impl FnMut(Option<&Bytes>) -> V,
+    ) -> Result<Stored, Error> {
+        if self.name.bucket_type() != BucketType::Strict {
+            return Err(invalid("`update` needs a strict bucket: open it with `Client::strict`").into());
+        }
+        let (key, retry_until, mut pause) = (key.into(), deadline_in(self.client.timeout), FIRST_PAUSE);
+        loop {
+            let read = self.get(key.clone()).send().await?;
+            let put = self.put(key.clone(), change(read.values().next())).metadata(read.metadata(0));
+            match put.keep_ttl().if_unchanged(read.context()).send().await {
+                Err(error) if error.kind() == ErrorKind::ConditionNotMet && Instant::now() < retry_until => {}
+                result => return result,
+            }
+            tokio::time::sleep(pause.mul_f64(rand::random())).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+}
+
+/// An addition to a strict key. Set its options, and send it with `.await`. It counts once, however often it is retried.
+#[must_use = "a request is sent when it is awaited"]
+pub struct Add {
+    /// Has the key and the options.
+    put: Put,
+    by: i64,
+    min: Option<i64>,
+    max: Option<i64>,
+}
+
+impl Add {
+    /// Refuses a smaller sum with [`ErrorKind::OutOfBounds`].
+    pub fn min(self, min: i64) -> Add {
+        Add { min: Some(min), ..self }
+    }
+
+    /// Refuses a larger sum with [`ErrorKind::OutOfBounds`].
+    pub fn max(self, max: i64) -> Add {
+        Add { max: Some(max), ..self }
+    }
+
+    /// The TTL of the key, if it has no value yet. A key that has a value keeps its expiry time.
+    pub fn ttl(self, ttl: Duration) -> Add {
+        Add { put: self.put.ttl(ttl), ..self }
+    }
+
+    /// Ignores the bucket's default TTL, if the key has no value yet.
+    pub fn for_good(self) -> Add {
+        Add { put: self.put.for_good(), ..self }
+    }
+
+    /// See [`Put::timeout`].
+    pub fn timeout(self, timeout: Duration) -> Add {
+        Add { put: self.put.timeout(timeout), ..self }
+    }
+
+    /// See [`Put::request_id`].
+    pub fn request_id(&self) -> RequestId {
+        self.put.request_id()
+    }
+
+    /// Repeats an addition whose outcome is unknown. If that addition has counted, the result is its sum.
+    pub fn request(self, id: RequestId) -> Add {
+        Add { put: self.put.request(id), ..self }
+    }
+}
+
+impl IntoFuture for Add {
+    type Output = Result<i64, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Add { put, by, min, max } = self;
+        async move { put.operation(Operation::Add { by, min, max }).send().await?.number() }.boxed()
+    }
+}
